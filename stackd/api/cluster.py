@@ -1,6 +1,6 @@
 """The Cluster service, `stackd.v1.Cluster`: nodes, certificates, join tokens and remote users.
 
-Like Control (`api/control/service.py`), it is a table of methods. Nodes call some of them with their own certificate, and users
+This module is a table of RPC methods. Nodes call some of them with their own certificate, and users
 call the rest. The repr of a message never shows secrets.
 """
 
@@ -135,8 +135,8 @@ class MoveManagerRequest(Message, frozen=True, kw_only=True):
 
 
 class NameSourceRequest(Message, frozen=True, kw_only=True):
-    """Request to register the source given on a manager's command line. `kind` is directory | git. `allowed` is the host access
-    permitted to its stack files, or None for the cluster default.
+    """Request to register the git repository or directory given on a manager's command line as a deployment source. `kind` is
+    directory | git. `allowed` is the host access permitted to its stack files, or None for the cluster default.
     """
 
     name: str

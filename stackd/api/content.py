@@ -10,7 +10,7 @@ from stackd.api.rpc.method import Message, Streaming, Unary, methods_in
 from stackd.engine.state.values import Role, UserRole
 
 PIECE_BYTES = 2 * 1024 * 1024
-"""Size of one chunk. Larger chunks would be no faster, and would delay other calls."""
+"""Size of one chunk of a blob transfer. Larger chunks would be no faster, and would delay other calls."""
 
 
 class FetchContentRequest(Message, frozen=True, kw_only=True):
@@ -45,8 +45,8 @@ class SendContentRequest(Message, frozen=True, kw_only=True):
 
 
 class ContentArrived(Message, frozen=True, kw_only=True):
-    """The number of bytes received so far, which is the offset of the next chunk. Once it equals the size, the blob is complete
-    and verified.
+    """Progress of a blob upload: the number of bytes received so far, which is the offset of the next chunk. Once it equals the
+    size, the blob is complete and verified.
     """
 
     arrived_bytes: int
@@ -59,8 +59,8 @@ class HoldContentsRequest(Message, frozen=True, kw_only=True):
 
 
 class ContentsHeld(Message, frozen=True, kw_only=True):
-    """The blobs that are still being fetched, and the bytes received of them so far. Repeat the request until none is
-    `missing`.
+    """A manager's reply to a blob replication request: the blobs that it is still fetching, and the bytes received so far.
+    Repeat the request until none is `missing`.
     """
 
     missing: tuple[str, ...] = ()

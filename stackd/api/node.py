@@ -109,8 +109,9 @@ class InPlaceView(Message, frozen=True, kw_only=True):
 
 
 class ReleaseRequest(Message, frozen=True, kw_only=True):
-    """Request to release a stack's adopted containers, sent before and after the stack's removal. `step` is begin (keep the
-    containers running when their tasks end) | undo | finish (restart replaced containers once the stack's tasks are gone).
+    """Request to hand a stack's adopted Docker containers back to Docker, sent before and after the stack's removal. `step` is
+    begin (keep the containers running when their tasks end) | undo | finish (restart replaced containers once the stack's tasks
+    are gone).
     """
 
     stack: str
@@ -118,8 +119,8 @@ class ReleaseRequest(Message, frozen=True, kw_only=True):
 
 
 class ReleaseView(Message, frozen=True, kw_only=True):
-    """The result of a release, by container name: `kept` keep running, `restored` were or will be restarted, and `waiting` are
-    still undecided.
+    """The result of handing adopted containers back to Docker, by container name: `kept` keep running, `restored` were or will
+    be restarted, and `waiting` are still undecided.
     """
 
     kept: tuple[str, ...] = ()

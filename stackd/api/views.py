@@ -30,7 +30,9 @@ def rfc3339(at: Instant) -> str | None:
 
 @lru_cache(4096)
 def _second(seconds: int) -> str:
-    """Format whole seconds. The result is cached because long lists have two timestamps per item but few distinct seconds."""
+    """Format the whole-second part of a timestamp. The result is cached because long lists have two timestamps per item but few
+    distinct seconds.
+    """
     return datetime.fromtimestamp(seconds, UTC).isoformat().removesuffix("+00:00")
 
 
@@ -405,14 +407,14 @@ class SecretView(View, frozen=True, kw_only=True):
 
 
 class FileKeyView(View, frozen=True, kw_only=True):
-    """The public key to which SOPS files in sources are encrypted."""
+    """The cluster's public age key, to which SOPS files in git sources are encrypted."""
 
     recipient: str
     created_at: str | None
 
 
 class SuspensionView(View, frozen=True, kw_only=True):
-    """The suspension of a source. `until` is None if it lasts until a user resumes the source."""
+    """A pause in the syncing of a git or directory source. `until` is None if it lasts until a user resumes the source."""
 
     reason: str
     principal: str
@@ -421,7 +423,9 @@ class SuspensionView(View, frozen=True, kw_only=True):
 
 
 class HoldView(View, frozen=True, kw_only=True):
-    """A hold after a user rolled back from `commit`. The source stays at the earlier revision until it gets a new commit."""
+    """A pause in git sync after a user rolled back from `commit`. The earlier revision stays deployed until a new commit
+    arrives.
+    """
 
     commit: str
     principal: str
@@ -429,8 +433,8 @@ class HoldView(View, frozen=True, kw_only=True):
 
 
 class WaitView(View, frozen=True, kw_only=True):
-    """A stack ("" for all stacks) whose latest version in the source is waiting to be deployed. `reason` is approval | window.
-    `until` is when the deploy window opens, or None if that is unknown.
+    """A stack ("" for all stacks) whose latest version in git is waiting to be deployed. `reason` is approval | window. `until`
+    is when the deploy window opens, or None if that is unknown.
     """
 
     stack: str
@@ -440,7 +444,8 @@ class WaitView(View, frozen=True, kw_only=True):
 
 
 class SourceView(View, frozen=True, kw_only=True):
-    """A source. `state` is the result of its last revision, and `standing` is its current status, which is one of:
+    """A git repository or directory that the cluster deploys from. `state` is the result of its last revision, and `standing`
+    is its current status, which is one of:
 
     - suspended, or error (the last poll failed)
     - held (at an earlier revision; see `hold`)
@@ -574,7 +579,7 @@ class ChangeView(View, frozen=True, kw_only=True):
 
 
 class PlanStepView(View, frozen=True, kw_only=True):
-    """One forecast step of a rollout, `at_seconds` after its start."""
+    """One simulated step of a planned rollout, `at_seconds` after its start."""
 
     at_seconds: float
     action: str
@@ -588,7 +593,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
 
     - `created`, `removed`: all tasks that start or stop, including replacements (`replaced`).
     - `lowest_running`: the minimum number of running tasks during the rollout.
-    - `duration_seconds`: the forecast duration, excluding image pulls.
+    - `duration_seconds`: the predicted duration, excluding image pulls.
     - `on_node_files`: the nodes where its tasks use the host's filesystem instead of the image's.
     - `waits`: what the service waits for before its update starts.
     """
@@ -626,7 +631,9 @@ class ViolationView(View, frozen=True, kw_only=True):
 
 
 class PlanView(View, frozen=True, kw_only=True):
-    """The plan for a deploy, computed by running the real engine on a copy of the live state at `base_version`."""
+    """The plan for a deploy, computed by running the real orchestration engine on a copy of the live state at
+    `base_version`.
+    """
 
     base_version: int
     changes: bool

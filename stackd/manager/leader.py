@@ -58,7 +58,7 @@ class LeaderRole:
         self._now = now
         self._dispatcher: Dispatcher | None = None
         self._missed: asyncio.Future[None] | None = None
-        """Fails with the exception that made the dispatcher miss an entry."""
+        """Future that fails with the exception that made the dispatcher miss a Raft log entry."""
         writer.listen(self._notice)
 
     @property
@@ -125,7 +125,9 @@ class LeaderRole:
         return self._dispatcher
 
     async def _dispatch(self, dispatcher: Dispatcher, goodbyes: asyncio.TaskGroup) -> None:
-        """Run a dispatcher until it fails or misses an entry. Then end its sessions, so that agents reconnect to a new one."""
+        """Run a dispatcher until it fails or misses a Raft log entry. Then end its sessions, so that agents reconnect to a new
+        one.
+        """
         assert self._missed is not None
         try:
             async with asyncio.TaskGroup() as group:
@@ -138,7 +140,7 @@ class LeaderRole:
             raise
 
     def _step_down(self, group: asyncio.TaskGroup) -> None:
-        """End the term's sessions in the background, so that a new term as leader need not wait for them."""
+        """End the agent sessions of a finished leader term in the background, so that a new term need not wait for them."""
         former, self._dispatcher = self._dispatcher, None
         if former is not None:
             group.create_task(former.stop(NOT_LEADER, self._leader_address()), name="goodbye")

@@ -129,12 +129,12 @@ class Manager:
         writer.listen(self.autolock.notice)
 
     def hook_secret(self, source: str) -> str:
-        """Return a source's webhook secret, or "" if it has none. Raises as `unseal_credentials` does."""
+        """Return a git source's webhook secret, or "" if it has none. Raises StackdError if the secret cannot be decrypted."""
         row = self.writer.view.sources.get(source)
         return unseal_credentials(row, self._key).hook if row is not None else ""
 
     def login_for(self, image: str) -> RegistryLogin | None:
-        """Return the cluster's login for an image's registry, or None. Raises as `unseal_login` does."""
+        """Return the cluster's login for an image's registry, or None. Raises StackdError if the login cannot be decrypted."""
         return login_for(self.writer.view, image, self._key.open_blob)
 
     def _settled(self) -> float:

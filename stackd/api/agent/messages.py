@@ -152,13 +152,17 @@ class Welcome(Record, tag="welcome"):
 
 
 class LeaseRenewal(Record, tag="renewal"):
-    """Acknowledgement of a heartbeat. The agent's lease runs from the time it sent the last acknowledged heartbeat."""
+    """The manager's acknowledgement of a heartbeat. It renews the agent's lease to run fenced tasks, counted from when the
+    agent sent the last acknowledged heartbeat.
+    """
 
     number: int
 
 
 class Goodbye(Record, tag="goodbye"):
-    """Ends the session. The agent should reconnect, to `leader` if set. `code` is the error code of the cause."""
+    """The manager's message that ends an agent session. The agent should reconnect, to `leader` if set. `code` is the error
+    code of the cause.
+    """
 
     reason: str
     leader: str = ""
@@ -223,7 +227,7 @@ class RemoveVolumes(Record, tag="remove-volumes"):
 
 
 class VolumesRemoved(Record, tag="volumes-removed"):
-    """Confirmation that the volumes were deleted, or didn't exist."""
+    """The agent's confirmation that the requested volumes were deleted, or didn't exist."""
 
     names: tuple[str, ...]
 
@@ -259,7 +263,7 @@ class NetworkBarrier(Record, tag="settle"):
 
 
 class NetworkBarrierAck(Record, tag="settled"):
-    """Acknowledgement that all updates before the `NetworkBarrier` with this number have been applied."""
+    """The agent's acknowledgement that it has applied all network updates sent before the `NetworkBarrier` with this number."""
 
     number: int
 

@@ -28,7 +28,9 @@ _AUDIT_TEXTS = {
     ("POST", "resize"): "",
     ("POST", "wait"): "",
 }
-"""The supported requests, each with its audit event text. The text is "" for requests that only accompany another request."""
+"""The Docker container API requests that tasks support, each with its audit event text. The text is "" for requests that only
+accompany another request.
+"""
 
 _DEFAULT_PARAMETERS = {"path": "/", "signal": "SIGKILL"}
 
@@ -75,7 +77,7 @@ class TaskRequest:
 
 
 def read_request(text: str) -> TaskRequest:
-    """Parse a request line. Raises Refused if the request isn't supported."""
+    """Parse an HTTP-style request line for a task, such as `GET archive?path=%2Fetc`. Raises Refused if it isn't supported."""
     method, _, target = text.partition(" ")
     step, _, query = target.partition("?")
     if (method, step) not in _AUDIT_TEXTS:

@@ -17,7 +17,7 @@ class OpenRepository(Record, tag="open-repository"):
 
 
 class ListSnapshots(Record, tag="list-snapshots"):
-    """Request to list the snapshots that `BackUp` created with this label."""
+    """Request to list the volume snapshots in a backup repository that have this label."""
 
     label: str
 
@@ -69,7 +69,7 @@ class BackupResult(Record):
 
 
 class VolumeRequest(Record, tag="volume-request"):
-    """An operation on a backup repository. A `work` of None ends the operation with this number."""
+    """Request for an agent to run an operation on a backup repository. A `work` of None ends the operation with this number."""
 
     number: int = 0
     repository: Repository | None = None

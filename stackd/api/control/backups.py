@@ -52,8 +52,8 @@ class BackupProgress(Message, frozen=True, kw_only=True):
 
 
 class SnapshotsRequest(Message, frozen=True, kw_only=True):
-    """Request to list a volume's snapshots. `source` is a target, as in `BackupRequest.to`. `node` is the node whose copy was
-    backed up.
+    """Request to list a volume's snapshots. `source` is the backup target to read ("" for the only target, or that of the last
+    backup). `node` is the node whose copy was backed up.
     """
 
     volume: str
@@ -117,7 +117,7 @@ class MoveRequest(Message, frozen=True, kw_only=True):
 
 
 class MovedView(View, frozen=True, kw_only=True):
-    """The result of a move: `volumes` are now on `node`. The copies on the node `source` are kept, but unused."""
+    """The result of a volume move: `volumes` are now on `node`. The copies on the node `source` are kept, but unused."""
 
     volumes: tuple[str, ...]
     source: str

@@ -48,7 +48,7 @@ DASHBOARD_METHODS = methods_in(globals())
 
 
 def build_table(name: str, views: Iterable[View], before: DashboardSnapshot) -> Table:
-    """Build a table of `views` by key, in order, reusing unchanged objects from the snapshot `before`."""
+    """Build a dashboard table of `views` by key, in order, reusing unchanged objects from the snapshot `before`."""
     known, key_of = before.get(name, {}), KEYS[name]
     found: dict[str, View] = {}
     is_new = False
@@ -61,7 +61,9 @@ def build_table(name: str, views: Iterable[View], before: DashboardSnapshot) -> 
 
 
 def update_table(known: Table, views: Mapping[str, View | None]) -> Table:
-    """Return the table with `views` applied, where None deletes a record. Return `known` itself if nothing changes."""
+    """Return the dashboard table `known` with `views` applied, where None deletes a record. Return `known` itself if nothing
+    changes.
+    """
     changed = {key: view for key, view in views.items() if known.get(key) != view}
     if not changed:
         return known

@@ -13,8 +13,8 @@ from stackd.engine.state.values import UserRole
 
 class DockerRequest(Message, frozen=True, kw_only=True):
     """A Docker API request. `path` is the URL path without the version, in segments: ("services", "web"). `node` is the node
-    that received it. `override` allows changing objects that a source owns, until the next sync. The repr omits the body, which
-    may be a secret.
+    that received it. `override` allows changing objects that a git source owns, until the next sync. The repr omits the body,
+    which may be a secret.
     """
 
     method: str

@@ -1,4 +1,4 @@
-"""Public views of revisions, and the Control service methods that compare them and roll back to them."""
+"""Public views of deployed revisions, and the Control service methods that compare revisions and roll back to one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class RevisionChangeView(View, frozen=True, kw_only=True):
 
 
 class EvidenceView(View, frozen=True, kw_only=True):
-    """The failure of one task in a revision. `last_lines` is the end of the task's log."""
+    """The failure of one task during the rollout of a revision. `last_lines` is the end of the task's log."""
 
     task: str
     node: str
@@ -76,7 +76,9 @@ class DiffRequest(Message, frozen=True, kw_only=True):
 
 
 class DiffView(View, frozen=True, kw_only=True):
-    """The changes from `before` to `after`. A change to a config or secret has its name in `field`, and never its content."""
+    """The changes between the deployed revisions `before` and `after`. A change to a config or secret has its name in `field`,
+    and never its content.
+    """
 
     before: RevisionView
     after: RevisionView
@@ -84,8 +86,9 @@ class DiffView(View, frozen=True, kw_only=True):
 
 
 class RollbackRevisionRequest(Message, frozen=True, kw_only=True):
-    """Request to roll back all stacks of a source to a revision ("" for the last converged revision before the current one).
-    `source` is needed only if it is ambiguous. `approve_prune` allows the rollback even if it removes most current stacks.
+    """Request to roll back all stacks of a git source to a revision ("" for the last converged revision before the current
+    one). `source` is needed only if it is ambiguous. `approve_prune` allows the rollback even if it removes most current
+    stacks.
     """
 
     revision: str = ""
@@ -94,8 +97,8 @@ class RollbackRevisionRequest(Message, frozen=True, kw_only=True):
 
 
 class RollbackRevisionResponse(Message, frozen=True, kw_only=True):
-    """The result of a rollback to a revision. `left` is the commit that was rolled back, and `gone` lists the services that the
-    revision doesn't have. The other fields are as in `ApplyResponse`.
+    """The result of a rollback to a deployed revision. `left` is the commit that was rolled back, and `gone` lists the services
+    that the revision doesn't have. The other fields describe the resulting deploy (see `ApplyResponse`).
     """
 
     revision: RevisionView

@@ -47,7 +47,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
 
     - `files`: the file that each stack came from, in the same order.
     - `base_version`: refuse if the state has changed since the plan with this version (0: don't check).
-    - `places`: the source positions of keys in the files.
+    - `places`: the position of each key in the stack files.
     - `reverts`: on failure, roll back to the last converged revision.
     - `alone`: create each stack as a single service with the stack's name.
     - `as_written`: don't resolve image tags to digests.
@@ -78,7 +78,7 @@ class ApplyResponse(Message, frozen=True, kw_only=True):
 
 
 class PlanRequest(Message, frozen=True, kw_only=True):
-    """Request to plan a deploy. `brief` asks for the changes only, without the rollout forecast; an older manager returns
+    """Request to plan a deploy. `brief` asks for the changes only, without simulating the rollout; an older manager returns
     both.
     """
 
@@ -90,8 +90,9 @@ class PlanRequest(Message, frozen=True, kw_only=True):
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):
-    """Request to sync a source now ("" for all sources). `approve_prune` approves held-back removals, and `adopt` takes over
-    stacks that have another owner. With `only_news`, manual changes are kept if the source hasn't changed.
+    """Request to sync a git or directory source now ("" for all). `approve_prune` approves stack removals that await approval,
+    and `adopt` takes over stacks that have another owner. With `only_news`, manual changes are kept if the source hasn't
+    changed.
     """
 
     source: str = ""
@@ -113,8 +114,9 @@ class EventsRequest(Message, frozen=True, kw_only=True):
 
 
 class HistoryRequest(Message, frozen=True, kw_only=True):
-    """Request for the latest `limit` revisions (0: all) of one `source`, or of all sources if it is "". `passed` includes
-    commits that were not deployed; those overtaken by a newer commit are listed after it and don't count towards the limit.
+    """Request for the latest `limit` deployed revisions (0: all) of one `source`, or of all sources if it is "". `passed`
+    includes commits that were not deployed; those overtaken by a newer commit are listed after it and don't count towards the
+    limit.
     """
 
     source: str = ""
@@ -123,7 +125,7 @@ class HistoryRequest(Message, frozen=True, kw_only=True):
 
 
 class Revisions(Message, frozen=True, kw_only=True):
-    """A list of revisions, newest first."""
+    """A list of deployed revisions, newest first."""
 
     items: tuple[RevisionView, ...]
 
@@ -233,7 +235,7 @@ class Secrets(Message, frozen=True, kw_only=True):
 
 
 class FileKeys(Message, frozen=True, kw_only=True):
-    """The keys that decrypt SOPS files in sources. New files are encrypted to the first key."""
+    """The cluster's age keys, which decrypt SOPS files in git sources. New files are encrypted to the first key."""
 
     items: tuple[FileKeyView, ...]
 

@@ -8,8 +8,8 @@ from stackd.engine.state.values import UserRole
 from stackd.gitops.credentials import Credentials
 
 MAIN = "main"
-"""Name of the source that `stackd up` and `stackd cluster init` create. It remains the same source if its location changes:
-stacks with the same name keep running, and stacks missing from the new location are removed after approval.
+"""Name of the deployment source that `stackd up` and `stackd cluster init` create. It remains the same source if its location
+changes: stacks with the same name keep running, and stacks missing from the new location are removed after approval.
 """
 
 
@@ -42,14 +42,14 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class RemoveSourceRequest(Message, frozen=True, kw_only=True):
-    """Request to remove a source. Its stacks keep running unless `with_stacks` is set."""
+    """Request to remove a git or directory source. The stacks deployed from it keep running unless `with_stacks` is set."""
 
     name: str
     with_stacks: bool = False
 
 
 class SuspendSourceRequest(Message, frozen=True, kw_only=True):
-    """Request to stop syncing a source for `span_ns` (0: until it is resumed)."""
+    """Request to stop syncing a git or directory source for `span_ns` (0: until it is resumed)."""
 
     name: str
     reason: str = ""
@@ -57,7 +57,7 @@ class SuspendSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class ApproveSourceRequest(Message, frozen=True, kw_only=True):
-    """Request to approve a commit, given by its full ID as in `SourceView.awaits`. `at_once` deploys it even outside deploy
+    """Request to approve the deployment of a git commit, given by its full ID. `at_once` deploys it even outside deploy
     windows.
     """
 
@@ -67,7 +67,7 @@ class ApproveSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class NotificationTestRequest(Message, frozen=True, kw_only=True):
-    """Request to send a test notification to every notification target of a source."""
+    """Request to send a test notification to every notification target of a git source."""
 
     name: str
 

@@ -27,8 +27,8 @@ SWARM_MIGRATION_FEATURE = "moves-stacks"
 
 
 class SwarmRequest(Message, frozen=True, kw_only=True):
-    """Request to run a migration step on all nodes, or only on `node_id`. `services` are full names, and `beside` is a subset
-    of them. `ports` are the ports that their containers listen on, and `seconds` is how long to wait for clients.
+    """Request to run a Swarm migration step on all nodes, or only on `node_id`. `services` are full names, and `beside` is a
+    subset of them. `ports` are the ports that their containers listen on, and `seconds` is how long to wait for clients.
     """
 
     step: str
@@ -65,7 +65,7 @@ class SwarmServiceView(Message, frozen=True, kw_only=True):
 
 
 class SwarmView(Message, frozen=True, kw_only=True):
-    """The migration state of the stacks on one node.
+    """The Swarm migration state of the stacks on one node.
 
     - `swarm_node`, `swarm_host`: the node's ID and name in the swarm, or "" if it isn't in one.
     - `services`: known only if the node is a Swarm manager (`manages`).

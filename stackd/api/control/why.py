@@ -39,7 +39,7 @@ class WaitingView(View, frozen=True, kw_only=True):
 
 
 class StepView(View, frozen=True, kw_only=True):
-    """One step in the history of a slot. `step` is started | restarted | moved | replaced | rolled back | stopped.
+    """One event in the history of a replica slot. `step` is started | restarted | moved | replaced | rolled back | stopped.
 
     `before` is the node of the previous task, `ended` is how that task ended, and `last_lines` is the end of its log.
     `revision`, `file` and `line` identify the change that caused the step. `times` counts consecutive repeats, the last of

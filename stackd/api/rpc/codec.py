@@ -23,7 +23,7 @@ FAILURE_KEY = "stackd-failure-bin"
 """Trailing metadata key for a `Failure`. gRPC allows binary values only under keys that end in `-bin`."""
 
 MAX_MESSAGE_BYTES = 32 * 1024 * 1024
-"""Maximum message size. It fits all stacks and configs of a source; larger messages are rejected early."""
+"""Maximum RPC message size. It fits all stacks and configs of a git source; larger messages are rejected early."""
 
 TEXT_LIMIT = 2000
 """Maximum length of an error's message and hint. Failures are sent in metadata, which HTTP/2 peers limit to 8 KiB."""

@@ -119,14 +119,14 @@ class RpcRouter:
         return response
 
     async def stream(self, method: Streaming[Q, A], request: Q, caller: Caller) -> AsyncGenerator[A]:
-        """Call a streaming method and yield its responses. Raises the same errors as `call`."""
+        """Call a streaming RPC method and yield its responses. Raises the call's StackdError, or Unavailable."""
         async with aclosing(self.answer_stream(method, codec.encode(request), lambda: caller)) as payloads:
             async for payload in payloads:
                 yield codec.decode(payload, method.response)
 
     async def answer(self, method: AnyMethod, payload: bytes, caller_of: Callable[[], Caller]) -> bytes:
-        """Handle an encoded unary request and return the encoded response. A rejection by `caller_of` also counts in the
-        metrics.
+        """Handle an encoded unary request and return the encoded response. A call that fails authentication (`caller_of`) also
+        counts in the metrics.
         """
         with CallTimer(method, self._on_call) as call:
             caller = caller_of()

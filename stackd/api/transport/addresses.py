@@ -38,7 +38,7 @@ class ManagerAddress:
 
     @classmethod
     def of_consensus(cls, text: str) -> ManagerAddress:
-        """Return the address of the manager whose Raft address is `text`. Raises the same error as `parse`."""
+        """Return the address of the manager whose Raft address is `text`. Raises StackdError("api.address.bad")."""
         address = cls.parse(text)
         return cls(address.host, address.port - 1)
 

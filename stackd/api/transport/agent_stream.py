@@ -1,6 +1,6 @@
 """Both ends of the agent stream, as a bidirectional gRPC call.
 
-The contract is the same as for `memory_pair`: messages arrive complete, in order and exactly once, or StreamClosed is raised.
+Messages arrive complete, in order and exactly once, or StreamClosed is raised.
 gRPC's connection errors appear only as that error's reason. Cancelling a `receive` ends the call, so sessions cancel it only
 when they end.
 """
@@ -20,7 +20,7 @@ from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import Unavailable
 
 CLOSE_SECONDS = 1.0
-"""Timeout for the peer to end its half of the call when closing."""
+"""Timeout for the peer to end its half of the gRPC call when the agent stream closes."""
 
 In = TypeVar("In")
 Out = TypeVar("Out")

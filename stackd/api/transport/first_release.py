@@ -29,7 +29,7 @@ def _without_request(definition: str) -> Callable[[Any], Any]:
 
 
 class FirstReleaseMethods:
-    """Base class of `Client` with one method for each RPC of the first release."""
+    """Base class of `Client` that keeps the client API of stackd's first release, with one method for each RPC."""
 
     version = _without_request("stackd.api.control.service:VERSION")
     status = _without_request("stackd.api.control.service:STATUS")

@@ -87,7 +87,7 @@ class LeaderForwarder:
         return response
 
     async def stream(self, method: AnyMethod, payload: bytes, caller: Caller) -> AsyncGenerator[bytes]:
-        """Forward a streaming call. Raises the same errors as `call`."""
+        """Forward a streaming call to the leader. Raises the leader's error, or Unavailable("manager.leader_lost")."""
         call = self._channel.unary_stream(method.path)(payload, metadata=_metadata(caller))
         try:
             async for item in call:

@@ -45,7 +45,7 @@ SERVE_SECONDS = 10.0
 """Time limit for one connection, from handshake to response. It cuts off clients that send very slowly."""
 
 REQUEST_TIMEOUT_SECONDS = 15.0
-"""A joining node's timeout for one response."""
+"""Time that a joining node waits for one response from a manager."""
 
 REDIRECTS_LIMIT = 3
 
@@ -156,7 +156,7 @@ class _Listener:
         self._handler = handler
         self._context = context
         self._serving: dict[asyncio.Task[Any], None] = {}
-        """The connection tasks, oldest first."""
+        """The asyncio tasks that serve open join connections, oldest first."""
 
     async def connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
@@ -213,7 +213,9 @@ async def join(address: str, token: JoinToken, request: JoinRequest) -> JoinResp
 
 
 async def renew_expired(address: str, roots: bytes, request: RenewalRequest) -> JoinResponse:
-    """Renew a node's expired certificate, verifying the manager with the known `roots`. Raises the same errors as `join`."""
+    """Renew a node's expired certificate, verifying the manager with the known CA `roots`. Raises
+    Unavailable("api.manager.unreachable") or the manager's error.
+    """
 
     async def known(_address: str) -> bytes:
         return roots

@@ -35,7 +35,9 @@ class LeaderRoute:
         self._retired: set[asyncio.Task[None]] = set()
 
     def leader(self) -> LeaderForwarder | None:
-        """Return the forwarder to the leader, or None if this manager is the leader. Propagates errors from `elsewhere`."""
+        """Return the forwarder to the leader, or None if this manager is the leader. Errors from looking up the leader's
+        address propagate.
+        """
         leader_address = self._leader_address()
         if leader_address is None:
             return None

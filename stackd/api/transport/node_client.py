@@ -74,7 +74,9 @@ async def call_manager(address: str, material: TlsMaterial, method: Unary[Q, A],
 
 
 async def stream(address: str, material: TlsMaterial, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
-    """Call a streaming method on the manager at `address` and yield its responses. Raises the same errors as a unary call."""
+    """Call a streaming method on the manager at `address` and yield its responses. Raises the manager's StackdError, or
+    Unavailable.
+    """
     async with secure_channel(address, material) as channel:
         call = channel.unary_stream(method.path)(codec.encode(request))
         try:

@@ -48,7 +48,7 @@ OPTIONS = (
 _INTERNAL = Failure(kind="error", code="api.internal", message="internal error; see the daemon's log for details")
 
 RouterLookup = Callable[[AnyMethod], RpcRouter]
-"""Function that returns the current router for a method. Raises Unavailable if there is none."""
+"""Function that returns the RPC router that currently serves a method. Raises Unavailable if there is none."""
 
 
 @asynccontextmanager

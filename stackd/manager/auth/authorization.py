@@ -34,7 +34,7 @@ MAX_STREAMS_PER_USER = 64
 
 
 class Authorizer:
-    """Authorizer of remote callers. Call `notice` with each applied entry."""
+    """Authorizes the RPCs of remote users and nodes. Call `notice` with each applied Raft log entry."""
 
     def __init__(self, view: Callable[[], View]) -> None:
         self._view = view
@@ -117,7 +117,7 @@ class Authorizer:
             ) from None
 
     def notice(self, changes: Changes) -> None:
-        """End the open streams whose caller lost permission in an applied entry."""
+        """End the open streams whose caller lost permission in an applied Raft log entry."""
         touched = any(isinstance(row, Node | User) for row in changes.puts)
         if not touched and not any(table in ("nodes", "users") for table, _ in changes.deletes):
             return
@@ -127,7 +127,9 @@ class Authorizer:
                 limit.reschedule(asyncio.get_running_loop().time())
 
     def _has_kept_access(self, caller: Caller, method: AnyMethod) -> bool:
-        """Return True if an open stream may continue. Its handler chose what to send by the role at its start."""
+        """Return True if the caller of an open stream still has access and the same role. The handler chose what to send by the
+        role at the start of the stream.
+        """
         try:
             self._check(caller, method)
         except Refused:
@@ -150,7 +152,7 @@ class Authorizer:
                     raise _denied(f"user {principal.name} does not exist", "run `stackd cluster ca user` to add the user")
                 if caller.generation not in (0, generation_of(user)):
                     message = f"this certificate or session was revoked when user {principal.name} was removed"
-                    raise _denied(message, "ask a cluster admin for a new one")
+                    raise _denied(message, "ask a cluster admin for a new certificate or session")
                 if method.nodes is not None:
                     raise _denied(f"only nodes may call {method.name}, and {principal.name} is not a node")
                 if not (role := self._effective_role(principal, caller.role)).allows(method.needs):

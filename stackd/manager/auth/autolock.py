@@ -31,7 +31,7 @@ class KeyFile(Protocol):
         ...
 
     def copy(self) -> bytes:
-        """Return the file's content for inclusion in a backup."""
+        """Return the key file's content for inclusion in a cluster backup."""
         ...
 
 
@@ -65,7 +65,7 @@ class Autolock:
         return self._sealer.seal(new_unlock_key().encode(), _LABEL)
 
     def notice(self, changes: Changes) -> None:
-        """Update the key file after an applied entry, unless later entries are still to be applied."""
+        """Update the key file after an applied Raft log entry, unless later entries are still to be applied."""
         self._is_stale = self._is_stale or any(isinstance(row, Cluster) for row in changes.puts)
         if self._is_stale and changes.index >= self._log_end() and self._view().cluster is not None:
             self._is_stale = False

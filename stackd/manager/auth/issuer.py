@@ -29,7 +29,7 @@ _SECRETS = b"join secrets"
 
 
 class _Secrets(Record):
-    """The join secrets in the form in which they are sealed."""
+    """The secrets of the worker and manager join tokens, in the form in which they are encrypted for storage."""
 
     worker: str
     manager: str
@@ -39,21 +39,23 @@ _decode_secrets = decoder(_Secrets).decode
 
 
 class Issuer:
-    """Signs certificates with the CA record that `row` returns. `sealer` is the cluster key's for `Purpose.AUTHORITY`."""
+    """Signs certificates with the CA record that `row` returns. `sealer` encrypts and decrypts the CA's secrets with the
+    cluster key.
+    """
 
     def __init__(self, row: Callable[[], CertificateAuthority | None], sealer: Sealer, clock: Clock) -> None:
         self._row = row
         self._sealer = sealer
         self._clock = clock
         self._signer: tuple[bytes, Signer] | None = None
-        """The last unsealed signer and its sealed key. Cached because unsealing costs more than signing."""
+        """The last decrypted CA signer and its encrypted key. Cached because decrypting costs more than signing."""
 
     @property
     def row(self) -> CertificateAuthority:
         """Return the CA record. Raises Refused("cluster.authority.missing") if the cluster has no CA yet."""
         row = self._row()
         if row is None:
-            hint = "run `stackd cluster init` on this node to create them"
+            hint = "run `stackd cluster init` on this node to create the cluster's certificates"
             raise Refused("cluster.authority.missing", "the cluster has no certificates yet", hint=hint)
         return row
 
@@ -83,15 +85,17 @@ class Issuer:
         return self._current_signer(row).issue(request, identity, self._clock.now(), row.certificate_life_ns)
 
     def issue_listener(self, request: bytes, node_id: NodeId, hosts: Sequence[str], life_ns: Duration) -> bytes:
-        """Issue a server certificate for a listener of this manager, valid for these addresses and names. Raises as
-        `issue_node`.
+        """Issue a server certificate for a listener of this manager, valid for these addresses and names. Raises StackdError
+        for a bad signing request or a missing root key.
         """
         row = self.row
         identity = NodeIdentity(node_id, Role.MANAGER, row.cluster)
         return self._current_signer(row).issue(request, identity, self._clock.now(), life_ns, hosts)
 
     def issue_user(self, request: bytes, name: str, role: UserRole, life_ns: Duration, generation: int = 0) -> bytes:
-        """Issue a client certificate for the user record of this `generation`. Raises as `issue_node`."""
+        """Issue a client certificate for the user record of this `generation`. Raises StackdError for a bad signing request or
+        a missing root key.
+        """
         row = self.row
         identity = UserIdentity(name, role, row.cluster, generation)
         return self._current_signer(row).issue(request, identity, self._clock.now(), life_ns)
@@ -99,13 +103,15 @@ class Issuer:
     # New values for the CA record.
 
     def with_new_token(self, role: Role) -> bytes:
-        """Return sealed join secrets with a new secret for `role`."""
+        """Return the encrypted join token secrets, with a new secret for `role`."""
         old = self._secrets(self.row)
         worker = new_secret() if role is Role.WORKER else old.worker
         return _seal_secrets(self._sealer, JoinSecrets(worker, new_secret() if role is Role.MANAGER else old.manager))
 
     def with_new_tokens(self) -> bytes:
-        """Return sealed join secrets with both secrets replaced. Tokens name the root, so they change with it."""
+        """Return new encrypted secrets for both join tokens. Tokens contain the root CA's digest, so they change with the
+        root.
+        """
         return _seal_secrets(self._sealer, _new_secrets())
 
     def rotation_to(self, root: bytes, key: bytes) -> RootRotation:
@@ -157,7 +163,7 @@ class Issuer:
 def new_authority(sealer: Sealer, cluster: str, now: Instant, *, root: bytes = b"", key: bytes = b"") -> CertificateAuthority:
     """Create the CA record that lets nodes join, from the given root and key (PEM) or from new ones.
 
-    Raises StackdError as `Signer.given` does.
+    Raises StackdError if the given root or key is unusable.
     """
     signer = _given_or_new(root, key, now)
     return CertificateAuthority(
@@ -172,7 +178,7 @@ def new_authority(sealer: Sealer, cluster: str, now: Instant, *, root: bytes = b
 
 
 def check_root(root: bytes, key: bytes, now: Instant) -> None:
-    """Validate a root certificate and its key (PEM) before any change is made. Raises as `new_authority` does."""
+    """Validate a root certificate and its key (PEM) before any change is made. Raises StackdError if they are unusable."""
     Signer.from_user_root(root, key, now)
 
 

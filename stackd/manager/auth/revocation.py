@@ -15,7 +15,9 @@ NO_GENERATION = -1
 
 
 def generation_of(user: User) -> int:
-    """Return the generation of a user record. Below feature level 6 none is stored, and the creation time serves as one."""
+    """Return the generation of a user record, which tells a re-added user from the removed one. Below cluster feature level 6
+    none is stored, and the creation time serves as one.
+    """
     return user.generation or user.created_at
 
 

@@ -136,7 +136,7 @@ class ClusterHandlers:
 
     @handles(cluster.ROTATE_TOKEN)
     async def rotate_token(self, request: cluster.JoinTokenRequest, caller: Caller) -> cluster.JoinTokenResponse:
-        """Replace a join token. Like `rotate_root`, raises Refused("cluster.authority.stale") on a concurrent change."""
+        """Replace a join token. Raises Refused("cluster.authority.stale") on a concurrent change to the CA."""
         secrets, version = self._issuer.with_new_token(request.role), self._issuer.row.version
         await self._execute(RotateToken(role=request.role, sealed_secrets=secrets, version=version, principal=caller.principal))
         return await self.join_token(request, caller)
@@ -208,7 +208,9 @@ class ClusterHandlers:
 
     @handles(cluster.BECOME_MANAGER)
     async def become_manager(self, request: cluster.BecomeManagerRequest, caller: Caller) -> cluster.BecomeManagerResponse:
-        """Add the calling node to Raft before it starts its member. Until then it is a learner and does not affect quorum."""
+        """Add the calling node to Raft before it starts its Raft member. Until then it is a learner and does not affect
+        quorum.
+        """
         node_id, address = _calling_node(caller), ManagerAddress.parse(request.address)
         membership = await self._consensus.add(node_id, address.consensus)
         return cluster.BecomeManagerResponse(
@@ -230,7 +232,7 @@ class ClusterHandlers:
 
     @handles(cluster.NAME_SOURCE)
     async def name_source(self, request: cluster.NameSourceRequest, caller: Caller) -> Empty:
-        """Add or update the source that was given to `stackd up` on the calling node."""
+        """Add or update the git or directory source that was given to `stackd up` on the calling node."""
         kind = SourceKind(request.kind)
         source = Source(
             name=request.name,

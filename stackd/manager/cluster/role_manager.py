@@ -27,7 +27,8 @@ MEMBER_POLL_SECONDS = 1.0
 
 
 class RoleManager:
-    """Reconciler that stores the members' status and common feature level, and makes at most one membership change per pass.
+    """Reconciler that stores the Raft members' status and common feature level, and makes at most one membership change per
+    pass.
 
     Runs only on the leader.
     """
@@ -39,7 +40,9 @@ class RoleManager:
         self._managers = managers
 
     async def reconcile(self) -> None:
-        """Run one pass. Raises Raft's errors; the next pass retries."""
+        """Run one pass that reconciles Raft membership with the nodes' desired roles. Raises Raft's errors; the next pass
+        retries.
+        """
         members = await self._consensus.members()
         await self._report(members)
         await self._raise_feature_level()

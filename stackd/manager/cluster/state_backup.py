@@ -16,7 +16,9 @@ from stackd.raft.sealing import Sealer
 
 
 class StateBackupReader:
-    """Reader of cluster state backups. `sealer` is the cluster key's for `Purpose.BACKUP`; `key_file` returns the key file."""
+    """Produces backups of the cluster state. `sealer` encrypts them with the cluster key, and `key_file` returns this manager's
+    key file.
+    """
 
     def __init__(self, writer: Writer, consensus: Cluster, sealer: Sealer, key_file: Callable[[], bytes]) -> None:
         self._writer = writer

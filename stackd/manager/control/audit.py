@@ -1,4 +1,4 @@
-"""Audit events as the Control service reads and requests them."""
+"""Selection of the events that a client requests, and the audit records of manual syncs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def requested_events(view: View, request: EventsRequest, after: int) -> list[Eve
 
 
 def sync_actions(view: View, request: SyncRequest, principal: Principal) -> list[RecordAction]:
-    """Return the audit records of a sync, one per source, because the resulting deployment names only the source.
+    """Return the audit records of a manual sync, one per git source, because the resulting deployment names only the source.
 
     A request that only looks for new commits, such as a webhook's, does what polling would do and is not recorded.
     """

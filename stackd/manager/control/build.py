@@ -59,7 +59,8 @@ class Control(DaemonHandlers):
         have_contents: HaveContents = _no_contents,
         tags: TagResolver | None = None,
     ) -> None:
-        """`node_idle` waits until the local agent has removed all tasks, and `stop` shuts the daemon down.
+        """Create the Control service's handlers. `node_idle` waits until the local agent has removed all tasks, and `stop`
+        shuts the daemon down.
 
         `off_loop` runs a blocking function in a thread; the simulator, which has no threads, calls it directly. `tags` resolves
         image tags to digests.

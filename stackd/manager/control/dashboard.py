@@ -43,7 +43,7 @@ PAUSE_RATIO = 24
 """Ratio of pause to refresh time, which bounds the share of the event loop that the dashboard uses."""
 
 MAX_AGE_SECONDS = 10.0
-"""Maximum age of data that is not in the log, such as the time of a source's last poll."""
+"""Maximum age of dashboard data that is not in the Raft log, such as the time of a git source's last poll."""
 
 KEEPALIVE_SECONDS = 15.0
 """Keepalive interval, which lets the dashboard detect a lost connection."""
@@ -74,10 +74,10 @@ class DashboardHandlers:
         self._refreshed_at = self._paused_until = 0.0
         self._lock = asyncio.Lock()
         self._deltas: dict[int, bytes] = {}
-        """Encoded deltas to the current snapshot, by the `id()` of the previous snapshot."""
+        """Encoded deltas to the current dashboard snapshot, by the `id()` of the previous snapshot."""
         self._tasks: dict[TaskId, Task] = {}
         self._dirty_tasks: set[TaskId] | None = None
-        """Tasks changed since the last refresh, or None if all tasks must be refreshed."""
+        """Tasks changed since the last dashboard refresh, or None if all tasks must be refreshed."""
         self._services: dict[str, _CachedService] = {}
         self._nodes: dict[str, _CachedNode] = {}
         writer.listen(self._notice)
@@ -104,7 +104,7 @@ class DashboardHandlers:
             seen = shown
 
     async def _next_snapshot(self, seen: DashboardSnapshot) -> DashboardSnapshot:
-        """Wait for a snapshot other than `seen`. Return the current snapshot if nothing changes within the keepalive
+        """Wait for a dashboard snapshot other than `seen`. Return the current one if nothing changes within the keepalive
         interval.
         """
         time = asyncio.get_running_loop().time
@@ -121,7 +121,7 @@ class DashboardHandlers:
         return self._snapshot
 
     async def _refresh_if_stale(self, seen: DashboardSnapshot) -> None:
-        """Refresh the snapshot, unless another viewer has done so since `seen` or nothing can have changed."""
+        """Refresh the dashboard snapshot, unless another viewer has done so since `seen` or nothing can have changed."""
         time = asyncio.get_running_loop().time
         async with self._lock:
             is_present = self._index == self._writer.applied.index and time() < self._refreshed_at + MAX_AGE_SECONDS
@@ -189,8 +189,8 @@ class DashboardHandlers:
         return sorted(stale)
 
     def _refresh_services(self, view: View, touched: set[str]) -> None:
-        """Refresh the service views. A healthy service changes only with its rows or a node; an unhealthy one also with
-        time.
+        """Refresh the dashboard's service views. A healthy service's view changes only with its stored records or a node; an
+        unhealthy one's also with time.
         """
         nodes_unchanged = len(self._nodes) == len(view.nodes) and all(
             view.nodes.get(known.node.id) is known.node and view.node_statuses.get(known.node.id) is known.status

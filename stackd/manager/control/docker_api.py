@@ -41,7 +41,9 @@ class DockerApiHandlers:
     """RPC handlers for forwarded Docker API requests. `node_id` is this manager's node."""
 
     def __init__(self, writer: Writer, node_id: NodeId, command: Execute, objects: ObjectHandlers, tags: TagResolver) -> None:
-        """`command` submits inputs, `objects` creates configs and secrets, and `tags` resolves image tags."""
+        """Create the Docker API handlers. `command` submits state changes, `objects` creates configs and secrets, and `tags`
+        resolves image tags.
+        """
         self._writer = writer
         self._node_id = node_id
         self._command = command

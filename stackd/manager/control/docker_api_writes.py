@@ -1,4 +1,4 @@
-"""Translation of Docker API write requests into inputs of the writer loop."""
+"""Translation of Docker API write requests into commands that change the cluster state."""
 
 from __future__ import annotations
 
@@ -61,7 +61,9 @@ NO_LOGIN = "this client's registry credentials are not stored: run `stackd regis
 
 
 class DockerWrites:
-    """Router for Docker API writes. `command` submits inputs, `objects` creates configs and secrets, `tags` resolves tags."""
+    """Router for Docker API writes. `command` submits state changes, `objects` creates configs and secrets, and `tags` resolves
+    image tags.
+    """
 
     def __init__(self, view: Callable[[], View], command: Execute, objects: ObjectHandlers, tags: TagResolver) -> None:
         self._get_view = view
@@ -224,7 +226,7 @@ class DockerWrites:
 
 
 def _changes(view: View, service: Service, sent: ParsedService, caller: Caller, *, override: bool) -> list[Input]:
-    """Return the inputs that apply the client's spec to the service. Raises HttpError."""
+    """Return the commands that apply the Docker client's spec to the service. Raises HttpError."""
     current, row = service.submitted, view.specs.get(service.submitted.spec)
     if row is None:
         raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")
@@ -260,7 +262,9 @@ def _validate(sent: ParsedService, shown: ParsedService | None = None) -> None:
 
 @contextmanager
 def _as_bad_request() -> Iterator[None]:
-    """Convert a Refusal to Refused. Running admission's checks first keeps the content of a bad request from being staged."""
+    """Convert a validation `Refusal` to a Refused error. Validating first keeps the content of a bad request out of the Raft
+    log.
+    """
     try:
         yield
     except Refusal as refusal:

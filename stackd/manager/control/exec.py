@@ -26,7 +26,7 @@ from stackd.manager.dispatcher.session import SessionLookup
 
 
 class ExecHandlers:
-    """RPC handlers that run commands in tasks. `command` submits inputs to the writer."""
+    """RPC handlers that run commands in tasks. `command` submits their audit events to the writer loop."""
 
     def __init__(self, view: Callable[[], View], command: Execute, session_of: SessionLookup) -> None:
         self._get_view = view

@@ -72,7 +72,9 @@ class _LogFollower:
         await self.blocks.put(None)
 
     async def _watch_tasks(self, group: asyncio.TaskGroup, find: FindTasks, moved: Callable[[], Awaitable[None]]) -> str:
-        """Start a reader for each task until no more can follow. Return the reason for ending, or "" if all completed."""
+        """Start a log reader for each task until no task can write more. Return the reason for ending, or "" if all tasks
+        completed.
+        """
         known: set[TaskId] = set()
         request = self._request
         while True:

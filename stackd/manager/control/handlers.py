@@ -18,21 +18,22 @@ from stackd.manager.core.writer import Writer
 
 
 class SourceControl(Protocol):
-    """Interface to this manager's source pollers, as the RPC handlers use it."""
+    """Interface through which RPC handlers control this manager's polling of git and directory sources."""
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
-        """Poll a source ("" for all) and submit its stacks. With `insist`, submit them even if they are unchanged.
+        """Poll a git or directory source ("" for all) and submit its stacks. With `insist`, submit them even if they are
+        unchanged.
 
         Raises NotFound, or the source's own error.
         """
         ...
 
     def last_polls(self) -> Mapping[str, Instant]:
-        """Return the time of this manager's last poll of each source."""
+        """Return the time of this manager's last poll of each git or directory source."""
         ...
 
     async def stop_sources(self) -> None:
-        """Stop polling all sources, before the stacks are taken down."""
+        """Stop polling all git and directory sources, before the stacks are taken down."""
         ...
 
 
@@ -80,7 +81,7 @@ class DaemonHandlers:
 
     @handles(service.DOWN)
     async def down(self, request: service.DownRequest, caller: Caller) -> AsyncIterator[service.DownProgress]:
-        """Stop polling sources, remove all stacks, wait until no task is left, and shut the daemon down."""
+        """Stop polling git and directory sources, remove all stacks, wait until no task is left, and shut the daemon down."""
         await self._sources.stop_sources()
         if request.remove:
             async for progress in self._remove_everything(caller):

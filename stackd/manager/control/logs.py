@@ -110,7 +110,7 @@ async def _lines(
 
 
 async def _next(blocks: AsyncGenerator[Sequence[LogLine], None]) -> Sequence[LogLine] | None:
-    """Return the next block, or None at the end. Raises Unavailable if the node does not send it in time."""
+    """Return the next block of log lines, or None at the end. Raises Unavailable if the node does not send it in time."""
     try:
         async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
             return await anext(blocks, None)

@@ -25,7 +25,7 @@ from stackd.net.overlay.load_balancer import LocalTaskStatus, vip_backends, with
 MAX_ADDRESSES_SHOWN = 3
 
 RECHECK_SECONDS = 1.0
-"""Delay before faults are checked again. Tasks that are starting or stopping cause transient faults."""
+"""Delay before a node's network faults are checked again. Tasks that are starting or stopping cause transient faults."""
 
 
 class NetworkHandlers:

@@ -151,7 +151,7 @@ class ObjectHandlers:
 
 
 def _check_size(kind: ExternalKind, data: bytes, limit: int) -> None:
-    """Refuse content that is empty or too large (semantics 26)."""
+    """Refuse config or secret content that is empty or too large (semantics 26)."""
     if not 0 < len(data) <= limit:
         raise Refused("object.size", f"a {kind} must be 1 to {limit} bytes long, not {len(data)}")
 

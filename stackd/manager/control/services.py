@@ -163,7 +163,9 @@ class ServiceHandlers:
         return await self._change(name, PauseService(name=name, principal=caller.principal, resume=request.resume))
 
     async def _change(self, name: str, *inputs: Input) -> ServiceView:
-        """Submit a command, preceded by any staged content, and return the updated service."""
+        """Submit a command that changes a service, preceded by any new spec that it refers to, and return the updated
+        service.
+        """
         await self._writer.execute(*inputs)
         return self._show.service(find_service(self._view, name))
 

@@ -63,7 +63,7 @@ class StatusHandlers:
         return self.current()
 
     def current(self, troubles: views.Troubles | None = None) -> StatusView:
-        """Return the cluster's status. If it cannot be built, return one that has only the faults."""
+        """Return the cluster's status. If building it raises, return a status that lists only the manager's internal errors."""
 
         def only_faults(_error: str) -> StatusView:
             problems = tuple(self._show.fault_problems())

@@ -26,7 +26,9 @@ class SwarmMigrationHandlers:
 
     @handles(SWARM)
     async def swarm(self, request: SwarmRequest, caller: Caller) -> SwarmViews:
-        """Run a step on each ready node that supports migration. Raises the first error after all nodes have responded."""
+        """Run a Swarm migration step on each ready node that supports it. Raises the first error after all nodes have
+        responded.
+        """
         nodes = [
             status.id
             for status in self._get_view().node_statuses.values()

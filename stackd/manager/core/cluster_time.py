@@ -27,7 +27,9 @@ TOLERANCE = Duration(50 * MILLISECOND)
 """Offset below which cluster time does not catch up with the wall clock. Synchronized clocks are rarely much closer."""
 
 IsFencing = Callable[[Instant], bool]
-"""Returns True if a fence is pending at the given cluster time. It scans all tasks, so it is called only when needed."""
+"""Returns True if, at the given cluster time, an unreachable task is still being waited for to stop (fencing). It scans all
+tasks, so it is called only when needed.
+"""
 
 
 class ClusterTime:
@@ -41,11 +43,11 @@ class ClusterTime:
         self._is_catching_up = False
 
     def observe(self, latest: Instant) -> None:
-        """Set cluster time to the timestamp of an entry just received from another leader, ignoring network delay."""
+        """Set cluster time to the timestamp of a Raft log entry just received from another leader, ignoring network delay."""
         self._last, self._last_at, self._has_base = latest, self._clock.elapsed(), True
 
     def now(self, latest: Instant, is_fencing: IsFencing) -> Instant:
-        """Return the timestamp for the next entry. `latest` is the timestamp of the latest entry."""
+        """Return the timestamp for the next Raft log entry. `latest` is the timestamp of the latest entry."""
         at = self._clock.elapsed()
         if latest > self._last:
             self._last, self._last_at = latest, at

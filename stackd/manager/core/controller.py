@@ -21,7 +21,9 @@ from stackd.util.retry import Backoff, wait_event
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1.0
-"""Delay after a failed pass. It doubles with each further failure, up to the controller's interval or `MAX_RETRY_SECONDS`."""
+"""Delay after a failed reconcile pass. It doubles with each further failure, up to the controller's interval or
+`MAX_RETRY_SECONDS`.
+"""
 
 MAX_RETRY_SECONDS = 60.0
 
@@ -42,7 +44,7 @@ class Controller:
         self.name = name
         self.reconcile = reconcile
         self.last_error: Exception | None = None
-        """The most recent exception of a pass or job. A later successful pass does not clear it."""
+        """The most recent exception of a reconcile pass or background job. A later successful pass does not clear it."""
         self.jobs: dict[str, asyncio.Task[None]] = {}
         """The running background jobs, by key."""
         self._watches = watches
@@ -73,11 +75,11 @@ class Controller:
                     await asyncio.sleep(backoff.next_delay())
 
     def wake(self) -> None:
-        """Request another pass."""
+        """Request another reconcile pass."""
         self._due.set()
 
     def notice(self, changes: Changes) -> None:
-        """Request another pass if an applied entry changed a watched row."""
+        """Request another reconcile pass if an applied Raft log entry changed a record that this controller watches."""
         if any(isinstance(row, self._watches) for row in changes.puts) or any(
             table in self._tables for table, _ in changes.deletes
         ):

@@ -24,17 +24,19 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 FAULTS_MAX = 1_000
-"""Maximum number of faults that are kept. A further one replaces the one that has not recurred for the longest time."""
+"""Maximum number of internal errors that are kept. A further one replaces the one that has not recurred for the longest
+time.
+"""
 
 EXPIRY_NS = 15 * MINUTE
-"""Time after its last occurrence at which a fault without a row ends."""
+"""Time after its last occurrence at which an internal error is forgotten, if it concerns no stored record."""
 
 RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 60.0
 """First and longest delay before failed background work is started again."""
 
 
 class Work(NamedTuple):
-    """A unit of work that fails alone.
+    """A unit of the manager's work whose failure is isolated from all other work.
 
     `area` is the metric label. `action` completes the sentence "failed to ...". `subject` is the name of the affected object,
     and `row` is its type and key if it is stored.
@@ -48,7 +50,7 @@ class Work(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """The latest error of some work, with the times of the first and the latest failure."""
+    """The latest internal error of a unit of work, with the times of the first and the latest failure."""
 
     work: Work
     error: str
@@ -57,7 +59,8 @@ class Fault:
 
 
 class FaultLog:
-    """The current faults of one manager. `count` is called with the area of each failure.
+    """The unexpected exceptions that one manager has caught and that are still active. `count` is called with the area of each
+    failure.
 
     With `strict`, exceptions are raised instead of contained, so that a simulation fails on them.
     """
@@ -89,12 +92,14 @@ class FaultLog:
         return text
 
     def clear(self, work: Work) -> None:
-        """End the fault of work that has succeeded, if it had one."""
+        """Forget the recorded internal error, if any, of work that has now succeeded."""
         if self._faults:
             self._faults.pop(work, None)
 
     def attempt(self, work: Work, compute: Callable[[], T], instead: Callable[[str], T]) -> T:
-        """Return the result of `compute`. If it raises, record the fault and return `instead` of the error's description."""
+        """Return the result of `compute`. If it raises, record the error and return the fallback that `instead` builds from its
+        description.
+        """
         try:
             result = compute()
         except Exception as error:
@@ -118,7 +123,7 @@ class FaultLog:
             await asyncio.sleep(backoff.next_delay())
 
     def current(self, view: View) -> list[Fault]:
-        """Return the faults that have not ended."""
+        """Return the recorded internal errors that are still active."""
         self._faults = {work: fault for work, fault in self._faults.items() if self._is_current(view, fault)}
         return list(self._faults.values())
 

@@ -17,20 +17,22 @@ from stackd.engine.admit.inputs import OBSERVATIONS, Input, Reply
 from stackd.util.retry import wait_event
 
 INBOX_LIMIT = 10_000
-"""Maximum number of queued submissions. Further submitters must retry, so that a flood cannot exhaust memory."""
+"""Maximum number of submissions queued for the writer loop. Further submitters must retry, so that a flood cannot exhaust
+memory.
+"""
 
 BATCH_LIMIT = 400
-"""Maximum number of submissions per batch, which bounds how long one decision blocks the event loop."""
+"""Maximum number of submissions per batch of the writer loop, which bounds how long one batch blocks the event loop."""
 
 BATCH_BYTES = 300 * 1024
-"""Maximum encoded size of a batch. It leaves room for the engine's changes in a 1 MiB entry. A larger submission is decided
-alone.
+"""Maximum encoded size of a batch of submissions. It leaves room for the resulting state changes in a 1 MiB Raft log entry. A
+larger submission is processed alone.
 """
 
 
 @dataclass(slots=True)
 class Submission:
-    """A submission: inputs that are decided in order in one step, and the future for their replies."""
+    """Commands or reports that the writer loop processes together and in order, and the future for their replies."""
 
     inputs: tuple[Input, ...]
     future: asyncio.Future[tuple[Reply, ...]] | None = None
@@ -41,7 +43,9 @@ class Submission:
 
     @property
     def is_observation(self) -> bool:
-        """Return True if the inputs are reports rather than commands. A report remains valid after a failed write."""
+        """Return True if the submission has status reports rather than commands. A report remains valid after a failed Raft log
+        write.
+        """
         return all(isinstance(one, OBSERVATIONS) for one in self.inputs)
 
     def reply(self, replies: Sequence[Reply]) -> None:
@@ -95,7 +99,7 @@ class Inbox:
         return batch
 
     def fail_commands(self, error: StackdError) -> None:
-        """Remove the queued commands and fail them with `error`. Observations stay queued in order."""
+        """Remove the queued commands and fail them with `error`. Status reports and timers stay queued in order."""
         commands = [submission for submission in self._waiting if not submission.is_observation]
         self._waiting = deque(submission for submission in self._waiting if submission.is_observation)
         fail(commands, error)

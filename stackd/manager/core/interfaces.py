@@ -17,7 +17,7 @@ Submit = Callable[[Input], Awaitable[Reply]]
 
 
 Execute = Callable[..., Awaitable[None]]
-"""Submits inputs to the writer in order. Raises Refused or NotFound if one of them is rejected."""
+"""Submits commands to the writer loop in order. Raises Refused or NotFound if one of them is rejected."""
 
 
 OpenBlob = Callable[[bytes, BlobDigest], bytes]
@@ -25,7 +25,7 @@ OpenBlob = Callable[[bytes, BlobDigest], bytes]
 
 
 class SecretSealer(Protocol):
-    """The cluster key operations needed to store a secret."""
+    """Interface to the cluster key for hashing and encrypting a secret before it is stored."""
 
     def secret_digest(self, data: bytes) -> BlobDigest: ...
 
@@ -33,7 +33,7 @@ class SecretSealer(Protocol):
 
 
 class BlobSealer(SecretSealer, Protocol):
-    """The cluster key operations needed to seal and unseal stored data."""
+    """Interface to the cluster key for encrypting and decrypting stored data."""
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 

@@ -1,4 +1,4 @@
-"""Conversion of the writer's replies into API errors."""
+"""Conversion of the writer loop's replies to rejected commands into API errors."""
 
 from __future__ import annotations
 

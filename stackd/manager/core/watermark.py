@@ -16,7 +16,7 @@ class Watermark:
         self._moved = asyncio.Event()
 
     def advance(self, index: int) -> None:
-        """Set the index and wake all waiters."""
+        """Set the watermark's index and wake all coroutines that wait on it."""
         self.index = index
         self._moved.set()
         self._moved = asyncio.Event()

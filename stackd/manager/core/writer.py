@@ -37,7 +37,7 @@ from stackd.raft.entry import StorageFailed
 log = logging.getLogger(__name__)
 
 STORAGE_RETRY_SECONDS = 1.0
-"""Delay before observations are decided again after a failed log write, for example on a full disk."""
+"""Delay before status reports and timers are processed again after a failed Raft log write, for example on a full disk."""
 
 Listener = Callable[[Changes], None]
 
@@ -50,15 +50,15 @@ class Meter(Protocol):
     """Receiver of the manager's metrics. Methods must be fast and must not raise. Times are in seconds."""
 
     def stepped(self, seconds: float, inputs: int) -> None:
-        """Record the duration and the number of inputs of an engine step."""
+        """Record how long the orchestration engine took for one batch, and the batch's size."""
         ...
 
     def committed(self, seconds: float) -> None:
-        """Record the time taken to store and apply an entry."""
+        """Record the time taken to store and apply a Raft log entry."""
         ...
 
     def not_stored(self, code: str) -> None:
-        """Count a decision that could not be stored."""
+        """Count a state change that could not be written to the Raft log."""
         ...
 
     def controller_failed(self, controller: str) -> None:
@@ -71,7 +71,8 @@ class Meter(Protocol):
 
 
 class Writer:
-    """Owner of the store. `run` applies committed entries and, on the leader, decides on inputs.
+    """The only writer of the replicated state. `run` applies committed Raft log entries and, on the leader, turns commands and
+    reports into new ones.
 
     `decide` is `engine.step`, or an instrumented wrapper of it.
     """
@@ -89,8 +90,9 @@ class Writer:
         follows: Callable[[], bool] = lambda: False,
         strict: bool = False,
     ) -> None:
-        """`cluster_id` is the ID for a new cluster ("" generates one). `follows` returns True while this member is in contact
-        with another member that is the leader. `strict` raises unexpected exceptions instead of containing them.
+        """Create the writer loop. `cluster_id` is the ID for a new cluster ("" generates one). `follows` returns True while
+        this member is in contact with another member that is the leader. `strict` raises unexpected exceptions instead of
+        containing them.
         """
         self.faults = FaultLog(clock.now, meter.fault_contained if meter is not None else lambda _area: None, strict=strict)
         self.store = store
@@ -119,7 +121,7 @@ class Writer:
         return len(self._inbox)
 
     def listen(self, listener: Listener) -> None:
-        """Call `listener` with the changes of each applied entry, in order, on the event loop.
+        """Call `listener` with the changes of each applied Raft log entry, in order, on the event loop.
 
         A listener must be fast. Its exception is recorded as a fault, and it is called again with the next entry. One that
         cannot afford to miss an entry must catch the exception and rebuild its state from the view.
@@ -127,7 +129,7 @@ class Writer:
         self._listeners.append(listener)
 
     async def wait_ready(self) -> None:
-        """Wait until this member is the leader and has completed its first full pass."""
+        """Wait until this manager is the leader and has reconciled the whole cluster state once."""
         await self._ready.wait()
 
     @property
@@ -136,7 +138,7 @@ class Writer:
         return self._leading
 
     async def submit(self, command: Input) -> Reply:
-        """Submit one input and return its reply once the result is durable and applied.
+        """Submit one command or report and return its reply once the result is durable and applied.
 
         Raises Unavailable, NotLeader or StorageFailed if nothing changed, or OutcomeUnknown if the state may have changed.
         """
@@ -144,12 +146,12 @@ class Writer:
         return reply
 
     async def execute(self, *inputs: Input) -> None:
-        """Submit inputs to be decided in one step. Raises NotFound or Refused if one of them is rejected."""
+        """Submit commands to the writer loop as one ordered batch. Raises NotFound or Refused if one of them is rejected."""
         for reply in await self.submit_all(inputs):
             accepted(reply)
 
     async def submit_all(self, inputs: Sequence[Input]) -> tuple[Reply, ...]:
-        """Like `submit`, for several inputs that are decided in order in one step."""
+        """Submit several commands or reports to the writer loop as one ordered batch, and return their replies."""
         if not self._leading:
             await self._consensus.read_barrier()  # may raise a more specific storage error
             raise NotLeader
@@ -164,7 +166,9 @@ class Writer:
         return await future
 
     async def run(self) -> None:
-        """Apply entries and decide on inputs until cancelled. A log error propagates, because the daemon cannot continue."""
+        """Apply Raft log entries and process commands and reports until cancelled. A log error propagates, because the daemon
+        cannot continue.
+        """
         async with asyncio.TaskGroup() as group:
             group.create_task(self._apply_committed(group), name="apply")
             group.create_task(self._follow_leadership(group), name="follow leadership")
@@ -210,7 +214,7 @@ class Writer:
     # Deciding as the leader.
 
     async def _follow_leadership(self, group: asyncio.TaskGroup) -> None:
-        """Run the decision loop while this member is the leader, and cancel it as soon as leadership ends."""
+        """Process commands and reports while this manager is the leader, and stop as soon as leadership ends."""
         current: asyncio.Task[None] | None = None
         async for change in self._consensus.leadership():
             if current is not None:
@@ -219,7 +223,9 @@ class Writer:
             current = group.create_task(self._lead(change.term), name="lead") if change.is_leader else None
 
     async def _lead(self, term: int) -> None:
-        """Decide on batches during `term`, starting with a full pass once all earlier entries are applied."""
+        """Process batches of commands and reports as the leader of `term`. Start by reconciling the whole state, once all
+        earlier log entries are applied.
+        """
         try:
             await self.applied.wait_for(await self._consensus.read_barrier())
             self._timers.clear()
@@ -237,7 +243,9 @@ class Writer:
             self._inbox.fail_all(NotLeader())
 
     async def _next_batch(self) -> tuple[list[Submission], Instant]:
-        """Wait for an input or timer. Return the next batch, including all due timers, and the current cluster time."""
+        """Wait for a command, report or timer. Return the next batch, including all due timers, and the current cluster
+        time.
+        """
         while True:
             now = self._now()
             if due := self._timers.take_due(now):
@@ -251,7 +259,9 @@ class Writer:
         return self._time.now(self.view.now, lambda now: is_fencing(self.view, now))
 
     async def _decide(self, batch: list[Submission], now: Instant, term: int) -> None:
-        """Decide on a batch, store the decision and reply. No submitter is left waiting, whatever the outcome."""
+        """Compute the state changes for a batch, commit them to the Raft log and reply. No submitter is left waiting, whatever
+        the outcome.
+        """
         inputs = [one for pending in batch for one in pending.inputs]
         try:
             decision = self._decision_on(inputs, now)
@@ -270,7 +280,9 @@ class Writer:
         _send_replies(batch, decision.replies)
 
     def _decision_on(self, inputs: Sequence[Input], now: Instant) -> Decision:
-        """Run the engine on the inputs. An exception that escapes the engine fails the offending input, but not the loop."""
+        """Run the orchestration engine on a batch. An exception that escapes the engine fails the offending command or report,
+        but not the writer loop.
+        """
         began = _loop_time()
         try:
             return self._decide_on(self.store.view, inputs, now, self._entropy)
@@ -281,11 +293,11 @@ class Writer:
                 self._meter.stepped(_loop_time() - began, len(inputs))
 
     def _request_fault(self, error: Exception | str) -> StackdError:
-        """Record a fault that fails a request, and return the error for its submitter."""
+        """Record an internal error that fails a request, and return the error for its submitter."""
         return StackdError(FAULT, f"internal error while processing the request: {self.faults.record(_REQUEST, error)}")
 
     def _record_faults(self, decision: Decision) -> None:
-        """Record the errors that the engine has contained."""
+        """Record the unexpected exceptions that the orchestration engine caught and isolated."""
         for stage, error in decision.faults:
             self.faults.record(Work("engine", f'run the engine stage "{stage}"', "cluster"), error)
         for reply in decision.replies:
@@ -319,12 +331,12 @@ class Writer:
             self._meter.committed(_loop_time() - began)
 
     async def _append(self, data: bytes, term: int) -> None:
-        """Propose an entry and wait until it is durable and applied."""
+        """Propose a Raft log entry and wait until it is durable and applied."""
         await self.applied.wait_for(await self._consensus.propose(data, term))
 
     async def _handle_failed_commit(self, batch: list[Submission], now: Instant, term: int, error: StackdError) -> None:
-        """Handle a failed commit. After a permanent error, isolate the offending input. Otherwise fail the commands, and retry
-        the observations after a delay.
+        """Handle a failed Raft commit. After a permanent error, isolate the offending submission. Otherwise fail the commands,
+        and retry the status reports and timers after a delay.
         """
         log.error("failed to store a decision: inputs=%d error=%s", len(batch), error)
         if self._meter is not None:
@@ -343,7 +355,9 @@ class Writer:
             await self._commit_barrier(term)
 
     async def _decide_separately(self, batch: list[Submission], now: Instant, term: int, error: StackdError) -> None:
-        """Decide on each submission separately, so that a bad one (such as an oversized entry) does not fail the others."""
+        """Process each submission of a batch separately, so that a bad one (such as an oversized one) does not fail the
+        others.
+        """
         if len(batch) == 1:
             fail(batch, error)
             return
@@ -355,7 +369,8 @@ class Writer:
                 raise
 
     async def _commit_barrier(self, term: int) -> None:
-        """Commit an empty entry as a barrier, so that no earlier proposal can be applied during a later decision.
+        """Commit an empty Raft log entry as a barrier, so that no earlier proposal can be applied while a later batch is
+        computed.
 
         Raises NotLeader.
         """

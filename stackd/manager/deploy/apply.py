@@ -40,7 +40,7 @@ class DeployHandlers:
         self._off_loop = off_loop
         self._tags = tags
         self._planning = asyncio.Lock()
-        """Serializes plans, because each one occupies a thread and competes for the GIL."""
+        """Lock that runs deployment plans one at a time, because each one occupies a thread and competes for the GIL."""
 
     @property
     def _view(self) -> View:
@@ -96,8 +96,8 @@ class DeployHandlers:
 
     @handles(PLAN)
     async def plan(self, request: PlanRequest, caller: Caller) -> PlanView:
-        """Preview a deployment. A stack that a source owns is planned as the source's next revision, as if it were
-        committed.
+        """Preview a deployment. A stack that a git source owns is planned as if the new version were committed to that
+        source.
         """
         owners = [self._planned_owner(stack, file) for stack, file in zip(request.stacks, request.files, strict=True)]
         prepared = self._tags.pin_known(self._prepare(request.stacks, owners))

@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 
 DOCKER = "docker"
 LEVEL = 4
-"""Feature level at which managers start to store image digests."""
+"""Cluster feature level at which managers start to store image digests."""
 
 REGISTRY_TIMEOUT_SECONDS = 4.0
 """Maximum time that a deployment waits for registries. A nearby registry responds in about 0.1 s."""
@@ -59,11 +59,13 @@ class TagResolver:
     # Pinning digests at deployment
 
     def pin_known(self, prepared: PreparedStacks) -> PreparedStacks:
-        """Pin the existing digests of unchanged services, without contacting a registry."""
+        """Pin unchanged services to the image digests that they already have, without contacting a registry."""
         return _with_digests(prepared, self._unchanged_digests(prepared))
 
     async def pin_all(self, prepared: PreparedStacks) -> PreparedStacks:
-        """Pin the existing digests of unchanged services, and resolve the tags of new and changed services."""
+        """Pin unchanged services to the image digests that they already have, and resolve the image tags of new and changed
+        services.
+        """
         view, kept = self._get_view(), self._unchanged_digests(prepared)
         specs = {row.digest: row.spec for row in prepared.specs}
         unresolved = {
@@ -96,7 +98,7 @@ class TagResolver:
         return with_digest(spec, await self.digest_for_spec(spec))
 
     def _unchanged_digests(self, prepared: PreparedStacks) -> dict[tuple[str, str], str]:
-        """Return the stored digest, possibly "", of each unchanged service, by stack and service name."""
+        """Return the stored image digest, possibly "", of each unchanged service, by stack and service name."""
         view = self._get_view()
         specs = {row.digest: row.spec for row in prepared.specs}
         kept = {}
@@ -187,7 +189,7 @@ def with_digest(spec: TaskSpec, digest: str) -> TaskSpec:
 
 
 def _with_digests(prepared: PreparedStacks, digests: Mapping[tuple[str, str], str]) -> PreparedStacks:
-    """Return the stacks with these digests pinned, or `prepared` itself if there are none. Keys are (stack, service)."""
+    """Return the stacks with these image digests pinned, or `prepared` itself if there are none. Keys are (stack, service)."""
     if not any(digests.values()):
         return prepared
     specs: dict[SpecDigest, SpecRow] = {row.digest: row for row in prepared.specs}

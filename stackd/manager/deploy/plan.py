@@ -1,4 +1,4 @@
-"""Conversion of a deployment forecast into the output of `stackd plan`."""
+"""Conversion of a simulated deployment into the output of `stackd plan`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from stackd.spec.redact import redact_values
 from stackd.spec.stack import CONTAINER
 
 MAX_STEPS_SHOWN = 500
-"""Maximum number of steps shown per service. A longer list adds no useful information."""
+"""Maximum number of rollout steps that a plan shows per service. A longer list adds no useful information."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +140,7 @@ def _lowest(before: View, result: Forecast, service: Service) -> int:
 
 
 def _blocked(result: Forecast, service: Service) -> str:
-    """Return the reason why the service has not converged at the end of the forecast, or ""."""
+    """Return the reason why the service has not converged at the end of the simulated rollout, or ""."""
     _, converged, message = service_health(result.view, service)
     if converged:
         return ""
@@ -191,7 +191,7 @@ def _step(after: View, service: str, moment: ForecastEvent) -> PlanStepView:
 
 
 def _placement(view: View, service: ServiceId) -> dict[str, int]:
-    """Return the number of tasks per node at the end of the forecast."""
+    """Return the number of tasks per node at the end of the simulated rollout."""
     return dict(
         Counter(node_name(view, task.node_id) for task in view.tasks_of_service(service) if task.node_id and is_live(task))
     )

@@ -42,7 +42,9 @@ class RevisionHandlers:
     """RPC handlers that compare revisions and roll back to an earlier one."""
 
     def __init__(self, writer: Writer, have_contents: HaveContents) -> None:
-        """`have_contents` waits until nodes can fetch the given content from this manager (see `ContentReplicator`)."""
+        """Create the diff and rollback handlers. `have_contents` waits until nodes can fetch the given mounted files from this
+        manager (see `ContentReplicator`).
+        """
         self._writer = writer
         self._have_contents = have_contents
 
@@ -134,7 +136,7 @@ def find_revision(view: View, name: str, source: str = "") -> Revision:
 
 
 def _current_commit(view: View, source: str) -> str:
-    """Return the source's current commit, as of its last poll."""
+    """Return the git source's current commit, as of its last poll."""
     row, status, latest = view.sources.get(source), view.source_statuses.get(source), latest_revision(view, source)
     if row is not None and row.hold is not None and (status is None or status.seen in ("", row.hold.commit)):
         return row.hold.commit
@@ -142,7 +144,7 @@ def _current_commit(view: View, source: str) -> str:
 
 
 def _last_good(view: View, source: str) -> Revision:
-    """Return the last converged revision before the current one. Repeated rollbacks go further back."""
+    """Return the last deployed revision that converged before the current one. Repeated rollbacks go further back."""
     sources = {row.source for row in view.revisions.values() if row.source} if not source else {source}
     if len(sources) != 1:
         names = ", ".join(sorted(sources))

@@ -1,4 +1,4 @@
-"""Handlers for the age keys that SOPS files in sources are encrypted for.
+"""Handlers for the age keys that SOPS files in git sources are encrypted for.
 
 Private keys stay sealed in the replicated state. A user who edits a file receives only that file's data key.
 """
@@ -25,7 +25,9 @@ log = logging.getLogger(__name__)
 
 
 class SopsKeyHandlers:
-    """RPC handlers for SOPS keys. `command` submits an input and raises Refused if it is rejected."""
+    """RPC handlers for the age keys that decrypt SOPS files. `command` submits a state change and raises Refused if it is
+    rejected.
+    """
 
     def __init__(self, view: Callable[[], View], command: Callable[[AddFileKey], Awaitable[None]], sealer: BlobSealer) -> None:
         self._view = view

@@ -1,4 +1,4 @@
-"""Conversion of loaded stacks into writer inputs: staged content, followed by one small manifest.
+"""Conversion of loaded stacks into commands for the writer loop: the specs and blobs to store, followed by one small manifest.
 
 Specs and blobs are content-addressed and are staged in pieces that fit a log entry. Content that is already stored is skipped.
 The manifest activates the whole revision atomically. Secrets are named by an HMAC under the cluster key and are sealed here, so
@@ -25,16 +25,18 @@ from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ConfigSpec, ExternalKind, FileRef, SecretSpec, ServiceSpec, StackSpec
 
 STAGE_BYTES = 256 * 1024
-"""Maximum content per staging entry. A larger blob gets its own entry. If the last piece and the manifest together fit this
-limit they share an entry, which leaves room for the engine's changes.
+"""Maximum size of the specs and blobs that one Raft log entry stages for a deployment. A larger blob gets its own entry. If the
+last piece and the manifest together fit this limit they share an entry, which leaves room for the resulting state changes.
 """
 
 STAGE_ATTEMPTS = 3
-"""Number of staging attempts. Unreferenced content can be garbage-collected between staging and deploying."""
+"""Number of attempts to store a deployment's specs and blobs. They can be garbage-collected before the deployment references
+them.
+"""
 
 
 class Submitter(Protocol):
-    """The part of the writer that staging uses."""
+    """Interface through which a deployment submits its specs, blobs and manifest to the writer loop."""
 
     @property
     def view(self) -> View: ...
@@ -43,7 +45,7 @@ class Submitter(Protocol):
 
 
 class PreparedStacks(msgspec.Struct, frozen=True, kw_only=True):
-    """Stacks that are ready to deploy: their manifests and all content that the manifests reference."""
+    """Stacks that are ready to deploy: their manifests, and all specs, configs and secrets that the manifests reference."""
 
     manifests: tuple[StackManifest, ...]
     specs: tuple[SpecRow, ...]
@@ -61,14 +63,18 @@ def prepare(stacks: Iterable[tuple[StackSpec, Owner]], sealer: SecretSealer) -> 
 
 
 class CachingPreparer:
-    """Caching version of `prepare` for one source, where a commit usually changes one stack out of hundreds."""
+    """Prepares the stacks of one git source for deployment and caches the results, because a commit usually changes one stack
+    out of hundreds.
+    """
 
     def __init__(self, sealer: SecretSealer) -> None:
         self._sealer = sealer
         self._known: dict[str, tuple[StackSpec, Owner, PreparedStacks]] = {}
 
     def prepare(self, stacks: Iterable[tuple[StackSpec, Owner]]) -> PreparedStacks:
-        """Prepare the stacks, reusing the result for each stack that is the same object as in the previous call."""
+        """Compute the stacks' digests and encrypt their secrets, reusing the result for each stack that is the same object as
+        in the previous call.
+        """
         self._known = {stack.name: self._prepared(stack, owner) for stack, owner in stacks}
         return _merge([prepared for _, _, prepared in self._known.values()])
 
@@ -162,7 +168,7 @@ def _with_digest(kind: str, ref: FileRef, known: Mapping[str, BlobDigest]) -> Fi
 
 
 def staging_inputs(prepared: PreparedStacks, view: View) -> Iterator[StageContent]:
-    """Yield the content that is not stored yet, in pieces that fit a log entry."""
+    """Yield the specs and blobs that are not stored yet, in pieces that fit a Raft log entry."""
     specs: list[SpecRow] = []
     blobs: list[Blob] = []
     size = 0
@@ -184,7 +190,9 @@ def staging_inputs(prepared: PreparedStacks, view: View) -> Iterator[StageConten
 
 
 async def deploy(writer: Submitter, prepared: PreparedStacks, command: DeployRevision) -> Reply:
-    """Stage missing content and deploy. A small stack needs only one log entry. Raises the writer's errors."""
+    """Store any missing specs and blobs, then deploy the stacks. A small stack needs only one Raft log entry. Raises the writer
+    loop's errors.
+    """
     for _attempt in range(STAGE_ATTEMPTS - 1):
         reply = await _deploy_once(writer, prepared, command)
         if not (isinstance(reply, Rejected) and reply.code == "deploy.content.missing"):

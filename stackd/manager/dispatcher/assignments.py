@@ -94,7 +94,9 @@ class NodeAssignments:
     def __init__(
         self, view: View, node_id: NodeId, open_blob: OpenBlob, held: Container[TaskId] = (), faults: FaultLog | None = None
     ) -> None:
-        """Tasks in `held` are being drained, so their desired state is withheld from the agent for now."""
+        """Create the assignment state of one agent session. Tasks in `held` are draining their connections, so the order to
+        stop them is withheld from the agent for now.
+        """
         self._held = held
         self._faults = faults or FaultLog(strict=True)
         self._view = view
@@ -114,11 +116,13 @@ class NodeAssignments:
         return task_id in self._sent
 
     def complete(self) -> list[Assignments]:
-        """Return the messages that open a session. The first message is marked as the complete set."""
+        """Return the assignment messages that open an agent session. The first is marked as the node's complete set of
+        tasks.
+        """
         return self._messages([task.id for task in self._view.tasks_of_node(self._node_id)], complete=True)
 
     def changes(self, touched: Iterable[TaskId]) -> list[Assignments]:
-        """Return the incremental messages for tasks that may have changed. The result is often empty."""
+        """Return the incremental assignment messages for tasks that may have changed. The result is often empty."""
         return self._messages(touched, complete=False)
 
     def _messages(self, touched: Iterable[TaskId], *, complete: bool) -> list[Assignments]:
@@ -162,7 +166,9 @@ class NodeAssignments:
         return self._sequence
 
     def _record_change(self, task_id: TaskId, sent: _SentTask | None, desired: _SentTask | None) -> None:
-        """Update the sent state and the reference counts for one changed task."""
+        """Record what the agent is sent for one changed task, and update the reference counts of the objects that the task
+        uses.
+        """
         if desired is not None:
             self._sent[task_id] = desired
             self._specs.add((desired.assignment.spec_digest,))
@@ -178,7 +184,9 @@ class NodeAssignments:
                 del self._sent[task_id]
 
     def _desired_or_sent(self, task_id: TaskId) -> _SentTask | None:
-        """Return a task's assignment. If that fails, return what the agent already has, which leaves the task alone."""
+        """Return a task's assignment. If computing it raises, return the one that the agent already has, which leaves the task
+        alone.
+        """
         work = Work("dispatcher", f"assign task {task_id}", task_id, (Task, task_id))
         return self._faults.attempt(work, partial(self._desired, task_id), lambda _: self._sent.get(task_id))
 

@@ -53,7 +53,7 @@ STOP_SECONDS = 2.0
 
 
 class Dispatcher:
-    """Owner of all agent sessions of one leader term. Call `notice` with every entry applied after construction."""
+    """Owner of all agent sessions of one leader term. Call `notice` with every Raft log entry applied after construction."""
 
     def __init__(
         self,
@@ -136,7 +136,7 @@ class Dispatcher:
             await stream.close()
 
     def notice(self, changes: Changes) -> None:
-        """Mark the sessions that an applied entry affects."""
+        """Flag the agent sessions that an applied Raft log entry affects, so that they send updates."""
         for row in changes.puts:
             match row:
                 case Task() | AttachedContainer() if row.node_id:

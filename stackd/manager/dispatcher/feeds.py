@@ -18,25 +18,27 @@ C_contra = TypeVar("C_contra", contravariant=True)
 
 
 class Feed(Protocol[C_contra]):
-    """One kind of state that is replicated to an agent."""
+    """One kind of cluster-wide state, such as networks or ingress routes, that a session keeps up to date on its agent."""
 
     name: str
 
     def mark(self, changed: C_contra, /) -> bool:
-        """Record a change for the next call of `changes`. Return True if it affects this node."""
+        """Record a state change to send to the agent later. Return True if it affects this node."""
         ...
 
     def snapshot(self) -> Sequence[FromManager]:
-        """Return the messages that carry the full state, and discard the recorded changes."""
+        """Return the messages that send the agent the full state, and discard the changes waiting to be sent."""
         ...
 
     def changes(self, tasks: Set[TaskId], /) -> Sequence[FromManager]:
-        """Return the messages for the recorded changes. `tasks` are the node's own tasks that may have changed."""
+        """Return the messages that send the agent the recorded changes. `tasks` are the node's own tasks that may have
+        changed.
+        """
         ...
 
 
 class NetworkFeed:
-    """Feed of the overlay networks that a node is attached to."""
+    """Keeps an agent up to date on the overlay networks that its node is attached to."""
 
     name = "networks"
 
@@ -56,7 +58,7 @@ class NetworkFeed:
 
 
 class RoutingMeshFeed:
-    """Feed of the routing mesh's published ports and their backends."""
+    """Keeps an agent up to date on the routing mesh's published ports and their backends."""
 
     name = "published ports"
 
@@ -81,14 +83,14 @@ class RoutingMeshFeed:
 
 
 class IngressFeed:
-    """Feed of the routes and certificates for a node's ingress proxy."""
+    """Keeps an agent up to date on the routes and certificates for its node's ingress proxy."""
 
     name = "routes"
 
     def __init__(self, node_id: NodeId, routes: RouteTable) -> None:
         self.is_enabled = False
         self.is_ingress_node = False
-        """True if the last message made the node an ingress node."""
+        """True if the last message sent to the agent told it to run an ingress proxy."""
         self._node_id = node_id
         self._routes = routes
         self._changed: set[str] = set()
@@ -108,6 +110,8 @@ class IngressFeed:
         return self._messages(changed) if changed else []
 
     def _messages(self, hosts: Iterable[str]) -> Sequence[FromManager]:
-        """Return the messages for these host names, or for all of them if the node has just become an ingress node."""
+        """Return the ingress route messages for these host names, or for all of them if the node has just become an ingress
+        node.
+        """
         was_ingress_node, self.is_ingress_node = self.is_ingress_node, self._routes.is_ingress_node(self._node_id)
         return list(self._routes.messages(self._node_id, hosts if was_ingress_node else (ALL,)))

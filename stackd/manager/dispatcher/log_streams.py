@@ -15,7 +15,7 @@ from stackd.base.time import Instant
 from stackd.manager.dispatcher.requests import RequestTable
 
 _GRANT = LOG_WINDOW // 2
-"""Number of lines to read before the same amount of credit is granted to the agent."""
+"""Number of log lines that the manager reads before it lets the agent send that many more."""
 
 
 class LogStreamTable(RequestTable[Sequence[LogLine] | None]):

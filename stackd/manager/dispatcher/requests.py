@@ -26,22 +26,22 @@ class Credit:
         self._changed = asyncio.Event()
 
     def spend(self, amount: int) -> bool:
-        """Use up credit. Return False if the window is exceeded."""
+        """Use up part of the flow-control window. Return False if the window is exceeded."""
         self._available -= amount
         return self._available >= 0
 
     def grant(self, amount: int) -> None:
-        """Restore credit for data that the receiver has consumed."""
+        """Reopen the flow-control window by the amount of data that the receiver has consumed."""
         self._available += amount
         self._changed.set()
 
     def close(self) -> None:
-        """Release all waiting senders, because the request has ended."""
+        """Wake all senders that wait for flow-control credit, because the request has ended."""
         self._is_closed = True
         self._changed.set()
 
     async def wait(self) -> None:
-        """Wait until the window is no longer exceeded, or is closed."""
+        """Wait until the flow-control window is no longer exceeded, or is closed."""
         while self._available < 0 and not self._is_closed:
             self._changed.clear()
             await self._changed.wait()

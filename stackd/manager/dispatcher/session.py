@@ -125,7 +125,9 @@ class AgentSession:
         now: Now | None = None,
         confirmed: Callable[[], None] = lambda: None,
     ) -> None:
-        """`confirmed` is called whenever the agent acknowledges a feed update."""
+        """Create a session with one agent. `confirmed` is called whenever the agent acknowledges a network or routing
+        update.
+        """
         self._confirmed = confirmed
         self._faults = faults
         self._failed_feeds: set[Feed[Any]] = set()
@@ -137,9 +139,11 @@ class AgentSession:
         self.routing_mesh = RoutingMeshFeed(self.node_id, mesh_ports)
         self.ingress = IngressFeed(self.node_id, routes)
         self._feeds = (self.networks, self.routing_mesh, self.ingress)
-        """The feeds, in the order in which the agent must receive their messages."""
+        """The senders of network, routing mesh and ingress updates, in the order in which the agent must receive their
+        messages.
+        """
         self.acks: NodeAcks | None = None
-        """The node's progress in applying feed updates, or None if it does not route to other nodes."""
+        """The node's progress in applying network and routing updates, or None if it does not route to other nodes."""
         self._needs_snapshot = False
         self._apply_features(hello.description)
         self._submit = submit
@@ -178,7 +182,9 @@ class AgentSession:
         self._due.set()
 
     def mark(self, feed: Feed[C], changed: C, index: int) -> None:
-        """Record that the log entry `index` changed the state of a feed, and send the change if it affects this node."""
+        """Record that the Raft log entry `index` changed network, routing mesh or ingress state, and send the change if it
+        affects this node.
+        """
         if feed.mark(changed):
             if self.acks is not None:
                 self.acks.note(index)
@@ -196,7 +202,7 @@ class AgentSession:
             self._due.set()
 
     def register_again(self) -> None:
-        """Resubmit the node's description, because a higher feature level may now allow more of it to be stored."""
+        """Resubmit the node's description, because a higher cluster feature level may now allow more of it to be stored."""
         self._describe_again = True
         self._reports.wake()
 
@@ -226,8 +232,8 @@ class AgentSession:
         raise reason
 
     def _apply_features(self, description: NodeDescription) -> None:
-        """Enable the feeds that the node supports. Features can change mid-session, because dockerd may start after the
-        agent.
+        """Enable the network, routing mesh and ingress updates that the node supports. Its features can change mid-session,
+        because dockerd may start after the agent.
         """
         words = set(description.features)
         self.ingress.is_enabled = INGRESS_FEATURE in words
@@ -239,7 +245,9 @@ class AgentSession:
             self._due.set()
 
     def _snapshots(self) -> Iterator[FromManager]:
-        """Yield a snapshot of each feed, followed by a request for an acknowledgement."""
+        """Yield the full network, routing mesh and ingress state for the agent, followed by a request for an
+        acknowledgement.
+        """
         self._needs_snapshot = False
         for feed in self._feeds:
             yield from self._feed_messages(feed, None)
@@ -247,9 +255,10 @@ class AgentSession:
             yield NetworkBarrier(number=self.acks.send())
 
     def _feed_messages(self, feed: Feed[Any], touched: Set[TaskId] | None) -> Sequence[FromManager]:
-        """Return a feed's changes, or its snapshot if `touched` is None.
+        """Return the agent's updates for one kind of state (networks, routing mesh or ingress), or the full state if `touched`
+        is None.
 
-        If the feed raises, the node keeps the state that it has, and a snapshot is tried with each later batch of messages.
+        If that raises, the node keeps the state that it has, and the full state is tried with each later batch of messages.
         """
         work = Work(
             "dispatcher", f"send the {feed.name} to node {self._description.hostname}", self.node_id, (Node, self.node_id)
@@ -284,7 +293,9 @@ class AgentSession:
         self._due.set()
 
     def _renew(self, number: int) -> None:
-        """Queue the lease renewal for a heartbeat. The latest renewal covers all earlier heartbeats."""
+        """Queue the acknowledgement of a heartbeat, which renews the agent's lease. The latest one covers all earlier
+        heartbeats.
+        """
         self._renewal = number
         self._due.set()
 

@@ -28,7 +28,7 @@ class VolumeOperations(RequestTable[VolumeReport]):
         self._request = request
 
     async def run(self, repository: Repository, work: VolumeOperation) -> AsyncGenerator[VolumeReport]:
-        """Run an operation and yield its progress reports. The last report has the result.
+        """Run a backup or restore operation on the node and yield its progress reports. The last report has the result.
 
         Closing the generator cancels the operation. Raises the agent's StackdError, or Unavailable if the agent disconnects.
         """
@@ -48,12 +48,12 @@ class VolumeOperations(RequestTable[VolumeReport]):
                 self._request(VolumeRequest(number=number))
 
     async def result(self, repository: Repository, work: VolumeOperation) -> VolumeReport:
-        """Run an operation and return only its final report."""
+        """Run a backup or restore operation on the node, and return only its final report."""
         async for report in self.run(repository, work):
             if report.is_over:
                 return report
         raise AssertionError
 
     def on_message(self, report: VolumeReport) -> None:
-        """Route a report from the agent to its operation, if that is still open."""
+        """Route an agent's progress report to its backup or restore operation, if that is still open."""
         self.deliver(report.number, report, is_last=report.is_over)

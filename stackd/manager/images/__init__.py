@@ -1,1 +1,1 @@
-"""Registry logins, images pushed to the cluster, and replication of content between managers."""
+"""Registry logins, images pushed to the cluster, and replication of image archives and mounted files between managers."""

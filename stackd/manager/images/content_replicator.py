@@ -42,17 +42,17 @@ from stackd.util.retry import Backoff, wait_event
 log = logging.getLogger(__name__)
 
 UNUSED_SECONDS = 3600.0
-"""Retention of unreferenced content, which is uploaded before the record that references it."""
+"""Retention of blobs that no record references. A blob is uploaded before the record that references it."""
 
 SWEEP_SECONDS = 600.0
 
 RETRY_SECONDS = 5.0
-"""Initial delay before missing content is fetched again. It doubles up to `SWEEP_SECONDS`, because after a restore from backup
-the content of earlier revisions may be gone for good.
+"""Initial delay before missing blobs are fetched again. It doubles up to `SWEEP_SECONDS`, because after a restore from backup
+the blobs of earlier deployments may be gone for good.
 """
 
 HOLD_SECONDS = 15.0
-"""Time after which a manager responds to a replication request with its progress so far."""
+"""Time after which a manager responds to a blob replication request with its progress so far."""
 
 STALL_TIMEOUT_SECONDS = 60.0
 """Time without download progress after which the leader stops waiting for a manager."""
@@ -62,7 +62,7 @@ Hold = Callable[[str, HoldContentsRequest], Awaitable[ContentsHeld]]
 
 
 def contents_of(row: Row) -> Iterator[str]:
-    """Yield the digests of the content that a stored record references."""
+    """Yield the digests of the blobs (mounted files and image archives) that a stored record references."""
     match row:
         case SpecRow():
             yield from mounted_contents(row.spec)
@@ -71,13 +71,15 @@ def contents_of(row: Row) -> Iterator[str]:
 
 
 def needed_contents(view: View) -> set[str]:
-    """Return the digests of all content that the state references."""
+    """Return the digests of all blobs (mounted files and image archives) that the cluster state references."""
     rows: Iterable[Row] = chain(view.specs.values(), () if view.cluster is None else (view.cluster,))
     return {digest for row in rows for digest in contents_of(row)}
 
 
 class ContentReplicator:
-    """This manager's content store and its RPC handlers. `run` fetches missing content and deletes unused content."""
+    """This manager's store of blobs (mounted files and image archives) and its RPC handlers. `run` fetches missing blobs and
+    deletes unused ones.
+    """
 
     def __init__(
         self, carrier: ContentFetcher, writer: Writer, consensus: consensus.Cluster, managers: ManagerPeers, hold: Hold
@@ -119,7 +121,7 @@ class ContentReplicator:
     # Replication
 
     async def replicate(self, digests: Collection[str]) -> None:
-        """Wait until a majority of managers has this content on disk. Only then may the state reference it.
+        """Wait until a majority of managers has these blobs on disk. Only then may the state reference them.
 
         Raises Unavailable("content.majority"), or the error that prevents this manager from fetching the content.
         """
@@ -146,12 +148,12 @@ class ContentReplicator:
             raise Unavailable("content.majority", message, hint="run `stackd node ls` to find unreachable managers")
 
     async def ensure_local(self, digests: Collection[str]) -> None:
-        """Wait until this manager has the content, so that nodes can fetch it. Raises Unavailable if no manager has it."""
+        """Wait until this manager has the blobs, so that nodes can fetch them. Raises Unavailable if no manager has them."""
         while digests and await self._fetch_within(digests, HOLD_SECONDS):
             pass
 
     async def run(self) -> None:
-        """Fetch missing content and delete unused content, until cancelled."""
+        """Fetch missing blobs from other managers and delete unused blobs, until cancelled."""
         self._missing |= needed_contents(self._writer.view)
         swept_at, backoff = _now(), Backoff(RETRY_SECONDS, SWEEP_SECONDS)
         while True:
@@ -167,7 +169,7 @@ class ContentReplicator:
                 backoff.reset()
 
     async def _fetch_missing(self) -> set[str]:
-        """Try to fetch each missing digest, and return those that succeeded."""
+        """Try to fetch each missing blob from other managers, and return the digests of those that arrived."""
         fetched: set[str] = set()
         for digest in sorted(self._missing):
             try:
@@ -179,7 +181,7 @@ class ContentReplicator:
         return fetched
 
     async def _fetch_within(self, digests: Iterable[str], seconds: float) -> list[str]:
-        """Fetch content for at most `seconds`, and return the digests that are still missing. Raises any fetch error."""
+        """Fetch blobs for at most `seconds`, and return the digests that are still missing. Raises any fetch error."""
         waiting = {asyncio.ensure_future(self._carrier.ensure_local(digest)): digest for digest in digests}
         try:
             done, rest = await asyncio.wait(waiting, timeout=seconds)
@@ -191,7 +193,7 @@ class ContentReplicator:
                 one.cancel()
 
     async def _replicate_to(self, node: NodeId, digests: tuple[str, ...]) -> bool:
-        """Ask another manager to store the content, and return True once it has. Waits while the manager makes progress."""
+        """Ask another manager to store the blobs, and return True once it has. Waits while the manager makes progress."""
         request, most, progressed_at = HoldContentsRequest(digests=digests), (0, 0), _now()
         while (address := self._managers.address_of(node)) is not None:
             try:

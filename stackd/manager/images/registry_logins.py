@@ -26,25 +26,27 @@ _read_login = decoder(RegistryLogin)
 
 
 def unseal_login(login: SealedLogin, open_blob: Callable[[bytes, BlobDigest], bytes]) -> RegistryLogin:
-    """Unseal a registry login. Raises StackdError("security.seal.broken")."""
+    """Decrypt a stored registry login. Raises StackdError("security.seal.broken")."""
     opened: RegistryLogin = _read_login.decode(open_blob(login.sealed, _sealing_label(login.registry)))
     return opened
 
 
 def login_for(view: View, image: str, open_blob: Callable[[bytes, BlobDigest], bytes]) -> RegistryLogin | None:
-    """Return the cluster's login for an image's registry, or None. Raises as `unseal_login` does."""
+    """Return the cluster's login for an image's registry, or None. Raises StackdError if the login cannot be decrypted."""
     registry = registry_of(image)
     found = next((one for one in (view.cluster.logins if view.cluster is not None else ()) if one.registry == registry), None)
     return unseal_login(found, open_blob) if found is not None else None
 
 
 def _sealing_label(registry: str) -> BlobDigest:
-    """Return the sealing label of a registry's login, which prevents unsealing it as another login or as a stack secret."""
+    """Return the label that a registry login's encryption is bound to, so that it cannot be decrypted as another login or as a
+    stack secret.
+    """
     return BlobDigest(f"login to registry {registry}")
 
 
 class RegistryHandlers:
-    """RPC handlers for the methods in `api.control.registries`. `command` submits an input and may raise Refused."""
+    """RPC handlers for the cluster's image registry logins. `command` submits a state change and may raise Refused."""
 
     def __init__(self, view: Callable[[], View], command: Callable[[SetLogin], Awaitable[None]], sealer: SecretSealer) -> None:
         self._view = view

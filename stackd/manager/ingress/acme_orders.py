@@ -157,7 +157,7 @@ class AcmeOrders:
                 )
 
     async def _certificate(self, acme: Acme, order: CertificateOrder, challenge: str) -> Certificate:
-        """Take an order from its current state to an issued certificate."""
+        """Advance an ACME order from its current state until the certificate is issued."""
         client = self._client(acme)
         if order.url:
             await self._off_loop(client.register, acme.email)
@@ -180,7 +180,7 @@ class AcmeOrders:
         await self._off_loop(reachability.check_reachable, order.host, token, answer, entries, challenge, self._resolve)
 
     async def _begin(self, client: AcmeClient, acme: Acme, order: CertificateOrder, kind: str) -> CertificateOrder:
-        """Place an order and publish its challenge response on the ingress nodes, unless it uses dns-01."""
+        """Place an ACME order and publish its challenge response on the ingress nodes, unless it uses dns-01."""
         await self._off_loop(client.register, acme.email)
         former = self._view().certificates.get(order.host)
         placed: Order = await self._off_loop(client.order, order.host, former.chain if former is not None else b"")

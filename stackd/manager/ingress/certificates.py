@@ -110,7 +110,7 @@ class CertificateReconciler:
             await self._submit(PutCertificates(certificates=made))
 
     def _sealed(self, host: str, chain: bytes, key: bytes, now: Instant) -> Certificate:
-        """Build a certificate record with a sealed key, due for renewal when a third of its lifetime remains."""
+        """Build a certificate record with an encrypted private key, due for renewal when a third of its lifetime remains."""
         life = internal_ca.LEAF_LIFE_NS if host else internal_ca.ROOT_LIFE_NS
         return Certificate(
             host=host,

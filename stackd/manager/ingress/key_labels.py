@@ -1,4 +1,6 @@
-"""Sealing labels of ingress keys. A key sealed for one host name cannot be unsealed for another, or as a stack secret."""
+"""Labels that bind the encryption of ingress private keys: a key encrypted for one host name cannot be decrypted for another,
+or as a stack secret.
+"""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ class _Backend(NamedTuple):
 
 
 class RouteTable:
-    """The cluster's ingress routes, updated incrementally from applied entries."""
+    """The cluster's ingress routes, updated incrementally from applied Raft log entries."""
 
     def __init__(self, view: View, open_blob: OpenBlob) -> None:
         self._view = view
@@ -67,7 +67,9 @@ class RouteTable:
         return ingress_ports(self._view.nodes.get(node_id)) is not None
 
     def notice(self, changes: Changes) -> set[str]:
-        """Update the table from an applied entry, and return the route keys and host names that changed."""
+        """Update the ingress route table from an applied Raft log entry, and return the route keys and host names that
+        changed.
+        """
         changed: set[str] = set()
         services: dict[ServiceId, None] = {}
         tasks: dict[TaskId, None] = {}
@@ -206,7 +208,7 @@ class RouteTable:
         return changed
 
     def _update_task(self, id: TaskId) -> set[str]:
-        """Update a task's backend, and return the keys of the routes whose backends changed."""
+        """Update a task's address as an ingress backend, and return the keys of the routes whose backends changed."""
         task = self._view.tasks.get(id)
         if task is None:
             found = [service for service, backends in self._backends.items() if id in backends]

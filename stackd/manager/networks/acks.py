@@ -22,7 +22,9 @@ from stackd.engine.state.view import View
 
 
 class NodeAcks:
-    """One node's progress: the log indexes whose changes were sent to it, and those that it has applied in its kernel."""
+    """One node's progress with network updates: the Raft log indexes whose changes were sent to it, and those that it has
+    applied in its kernel.
+    """
 
     def __init__(self) -> None:
         self._noted = 0
@@ -35,7 +37,7 @@ class NodeAcks:
         self._noted = index
 
     def send(self) -> int:
-        """Mark all recorded changes as sent, and return the barrier number that the node will acknowledge."""
+        """Mark all pending network changes as sent to the node, and return the sequence number that it will acknowledge."""
         self._number += 1
         self._sent[self._number] = self._noted
         return self._number
@@ -46,21 +48,23 @@ class NodeAcks:
 
     @property
     def is_behind(self) -> bool:
-        """Return True if a recorded change has not been sent yet."""
+        """Return True if a network change has not been sent to the node yet."""
         return self._noted > max(self._confirmed, *self._sent.values(), 0)
 
     @property
     def settled(self) -> float:
-        """Return the log index up to which the node's kernel is current: infinity if fully, -1 before the first ack."""
+        """Return the Raft log index up to which the node has applied network updates in its kernel: infinity if all, -1 before
+        its first acknowledgement.
+        """
         return math.inf if self._confirmed >= self._noted else self._confirmed
 
 
 ConnectedAcks = Mapping[NodeId, NodeAcks]
-"""Progress of the connected routing nodes, by node ID."""
+"""Each connected routing node's progress in acknowledging network updates, by node ID."""
 
 
 class AckTracker:
-    """Computes cluster-wide ack progress, taking disconnected and timed-out nodes into account."""
+    """Computes how far all nodes have acknowledged network updates, taking disconnected and timed-out nodes into account."""
 
     def __init__(self) -> None:
         self._disconnected: set[NodeId] = set()
@@ -71,11 +75,11 @@ class AckTracker:
         self._disconnected.add(node_id)
 
     def connected(self, node_id: NodeId) -> None:
-        """Record that a node has reconnected, so that its own acks count again."""
+        """Record that a node has reconnected, so that its acknowledgements of network updates count again."""
         self._disconnected.discard(node_id)
 
     def drop(self, node_id: NodeId) -> None:
-        """Stop waiting for a node that is down or was removed."""
+        """Stop waiting for network acknowledgements from a node that is down or was removed."""
         self._disconnected.discard(node_id)
         self._late.discard(node_id)
 
@@ -84,7 +88,7 @@ class AckTracker:
         return len(self._disconnected | acks.keys()) > 1
 
     def settled(self, acks: ConnectedAcks) -> float:
-        """Return the highest log index that all awaited nodes have acknowledged."""
+        """Return the highest Raft log index whose network updates all awaited nodes have acknowledged."""
         self._late -= {node for node, one in acks.items() if one.settled == math.inf}
         if self._disconnected - self._late:
             return -1

@@ -19,8 +19,8 @@ from stackd.manager.networks.acks import AckTracker, ConnectedAcks, is_stopping,
 log = logging.getLogger(__name__)
 
 DRAIN_TIMEOUT_SECONDS = 15.0
-"""Maximum wait for acks. Nodes normally respond in tens of milliseconds, and a restarting daemon takes seconds on a busy host.
-A slower node is about to be marked down.
+"""Maximum wait for nodes to acknowledge that they no longer route to a stopping task. They normally respond in tens of
+milliseconds, and a restarting daemon takes seconds on a busy host. A slower node is about to be marked down.
 """
 
 
@@ -34,9 +34,13 @@ class ConnectionDrainer:
         has_ingress_node: Callable[[], bool],
         release: Callable[[TaskId], None],
     ) -> None:
-        """`acks` returns the progress of the connected nodes. `release` is called for each task that may now stop."""
+        """Create the connection drainer. `acks` returns how far the connected nodes have applied routing updates. `release` is
+        called for each task that may now stop.
+        """
         self.is_stopping = False
-        """True once the dispatcher is shutting down, when missing acks are expected and are not logged."""
+        """True once the dispatcher is shutting down, when missing acknowledgements from nodes are expected and are not
+        logged.
+        """
         self._view = view
         self._acks = acks
         self._has_ingress_node = has_ingress_node
@@ -51,7 +55,7 @@ class ConnectionDrainer:
         return task_id in self._held
 
     def settled(self) -> float:
-        """Return the highest log index that all nodes have acknowledged."""
+        """Return the highest Raft log index whose routing updates all nodes have acknowledged."""
         return self._tracker.settled(self._acks())
 
     def resume(self, disconnected: Iterable[NodeId]) -> None:
@@ -71,12 +75,12 @@ class ConnectionDrainer:
             self._tracker.disconnected(node_id)
 
     def remove_node(self, node_id: NodeId) -> None:
-        """Stop waiting for a node that is down or was removed."""
+        """Stop waiting for routing acknowledgements from a node that is down or was removed."""
         self._tracker.drop(node_id)
         self.release_drained()
 
     def hold(self, tasks: Iterable[Task], index: int) -> None:
-        """Keep the tasks that the log entry `index` stops running until no node sends them new connections."""
+        """Delay the shutdown of the tasks that the Raft log entry `index` stops, until no node sends them new connections."""
         stopping = [task for task in tasks if is_stopping(self._view, task)]
         if not stopping or not (self._has_ingress_node() or self._tracker.has_several_nodes(self._acks())):
             return
@@ -99,7 +103,9 @@ class ConnectionDrainer:
         return self._latencies.percentile(share)
 
     def release_drained(self) -> None:
-        """Release the tasks that are fully drained. Call this after a node sends an ack or goes away."""
+        """Let the tasks stop that no node routes new connections to any more. Call this after a node acknowledges an update or
+        goes away.
+        """
         if self._held or self._sent_at:
             settled, now = self.settled(), asyncio.get_running_loop().time()
             for index in [index for index in self._sent_at if index <= settled]:

@@ -46,7 +46,7 @@ Change = tuple[NetworkId, MemberKey]
 
 
 class MemberIndex:
-    """Index of member tasks by network and service."""
+    """Index of the tasks attached to overlay networks, by network and service."""
 
     def __init__(self) -> None:
         self._memberships: dict[TaskId, Mapping[ServiceKey, NetworkMember]] = {}
@@ -54,7 +54,7 @@ class MemberIndex:
 
     @property
     def networks(self) -> Set[NetworkId]:
-        """Return the networks that have at least one member."""
+        """Return the networks that have at least one task attached."""
         return self._members.keys()
 
     def of(self, network: NetworkId, service: ServiceId) -> Iterable[NetworkMember]:
@@ -65,7 +65,7 @@ class MemberIndex:
         return self._members.get(network, {}).get(service, {}).get(task_id)
 
     def put(self, task_id: TaskId, current: Mapping[ServiceKey, NetworkMember]) -> set[Change]:
-        """Replace a task's memberships, and return those that changed."""
+        """Replace the list of networks that a task is attached to, and return the memberships that changed."""
         before = self._memberships.pop(task_id, {})
         if current:
             self._memberships[task_id] = current
@@ -137,7 +137,9 @@ class ClusterEndpoints:
         return member if member is not None and member.node_id != node_id else None
 
     def notice(self, changes: Changes) -> set[Change]:
-        """Update the index from an applied entry, and return the memberships that changed."""
+        """Update the index of overlay endpoints from an applied Raft log entry, and return the network memberships that
+        changed.
+        """
         changed: set[Change] = set()
         tasks: dict[TaskId, None] = {}
         for row in changes.puts:
@@ -193,7 +195,7 @@ class ClusterEndpoints:
         return changed | rekeyed | {(network, WHOLE) for network, _ in changed}  # the node may now reach other nodes too
 
     def _update_task(self, task_id: TaskId) -> set[Change]:
-        """Update a task's memberships. If that fails, the task keeps those that it had."""
+        """Update a task's network memberships. If that fails, the task keeps those that it had."""
         work = Work("dispatcher", f"add task {task_id} to its networks", task_id, (Task, task_id))
         return self._faults.attempt(work, lambda: self._put_memberships(task_id), lambda _: set())
 

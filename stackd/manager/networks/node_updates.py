@@ -73,7 +73,7 @@ class NetworkDirectory:
         return self._services.get(network, {})
 
     def notice(self, changes: Changes) -> Changed:
-        """Update the index from an applied entry, and return what changed."""
+        """Update the index of networks and services from an applied Raft log entry, and return what changed."""
         changed: dict[NetworkId, set[MemberKey]] = {}
         for network, part in self.endpoints.notice(changes):
             changed.setdefault(network, set()).add(part)
@@ -105,7 +105,7 @@ class NetworkDirectory:
         return changed
 
     def _update_network(self, id: NetworkId, name: str) -> bool:
-        """Update one network, and return True if it changed."""
+        """Update one network in the cluster-wide index, and return True if it changed."""
         status, network = self._view.network_statuses.get(id), self._view.networks.get(name)
         if status is None or network is None or network.id != id:
             return False  # keep the last state for tasks that are still attached
@@ -131,7 +131,7 @@ class NetworkDirectory:
             services.pop(PROXY_SERVICE_ID, None)
 
     def _update_service(self, id: ServiceId) -> list[NetworkId]:
-        """Update one service, and return the networks on which it changed."""
+        """Update one service in the cluster-wide network index, and return the networks on which it changed."""
         work = Work("dispatcher", f"add service {id} to its networks", id, (Service, id))
         current = self._faults.attempt(work, lambda: dict(self._entries(id)), lambda _: {})
         before = self._networks_by_service.get(id, frozenset())
@@ -207,7 +207,9 @@ class NodeNetworkUpdates:
         return bool(ours)
 
     def changes(self, touched: Iterable[TaskId]) -> NodeNetworks | None:
-        """Return the update for the recorded changes and these possibly changed tasks, or None if there is none."""
+        """Return the agent's network update for the recorded changes and these possibly changed tasks, or None if there is
+        none.
+        """
         for task_id in touched:
             self._update_task(task_id)
         changed, self._changed = self._changed, set()
@@ -306,7 +308,7 @@ class NodeNetworkUpdates:
         return msgspec.structs.replace(service, members=tuple(sorted(members, key=lambda member: member.task_id)))
 
     def _update_task(self, task_id: TaskId) -> None:
-        """Update the memberships of one of the node's own tasks."""
+        """Update the network memberships of a task that runs on this session's node."""
         if task_id == proxy_task_id(self._node_id):
             attachments = self._directory.endpoints.proxy_endpoints.of(self._node_id)
             self._changed |= self._own.put(task_id, proxy_memberships(attachments, self._node_id))

@@ -21,7 +21,7 @@ def proxy_task_id(node_id: NodeId) -> TaskId:
 
 
 class ProxyEndpoints:
-    """Index of the proxy endpoints on each network."""
+    """Index of the ingress proxies' addresses on each overlay network."""
 
     def __init__(self, view: View) -> None:
         self._known = {status.id: status.doorways for status in view.network_statuses.values() if status.doorways}
@@ -35,7 +35,9 @@ class ProxyEndpoints:
         return tuple(found)
 
     def notice(self, changes: Changes) -> set[tuple[NetworkId, NodeId]]:
-        """Update the index from an applied entry, and return the (network, node) pairs whose proxy endpoint changed."""
+        """Update the index of ingress proxy addresses from an applied Raft log entry, and return the (network, node) pairs that
+        changed.
+        """
         current = {row.id: row.doorways for row in changes.puts if isinstance(row, NetworkStatus)}
         current |= {NetworkId(key): () for table, key in changes.deletes if table == "network_statuses"}
         changed: set[tuple[NetworkId, NodeId]] = set()

@@ -49,7 +49,7 @@ class MeshPorts:
             self._update_node(status.id)
 
     def notice(self, changes: Changes) -> set[PortKey]:
-        """Update the index from an applied entry, and return the ports whose backends changed."""
+        """Update the routing mesh's ports from an applied Raft log entry, and return the ports whose backends changed."""
         changed: set[PortKey] = set()
         tasks: dict[TaskId, None] = {}
         for row in changes.puts:
@@ -104,7 +104,7 @@ class MeshPorts:
         return {ALL}
 
     def _update_task(self, task_id: TaskId) -> set[PortKey]:
-        """Update one task, and return the ports on which it was added, removed or moved to another host."""
+        """Update one task in the routing mesh, and return the ports on which it was added, removed or moved to another host."""
         task = self._view.tasks.get(task_id)
         host = self._hosts.get(task.node_id, "") if task is not None and task.node_id not in self._down else ""
         current = self._contained_ports_of(task) if task is not None and host else frozenset()

@@ -1,1 +1,1 @@
-"""Notifications about sources and deployments, sent to users and as commit statuses to git forges."""
+"""Notifications about git sources and deployments, sent to users and as commit statuses to git forges."""

@@ -1,4 +1,4 @@
-"""Handler that sends a test notification to all targets of a source, so that a wrong address is found before it matters."""
+"""Handler that sends a test notification to all targets of a git source, so that a wrong address is found before it matters."""
 
 from __future__ import annotations
 

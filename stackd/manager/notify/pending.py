@@ -1,4 +1,4 @@
-"""Pure functions that decide which notifications and commit statuses are due for a source.
+"""Pure functions that decide which notifications and commit statuses are due for a git source.
 
 Problems are recomputed on each pass, and sent notifications are stored. A new leader therefore continues where the previous one
 stopped, and repeats at most the last message.
@@ -44,7 +44,7 @@ _NO_FAULT_OF_THE_COMMIT = (
 
 
 class Topic(NamedTuple):
-    """A current problem to notify about. `subject` has recovered once no topic refers to it."""
+    """A current problem to send a notification about. `subject` has recovered once no such problem refers to it."""
 
     key: str
     subject: str
@@ -52,14 +52,16 @@ class Topic(NamedTuple):
 
 
 class SourceProblems(NamedTuple):
-    """A source's current problems. `unsettled` are subjects that are still rolling out or have failed only once."""
+    """A git source's current problems. `unsettled` are the services or other subjects that are still rolling out or have failed
+    only once.
+    """
 
     topics: tuple[Topic, ...]
     unsettled: frozenset[str] = frozenset()
 
 
 def current_problems(view: View, source: Source) -> SourceProblems:
-    """Return the current problems of a source and of the services in its stacks."""
+    """Return the current problems of a git source and of the services deployed from it."""
     latest = latest_revision(view, source.name)
     is_open = source.suspension is not None or (latest is not None and latest.state is RevisionState.ROLLING)
     topics, unsettled = [], {f"source {source.name}"} if is_open else set()
@@ -85,7 +87,7 @@ def current_problems(view: View, source: Source) -> SourceProblems:
 
 
 def _evidence(view: View, source: Source) -> tuple[str, ...]:
-    """Return the task errors and last log lines of the failed commit that a source is held back from."""
+    """Return the task errors and last log lines of a git source's failed commit that was rolled back."""
     failed = [row for row in view.revisions.values() if source.hold is not None and row.label == source.hold.commit]
     evidence = max(failed, key=lambda row: row.created_at).evidence if failed else ()
     return tuple(line for one in evidence for line in (f"{one.task}: {one.message}", *one.last_lines))

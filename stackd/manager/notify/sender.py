@@ -43,7 +43,7 @@ DEBOUNCE_SECONDS = 5.0
 """Debounce delay. Problems that resolve within it are not reported, and simultaneous events share one message."""
 
 NOTIFY_INTERVAL_SECONDS = 60.0
-"""Interval between passes without a state change, for retries and for reporting recurring failures."""
+"""Interval between notification checks while the state is unchanged, for retries and for reporting recurring failures."""
 
 NOTIFY_WATCHES = (Source, SourceStatus, Revision, Service, Rollout, TaskStatus)
 """Record types whose changes can trigger a notification."""
@@ -53,13 +53,13 @@ _GIVE_UP = HOUR
 
 
 class Keys(Protocol):
-    """The cluster key operation needed to unseal secrets."""
+    """Interface to the cluster key for decrypting the secrets that hold notification addresses and tokens."""
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 
 
 class _Attempts:
-    """Delivery attempts for one source. `not_before` is the time of the next retry."""
+    """Notification delivery attempts for one git source. `not_before` is the time of the next retry."""
 
     def __init__(self) -> None:
         self.not_before = Instant(0)
@@ -67,7 +67,7 @@ class _Attempts:
         self._delivered: set[tuple[str, str]] = set()
 
     def begin(self, records: Iterable[SentNotification], now: Instant) -> None:
-        """Set the records that are due, and forget attempts for any others."""
+        """Set the notifications that are due, and forget the delivery attempts of any others."""
         self._began = {key: self._began.get(key, now) for key in map(_key, records)}
         self._delivered = {(target, key) for target, key in self._delivered if key in self._began}
 
@@ -79,7 +79,9 @@ class _Attempts:
         self._delivered.add((target, key))
 
     def finished(self, errors: Mapping[str, StackdError], now: Instant) -> set[str]:
-        """Return the keys that need no retry, because they were delivered, failed permanently or timed out."""
+        """Return the keys of the notifications that need no retry, because they were delivered, failed permanently or timed
+        out.
+        """
         done = {
             key
             for key, began in self._began.items()
@@ -202,7 +204,9 @@ def _records_to_store(
     statuses: tuple[tuple[CommitStatus, SentNotification], ...],
     done: Container[str],
 ) -> tuple[SentNotification, ...]:
-    """Return the records to store after the keys in `done` finished. An undelivered recovery keeps its old record."""
+    """Return the notification records to store once the deliveries in `done` have finished. An undelivered recovery notice
+    keeps its old record.
+    """
     new = [record for _, record in found.news if _key(record) in done]
     waiting = {record.key for _, record in found.news if _key(record) not in done}
     old = [one for one in without_statuses(before) if one.key in waiting]
@@ -241,5 +245,5 @@ def read_secret(view: View, keys: Keys, source: str, name: str) -> str:
 
 
 def _key(record: SentNotification) -> str:
-    """Return the key that identifies a record's event: a failure, a recovery or a commit status."""
+    """Return the key that identifies what a notification record reports: a failure, a recovery or a commit status."""
     return f"{record.key}:{record.subject}:{record.is_over}"

@@ -20,7 +20,9 @@ from stackd.gitops.windows import next_opening
 
 
 class DeployablePart(NamedTuple):
-    """The part of a commit to apply: stacks to deploy and names of stacks to remove. `waits` lists the deferred changes."""
+    """The part of a git commit to deploy now: stacks to deploy and names of stacks to remove. `waits` lists the deferred
+    changes.
+    """
 
     stacks: tuple[StackManifest, ...]
     prune: tuple[str, ...]
@@ -30,7 +32,9 @@ class DeployablePart(NamedTuple):
 def deployable_part(
     view: View, source: str, label: str, settings: SourceSettings, wanted: DeployablePart, now: Instant
 ) -> DeployablePart | tuple[Wait, ...]:
-    """Return the part of commit `label` that may be deployed now, or only the waits if nothing may be deployed."""
+    """Return the part of commit `label` that may be deployed now, or, if there is none, only the changes that wait for
+    approval or a deploy window.
+    """
     latest = latest_revision(view, source)
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
     rows = (view.manifests.get(digest) for digest in (latest.manifests if latest is not None else ()))
@@ -70,7 +74,9 @@ def _approval(source: Source | None, label: str) -> Approval | None:
 def _merge(
     wanted: Iterable[StackManifest], current: Mapping[str, StackManifest], waiting: set[str]
 ) -> tuple[StackManifest, ...]:
-    """Return the desired stacks, with each waiting stack at its current version, or omitted if it is new."""
+    """Return the stacks to deploy. A stack that waits for approval or a deploy window keeps its current version, or is omitted
+    if it is new.
+    """
     new = {one.name: one for one in wanted if one.name not in waiting}
     kept = {name: current[name] for name in waiting if name in current}
     return tuple(stack for _, stack in sorted((new | kept).items()))

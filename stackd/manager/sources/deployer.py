@@ -1,4 +1,4 @@
-"""Submission of source snapshots to the writer. Each snapshot becomes one revision."""
+"""Deployment of the stacks read from a git or directory source. Each snapshot of its files becomes one revision."""
 
 from __future__ import annotations
 
@@ -21,13 +21,15 @@ from stackd.spec.key_positions import KeyPosition, key_positions
 from stackd.spec.mounts import contents_of
 
 CONTENT_LEVEL = 4
-"""Feature level at which managers start to store mounted content."""
+"""Cluster feature level at which managers start to store the repository files that services mount."""
 
 WAITS_LEVEL = 4
-"""Feature level at which revisions record their waiting stacks. Waiting itself works at every level."""
+"""Cluster feature level at which revisions record the stacks that wait for approval or a deploy window. Waiting itself works at
+every level.
+"""
 
 REVERTS_LEVEL = 4
-"""Feature level at which a failed revision can be reverted automatically."""
+"""Cluster feature level at which a failed deployment can be rolled back automatically."""
 
 Replicate = Callable[[Collection[str]], Awaitable[None]]
 
@@ -37,12 +39,14 @@ async def _replicate_nothing(contents: Collection[str]) -> None:
 
 
 class SourceDeployer:
-    """Deploys each snapshot of a source as one revision. Implements `gitops.runner.Deployer`."""
+    """Deploys each snapshot of a git or directory source as one revision. Implements `gitops.runner.Deployer`."""
 
     def __init__(
         self, writer: Writer, sealer: BlobSealer, secure: Replicate = _replicate_nothing, tags: TagResolver | None = None
     ) -> None:
-        """`secure` waits until a majority of managers has the content (see `ContentReplicator`). `tags` resolves image tags."""
+        """Create the deployer. `secure` waits until a majority of managers has the mounted files (see `ContentReplicator`).
+        `tags` resolves image tags.
+        """
         self._writer = writer
         self._replicate = secure
         self._tags = tags or TagResolver(lambda: writer.view)
@@ -91,8 +95,8 @@ class SourceDeployer:
         return cluster.feature_level if cluster is not None else 1
 
     def _new_contents(self, prepared: PreparedStacks) -> set[str]:
-        """Return the content that the state does not reference yet. At a lower feature level the revision is refused
-        instead.
+        """Return the mounted files that the cluster state does not reference yet. If the cluster's feature level is too low for
+        them, the revision is refused instead.
         """
         view = self._writer.view
         if self._level() < CONTENT_LEVEL:

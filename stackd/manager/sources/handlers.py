@@ -1,4 +1,4 @@
-"""Handlers that add, update, suspend, approve and remove sources.
+"""Handlers that add, update, suspend, approve and remove git sources.
 
 Repository credentials are sealed before they enter any writer input, and are unsealed by the manager that fetches.
 """
@@ -32,13 +32,13 @@ from stackd.manager.core.interfaces import BlobSealer, SecretSealer
 SHORTEST_INTERVAL = Duration(1 * SECOND)
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
-"""Valid source names. A name is also used as a directory name."""
+"""Valid names of git sources. A name is also used as a directory name."""
 
 _read_credentials = decoder(Credentials)
 
 
 class Opener(Protocol):
-    """The cluster key operation needed to unseal credentials."""
+    """Interface to the cluster key for decrypting repository credentials."""
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 
@@ -50,7 +50,7 @@ def seal_credentials(credentials: Credentials, source: str, sealer: SecretSealer
 
 
 def unseal_credentials(source: Source, keys: Opener) -> Credentials:
-    """Unseal a source's credentials. Raises StackdError("security.seal.broken")."""
+    """Decrypt a git source's stored credentials. Raises StackdError("security.seal.broken")."""
     if source.credentials is None:
         return NO_CREDENTIALS
     opened: Credentials = _read_credentials.decode(keys.open_blob(source.credentials.sealed, _sealing_label(source.name)))
@@ -58,12 +58,14 @@ def unseal_credentials(source: Source, keys: Opener) -> Credentials:
 
 
 def _sealing_label(source: str) -> BlobDigest:
-    """Return the sealing label of a source's credentials, which prevents unsealing them for another source or as a secret."""
+    """Return the label that the encryption of a git source's credentials is bound to, so that they cannot be decrypted for
+    another source or as a secret.
+    """
     return BlobDigest(f"credentials of source {source}")
 
 
 class SourceHandlers:
-    """RPC handlers for the methods in `api.control.sources`. `views` returns the public views of the sources."""
+    """RPC handlers that manage git sources (`api.control.sources`). `views` returns the public views of the sources."""
 
     def __init__(
         self,

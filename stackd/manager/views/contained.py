@@ -46,18 +46,20 @@ def placeholder(kind: type[S], /, **known: object) -> S:
 
 
 class ContainedViews:
-    """The views of the objects in `view`. Each method stands for the view function of the same name."""
+    """Builds the API views of the objects in `view`, and substitutes a placeholder for any view that raises."""
 
     def __init__(self, view: View, faults: FaultLog) -> None:
         self._view = view
         self._faults = faults
 
     def part(self, name: str, build: Callable[[], Iterable[T]]) -> tuple[T, ...]:
-        """Return the items of a part of the status, or none if building them fails."""
+        """Return the items of one section of the cluster status, or none if building them raises."""
         return self.whole(name, lambda: tuple(build()), lambda _: ())
 
     def whole(self, name: str, build: Callable[[], T], instead: Callable[[str], T]) -> T:
-        """Return a view that belongs to no single object, or `instead` of the error."""
+        """Build an API view that belongs to no single object. If that raises, return the fallback that `instead` builds from
+        the error.
+        """
         return self._faults.attempt(Work(AREA, f"show {name}", "cluster"), lambda: _encodable(build()), instead)
 
     def _of(self, row: Row, noun: str, name: str, build: Callable[[], T], instead: Callable[[str], T]) -> T:
@@ -124,7 +126,7 @@ class ContainedViews:
         return self._of(task, "task", task.id, lambda: task_view(self._view, task), instead)
 
     def stacks(self, troubles: Troubles | None = None) -> tuple[StackView, ...]:
-        """Return the views of the stacks to list. `troubles` has the services' conditions if they are already computed."""
+        """Return the API views of the stacks to list. `troubles` has the services' diagnoses if they are already computed."""
         work = Work(AREA, "select the stacks to show", "cluster")
         stacks = self._faults.attempt(work, lambda: shown_stacks(self._view), lambda _: list(self._view.stacks.values()))
         return tuple(self._stack(stack, troubles) for stack in stacks)
@@ -209,7 +211,9 @@ class ContainedViews:
         )
 
     def fault_problems(self) -> list[ProblemView]:
-        """Return a problem for each current fault. Call this last, because building other views may add or end faults."""
+        """Return a status problem for each active internal error. Call this last, because building other views may add or clear
+        errors.
+        """
         for service in self._view.services.values():
             work = Work("labels", f"read the routing labels of service {service.name}", service.name, (Service, service.id))
             if error := label_fault(routes_from_labels(self._view, service)):
@@ -232,6 +236,6 @@ class ContainedViews:
 
 
 def _encodable(value: T) -> T:
-    """Return `value`, or raise now the error that would otherwise fail the whole response."""
+    """Return `value` if it can be encoded. Otherwise raise now, before the error can fail the whole response."""
     encode(value)
     return value

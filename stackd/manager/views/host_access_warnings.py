@@ -1,4 +1,4 @@
-"""Warnings about services that lack `host`, but use something that needs it. Read-only."""
+"""Warnings about services that lack the `host` permission (full host access), but use something that needs it. Read-only."""
 
 from __future__ import annotations
 

@@ -22,14 +22,17 @@ from stackd.manager.views.tasks import task_name
 from stackd.spec.constraints import Attribute
 
 NODES_COMPARED = 20
-"""Cluster size above which only `stackd why` compares nodes. Status is requested often and covers many services."""
+"""Cluster size above which only `stackd why` checks each node against a pending task. Status is requested often and covers many
+services.
+"""
 
 _IMPOSSIBLE = 100
-"""Effort value for an obstacle that the user cannot remove."""
+"""Effort score of a scheduling obstacle that the user cannot remove. Fixes with lower scores are suggested first."""
 
 
 class Reason(NamedTuple):
-    """One obstacle on a node. `options` are `stackd node update` options that remove it, and `change` is any other remedy.
+    """One reason why a node cannot run a task. `options` are `stackd node update` options that remove it, and `change` is any
+    other remedy.
 
     A lower `effort` means an easier fix.
     """
@@ -41,7 +44,7 @@ class Reason(NamedTuple):
 
 
 class Verdict(NamedTuple):
-    """A node's obstacles for a task. A node without reasons can run the task."""
+    """The reasons why one node cannot run a task. A node without reasons can run it."""
 
     node: str
     reasons: tuple[Reason, ...]
@@ -62,7 +65,7 @@ class Verdict(NamedTuple):
 
 
 def verdicts_on(view: View, service: Service, task: Task | None = None) -> tuple[Verdict, ...]:
-    """Return a verdict for each node, with the easiest to fix first."""
+    """Return, for each node, the reasons why it cannot run the task, with the easiest node to fix first."""
     comparison = build_filter_report(view, service, task)
     found = [
         Verdict(node_name(view, each.info.id), tuple(_reasons(view, comparison, each.info, [one.code for one in each.filters])))
@@ -230,4 +233,4 @@ _REASONS: Mapping[str, Explain] = {
         "choose the data to keep: run `stackd volume ls`, then `stackd volume release --to {node} NAME`",
     ),
 }
-"""Explanation for each scheduler filter code. Port conflicts are handled separately, because they need the view."""
+"""Explanation for each scheduler filter code. Port conflicts are handled separately, because they need the cluster state."""

@@ -56,7 +56,7 @@ _NEXT_FOR_NODE = "run `stackd node inspect {}` for details"
 _NEXT_FOR_DOWN = "restart the node or its stackd; if it is gone for good, run `stackd node rm {}`"
 
 _INSTEAD = {"schedule.constraints": "change the constraints", "schedule.volume_elsewhere": "", "schedule.volume_stale": ""}
-"""Alternative fix by reason code. For other codes the alternative is to add a node."""
+"""Alternative fix for an unschedulable task, by reason code. For other codes the alternative is to add a node."""
 
 
 def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
@@ -103,7 +103,7 @@ def service_problem(view: View, service: Service, trouble: ServiceCondition | No
 
 
 def _stuck_task(view: View, service: Service) -> ServiceCondition | None:
-    """Return the trouble of a task that its node keeps retrying to start, and that therefore has not failed yet."""
+    """Return the diagnosis of a task that its node keeps retrying to start, and that therefore has not failed yet."""
     if not view.ledger.underway.count(service.id):
         return None
     for task in view.tasks_of_service(service.id):
@@ -173,7 +173,9 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
 
 
 def _rollback_command(view: View, service: Service) -> str:
-    """Return the rollback command. A source's service is rolled back by revision, so that it stays in sync with the source."""
+    """Return the rollback command to suggest. A service deployed from a git source is rolled back with its whole revision, so
+    that it stays in sync with the source.
+    """
     stack = view.stacks.get(service.stack)
     if stack is None or not stack.owner.source:
         return f"stackd service rollback {service.name}"
@@ -252,7 +254,7 @@ def node_problems(view: View) -> Iterator[ProblemView]:
 
 
 def source_problems(source: SourceView, since: str | None = None) -> Iterator[ProblemView]:
-    """Yield the problems of a source. `since` is the time at which they were detected."""
+    """Yield the problems of a git or directory source. `since` is the time at which they were detected."""
 
     def problem(
         kind: str,

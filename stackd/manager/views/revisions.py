@@ -23,9 +23,9 @@ def history(
     passed: bool = False,
     show: Callable[[View, Revision], RevisionView] | None = None,
 ) -> tuple[RevisionView, ...]:
-    """Return the stored revisions of one or all sources, newest first, up to `limit` (0 for all).
+    """Return the deployed revisions of one or all git sources, newest first, up to `limit` (0 for all).
 
-    With `passed`, also include commits that were not deployed. `show` replaces `revision_view`.
+    With `passed`, also include commits that were not deployed. `show` overrides how each revision's view is built.
     """
     found = [row for row in view.revisions.values() if source in ("", row.source)]
     found.sort(key=lambda row: (row.created_at, row.id), reverse=True)
@@ -121,7 +121,9 @@ def revision_label(view: View, revision: RevisionId) -> str:
 
 
 def change_position(view: View, revision: RevisionId, service: str) -> tuple[str, int]:
-    """Return the file and line of a revision's first located change to a service, or ("", 0)."""
+    """Return the stack file and line of the first change with a known position that a revision made to a service, or ("",
+    0).
+    """
     row = view.revisions.get(revision)
     places = (
         (change.file, change.line) for change in (row.changes if row else ()) if change.service == service and change.file

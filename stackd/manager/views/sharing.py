@@ -1,4 +1,4 @@
-"""Warnings about volumes, host names and secrets that are shared between sources (`engine.state.ownership`). Read-only."""
+"""Warnings about volumes, host names and secrets that are shared between git sources (`engine.state.ownership`). Read-only."""
 
 from __future__ import annotations
 
@@ -13,11 +13,15 @@ from stackd.engine.state.view import View
 _HINT = "if that is not intended, give each source its own"
 
 _claims: WeakKeyDictionary[View, tuple[int, Claims]] = WeakKeyDictionary()
-"""The claims of each view at its version, so that listing all stacks scans the services only once."""
+"""Cache of which git source uses which volumes and host names, per state version, so that listing all stacks scans the services
+only once.
+"""
 
 
 def sharing_warnings(view: View, stack: str) -> Iterator[WarningView]:
-    """Yield a warning for each volume and host name that a service of the stack shares with another source."""
+    """Yield a warning for each volume and host name that a service of the stack shares with a service from another git
+    source.
+    """
     source = source_of(view, stack)
     for service in view.services_of_stack(stack) if view.sources else ():
         if service.removing:
@@ -37,7 +41,9 @@ def sharing_warnings(view: View, stack: str) -> Iterator[WarningView]:
 
 
 def source_warnings(view: View, status: SourceStatus) -> tuple[str, ...]:
-    """Return the warnings of a source's last poll, and one for each secret of another source that its settings name."""
+    """Return the warnings of a git source's last poll, and one for each secret of another source that its `.stackd.yaml`
+    names.
+    """
     names = {status.outlets.token, *(name for one in status.outlets.recipients for name in one.secrets)}
     secrets = (secret for name in sorted(names) if (secret := view.secrets.get(name)) is not None)
     return status.warnings + tuple(

@@ -1,4 +1,4 @@
-"""Public views of stacks and their sources."""
+"""Public views of stacks, and of the git repositories and directories that they are deployed from."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def _stack_sync(view: View, stack: Stack) -> str:
 
 
 def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_at: Instant | None) -> SourceView:
-    """Return the public view of a source that owns `stacks`.
+    """Return the public view of the git or directory source that owns `stacks`.
 
     `looked_at` is the time of the leader's last poll, or None before the first. The store records only polls that found a
     change.
@@ -140,7 +140,7 @@ def _suspension_view(suspension: Suspension) -> SuspensionView:
 
 
 def _source_state(source: Source, status: SourceStatus | None, revision: Revision | None, healths: list[str]) -> str:
-    """Return a source's overall state. A converged revision is not enough, because its stacks may have degraded since."""
+    """Return a git source's overall state. A converged deployment is not enough, because its stacks may have degraded since."""
     if source.suspension is not None:
         return "suspended"
     if status is not None and status.error:

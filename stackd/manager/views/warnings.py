@@ -50,7 +50,9 @@ def _labels(view: View, stack: str) -> Iterator[WarningView]:
 
 
 def _secrets_of_others(view: View, stack: str) -> tuple[WarningView, ...]:
-    """Return warnings for uses of another source's secrets, which a cluster without full host access would refuse."""
+    """Return warnings for services that use another git source's secrets, which a cluster without full host access would
+    refuse.
+    """
     if view.cluster is None or HOST not in view.cluster.allowed:
         return ()
     hint = "create the secret with `stackd secret create`; new clusters don't let sources share secrets"

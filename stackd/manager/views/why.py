@@ -90,7 +90,7 @@ def _unsuitable_nodes(view: View, service: Service) -> Iterator[WaitingView]:
 
 
 def _steps(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[StepView]:
-    """Yield the history of one slot, oldest first. `tasks` are in creation order."""
+    """Yield the history of one replica slot, oldest first. `tasks` are in creation order."""
     if tasks:
         yield _creation_step(view, service, tasks[0], None)
     earlier: set[str] = set()
@@ -111,7 +111,7 @@ def _steps(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[Step
 
 
 def _collapse_repeats(steps: Iterable[StepView]) -> list[StepView]:
-    """Collapse consecutive identical steps into one, with a count and the time of the last."""
+    """Collapse consecutive identical events in a replica's history into one, with a count and the time of the last."""
     found: list[StepView] = []
     for step in steps:
         last = found[-1] if found else None

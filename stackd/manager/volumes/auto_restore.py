@@ -57,7 +57,9 @@ def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
 
 
 def _is_restorable(view: View, copy: Volume) -> bool:
-    """Return True if a copy has a backup and is the only one in use. Other nodes' copies would conflict with a restore."""
+    """Return True if a volume's copy has a backup and is the only one in use. Other nodes' copies would conflict with a
+    restore.
+    """
     is_alone = sum(bool(other.holders) for other in view.copies_of(copy.name)) == 1
     return is_alone and all(holder.slot for holder in copy.holders) and copy.backup is not None and bool(copy.backup.at)
 

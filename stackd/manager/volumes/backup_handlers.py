@@ -72,7 +72,9 @@ class BackupHandlers:
         return _target_view(target)
 
     async def _open(self, repository: Repository) -> None:
-        """Open or initialize the repository on one node. A directory repository may be node-local, so all nodes open it."""
+        """Open or initialize the backup repository on one node. A directory repository may be node-local, so all nodes open
+        it.
+        """
         first, *others = self._capable_nodes()
         await self._open_on(first, repository)
         if repository.is_directory:

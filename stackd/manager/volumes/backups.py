@@ -33,22 +33,26 @@ _read_repository = decoder(Repository)
 _NAME_TAKEN = "backup.volume.exists"
 
 _CLEAN_FAILURES = ("backup.repository.", "backup.restic.", "backup.snapshot.", "backup.volume.busy")
-"""Prefixes of the errors after which the node has removed what a restore created. After any other, volumes may remain."""
+"""Error code prefixes of failed restores that the node has cleaned up after. After any other error, partly restored volumes may
+remain.
+"""
 
 
 class Opener(Protocol):
-    """The cluster key operation needed to unseal a backup target."""
+    """Interface to the cluster key for decrypting a backup target's settings."""
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 
 
 def sealing_label(target: str) -> BlobDigest:
-    """Return the sealing label of a backup target, which prevents unsealing it as another target or as a stack secret."""
+    """Return the label that a backup target's encryption is bound to, so that it cannot be decrypted as another target or as a
+    stack secret.
+    """
     return BlobDigest(f"backup target {target}")
 
 
 class VolumeBackups:
-    """Runs backups and restores on nodes. `command` submits inputs to the writer."""
+    """Runs volume backups and restores on nodes. `command` submits their results to the writer loop."""
 
     def __init__(self, view: Callable[[], View], command: Execute, keys: Opener, session_of: SessionLookup) -> None:
         self._get_view = view
@@ -81,7 +85,7 @@ class VolumeBackups:
             raise Unavailable(error.code, f"{node_name(self._view, node_id)} is not connected", hint=hint) from error
 
     def target(self, name: str, known: VolumeBackup | None = None) -> BackupTarget:
-        """Return the named target, or for "" the last backup's target or the only target. Raises NotFound or Refused."""
+        """Return the named backup target, or for "" the last backup's target or the only target. Raises NotFound or Refused."""
         targets = self._view.cluster.backup_targets if self._view.cluster is not None else ()
         wanted = name or (known.target if known is not None else "")
         if (found := next((one for one in targets if one.name == wanted), None)) is not None:
@@ -113,7 +117,7 @@ class VolumeBackups:
         await self._command(ReportBackup(name=copy.name, node=copy.node_id, backup=failed, principal=principal))
 
     def unseal(self, target: BackupTarget) -> Repository:
-        """Unseal a target's repository settings. Raises StackdError("security.seal.broken")."""
+        """Decrypt a backup target's repository settings. Raises StackdError("security.seal.broken")."""
         opened: Repository = _read_repository.decode(self._keys.open_blob(target.sealed, sealing_label(target.name)))
         return opened
 

@@ -26,7 +26,9 @@ from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
 
 
 def volume_group(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
-    """Return the copies on a node that must move together with `copy` because they share services, and those services."""
+    """Return the volumes on a node that must move together with `copy` because the same services use them, and those
+    services.
+    """
     copies, services, left = {copy.key: copy}, dict[str, Service](), [copy]
     while left:
         for holder in left.pop().holders:
@@ -66,7 +68,7 @@ def check_move(view: View, copies: list[Volume], services: list[Service], to: No
 
 
 class VolumeMover:
-    """Runs volume moves. `command` submits inputs to the writer."""
+    """Moves volumes between nodes. `command` submits state changes to the writer loop."""
 
     def __init__(self, backups: VolumeBackups, command: Execute) -> None:
         self._backups = backups

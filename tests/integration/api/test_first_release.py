@@ -31,7 +31,7 @@ class Handlers:
         yield Services(items=())
 
 
-def test_first_release_client_methods_return_responses_streams_and_none(tmp_path):
+def test_legacy_per_rpc_client_methods_return_a_response_a_stream_or_none(tmp_path):
     handlers = Handlers()
     with Daemon(tmp_path / "sock", handlers) as daemon, Client(f"unix://{daemon.path}") as client:
         assert client.nodes().items == (a_node(),)
@@ -41,7 +41,7 @@ def test_first_release_client_methods_return_responses_streams_and_none(tmp_path
 
 
 @pytest.mark.parametrize("name", [name for name in vars(FirstReleaseMethods) if not name.startswith("_")])
-def test_first_release_client_method_refers_to_an_existing_rpc(name):
+def test_legacy_per_rpc_client_method_refers_to_an_existing_rpc(name):
     class Recorder(FirstReleaseMethods):
         call = stream = staticmethod(lambda method, request: method)
 

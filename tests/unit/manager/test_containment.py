@@ -125,7 +125,7 @@ def test_service_whose_view_cannot_be_encoded_is_a_placeholder_until_it_is_remov
 
 
 @pytest.mark.parametrize("parse", [fail, lambda _labels: LabelRoutes(routes=(Route(host="b.test", port=10**21),))])
-def test_labels_that_fail_cost_only_their_service_its_routes(
+def test_exception_in_one_services_routing_labels_drops_only_that_services_routes(
     parse: Callable[..., LabelRoutes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(routes, "routes_in", parse)
@@ -157,7 +157,7 @@ def test_network_whose_status_cannot_be_encoded_does_not_block_other_networks(mo
     assert {row.name: row.reason for row in cluster.view.network_statuses.values()}["shop_bad"] == "engine.fault"
 
 
-def test_decision_that_cannot_be_encoded_fails_only_its_request(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_state_change_that_cannot_be_encoded_fails_only_its_request(monkeypatch: pytest.MonkeyPatch) -> None:
     def encode_or_fail(transaction: Any) -> bytes:
         return fail() if "poison" in repr(transaction) else encode(transaction)
 
@@ -198,7 +198,7 @@ def test_listener_that_raises_does_not_stop_the_writer_or_later_listeners() -> N
     play(story)
 
 
-def test_dispatcher_that_misses_an_entry_is_rebuilt(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dispatcher_that_misses_a_raft_entry_is_rebuilt(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(manager: LiveManager) -> None:
         role = LeaderRole(manager.writer, manager.consensus, unseal, str)
         running = asyncio.create_task(role.run())
@@ -226,7 +226,7 @@ def test_task_whose_assignment_raises_does_not_hold_back_the_others(monkeypatch:
     assert ([task.slot for task in message.tasks], len(faults.current(cluster.view))) == ([2], 1)
 
 
-def test_failing_controller_is_a_fault_until_a_pass_succeeds() -> None:
+def test_failing_controller_is_reported_until_a_reconcile_pass_succeeds() -> None:
     faults, outcomes = FaultLog(), [fail, str]
 
     async def reconcile() -> None:
@@ -244,7 +244,7 @@ def test_failing_controller_is_a_fault_until_a_pass_succeeds() -> None:
     run(main())
 
 
-def test_repeated_fault_is_counted_each_time_logged_once_and_expires(caplog: pytest.LogCaptureFixture) -> None:
+def test_repeated_internal_error_is_counted_each_time_logged_once_and_expires(caplog: pytest.LogCaptureFixture) -> None:
     counted: list[str] = []
     now = Instant(1)
     faults = FaultLog(lambda: now, counted.append)
@@ -255,7 +255,7 @@ def test_repeated_fault_is_counted_each_time_logged_once_and_expires(caplog: pyt
     assert faults.current(Store().view) == []
 
 
-def test_feed_that_raises_keeps_the_session_and_is_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exception_in_a_network_update_keeps_the_agent_session_and_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         harness, faults = DispatcherHarness(), FaultLog()
         harness.dispatcher = Dispatcher(harness.store.view, harness.submit, unseal, faults=faults)

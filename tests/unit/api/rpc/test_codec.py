@@ -54,7 +54,7 @@ def test_error_keeps_its_file_position_across_the_wire() -> None:
     assert str(error) == "shop.yaml:6:7: error[spec.key.unknown]: unknown key"
 
 
-def test_failure_of_an_unknown_kind_becomes_a_plain_error() -> None:
+def test_remote_error_of_an_unknown_kind_is_decoded_as_a_plain_stackd_error() -> None:
     error = codec.error_of(Failure(kind="postponed", code="x.y", message="later"))
     assert type(error) is StackdError
     assert error.code == "x.y"

@@ -131,7 +131,7 @@ def takes_case(operation: str, subject: str, pattern: str) -> bool:
 
 
 @pytest.mark.parametrize("module", [router, networks, swarm, get_routes, docker_api_writes], ids=lambda one: one.__name__)
-def test_every_docker_api_route_has_a_row_in_the_role_table(module: ModuleType) -> None:
+def test_every_docker_api_route_is_covered_by_the_table_of_required_roles(module: ModuleType) -> None:
     known = [*operations(DOCKER), "GET /containers/TASK"]  # the leader gets /containers/TASK/json in this form
     cases = list(routing_cases(module))
     assert cases
@@ -160,7 +160,7 @@ def test_dashboard_allows_each_role_only_its_operations(who: str) -> None:
     with_users(scenario)
 
 
-def test_every_dashboard_route_and_action_has_a_row_in_the_role_table() -> None:
+def test_every_dashboard_route_and_action_is_covered_by_the_table_of_required_roles() -> None:
     app = DashboardApp(SessionStore(DashboardAddress(origins=tuple, sign_in_hint=""), lambda: 0.0))
     paths = {route.path for route in app.routes()._routes} - DASHBOARD_FILES - {"/{home}/do/{action}"}
     assert {path.removeprefix("/{home}/") for path in paths} | set(ACTIONS) == set(operations(DASHBOARD))

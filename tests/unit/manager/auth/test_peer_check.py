@@ -77,7 +77,7 @@ def test_peer_check_rejects_workers_users_and_other_clusters(shown: dict[str, An
         peers(a_node("m1", Role.MANAGER)).name_of(shown)
 
 
-def test_peer_check_compares_the_issue_time_to_the_second() -> None:
+def test_raft_peer_check_compares_the_certificates_issue_time_with_one_second_precision() -> None:
     assert NOW % SECOND == 0
     exact = "Jan  1 09:00:00 1970 GMT"
     with pytest.raises(ValueError, match="no longer a manager"):

@@ -28,7 +28,7 @@ class FakeConsensus:
         return (Member(node="manager1", address="", is_voter=True, is_leader=True, is_connected=True),)
 
 
-def test_role_manager_raises_the_stored_feature_level_to_that_of_raft() -> None:
+def test_cluster_feature_level_is_raised_to_the_level_that_all_raft_members_support() -> None:
     cluster, consensus = ToyCluster(level=1), FakeConsensus()
 
     async def submit(command: Input) -> Reply:

@@ -15,7 +15,7 @@ async def audit_log(manager: LiveManager) -> list[tuple[str, str]]:
     return [(one.principal, one.message) async for one in manager.calls.stream(EVENTS, EventsRequest(audit=True), ANN)]
 
 
-def test_retention_change_is_audited_and_outlives_the_ring_buffer() -> None:
+def test_audit_retention_change_is_audited_and_kept_after_ordinary_events_are_evicted() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         assert (await manager.calls.call(UPDATE_CLUSTER, ClusterRequest(audit_days=7), ANN)).audit_days == 7
@@ -25,7 +25,7 @@ def test_retention_change_is_audited_and_outlives_the_ring_buffer() -> None:
     play(story)
 
 
-def test_sync_names_the_user_unless_it_only_polls() -> None:
+def test_manual_git_sync_is_audited_with_the_user_unless_it_only_polls_for_commits() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="/repo"), principal=SYSTEM))
         await manager.calls.call(SYNC, SyncRequest(source="main", only_news=True), ANN)

@@ -172,7 +172,7 @@ def test_plan_made_on_an_empty_cluster_can_become_stale() -> None:
     play(story)
 
 
-def test_apply_takes_over_a_sources_stack_only_with_adopt() -> None:
+def test_apply_takes_over_a_git_managed_stack_only_with_adopt() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.deploy_from_source(shop())
         with pytest.raises(Refused) as refused:
@@ -186,7 +186,7 @@ def test_apply_takes_over_a_sources_stack_only_with_adopt() -> None:
     play(story)
 
 
-def test_plan_treats_a_sources_stack_as_the_sources_next_revision() -> None:
+def test_plan_treats_changes_to_a_git_managed_stack_as_its_next_commit() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.deploy_from_source(shop())
         await manager.settle()
@@ -196,7 +196,7 @@ def test_plan_treats_a_sources_stack_as_the_sources_next_revision() -> None:
     play(story)
 
 
-def test_sync_rpc_polls_the_source() -> None:
+def test_sync_rpc_polls_the_git_source() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.calls.call(SYNC, SyncRequest(source="main", approve_prune=True), ANN)
         assert manager.sources.synced == [("main", True)]
@@ -511,7 +511,7 @@ def test_service_update_without_a_difference_changes_nothing() -> None:
     play(story)
 
 
-def test_forced_update_replaces_every_task_without_overriding_the_source() -> None:
+def test_forced_update_of_a_git_managed_service_replaces_every_task_without_override() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.deploy_from_source(shop())
         await manager.settle()
@@ -526,7 +526,7 @@ def test_forced_update_replaces_every_task_without_overriding_the_source() -> No
     play(story)
 
 
-def test_forced_update_with_other_changes_needs_override_for_a_sources_service() -> None:
+def test_forced_update_with_other_changes_needs_override_for_a_git_managed_service() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.deploy_from_source(shop())
         request = UpdateRequest(name="shop_web", image="web:v2", force=True)
@@ -539,7 +539,7 @@ def test_forced_update_with_other_changes_needs_override_for_a_sources_service()
     play(story)
 
 
-def test_manual_changes_to_a_sources_stack_need_override() -> None:
+def test_manual_changes_to_a_git_managed_stack_need_override() -> None:
     async def story(manager: LiveManager) -> None:
         calls = manager.calls
         await manager.deploy_from_source(shop())
@@ -629,7 +629,7 @@ def test_removing_a_service_or_stack_removes_its_tasks() -> None:
 # Shutting down.
 
 
-def test_down_stops_sources_and_removes_all_stacks_before_stopping_the_daemon() -> None:
+def test_down_stops_git_sync_and_removes_all_stacks_before_stopping_the_daemon() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.DIRECTORY, location="/s"), principal=SYSTEM))
         await manager.deploy_from_source(shop(replicas=3))

@@ -113,7 +113,7 @@ def test_docker_api_keeps_the_clients_force_update_counter() -> None:
     play(story)
 
 
-def test_docker_api_refuses_changes_to_a_sources_stack_and_names_the_file() -> None:
+def test_docker_api_refuses_changes_to_a_git_managed_stack_and_names_the_file() -> None:
     async def story(live: LiveManager) -> None:
         await live.deploy_from_source(SHOP)
         status, response = await updated(live, "shop_web", Image="a:2")

@@ -153,7 +153,7 @@ def test_manager_started_with_a_clock_behind_the_log_slews_after_a_later_jump() 
     play(story)
 
 
-def test_cluster_time_never_runs_fast_while_a_fence_is_pending() -> None:
+def test_cluster_time_never_runs_fast_while_waiting_for_an_unreachable_task_to_stop() -> None:
     async def story() -> None:
         manager = Manager()
         manager.stamp()
@@ -166,7 +166,7 @@ def test_cluster_time_never_runs_fast_while_a_fence_is_pending() -> None:
     play(story)
 
 
-def test_restarted_cluster_waits_for_fences_before_jumping_to_the_wall_clock() -> None:
+def test_restarted_cluster_waits_for_task_fencing_before_its_time_jumps_to_the_wall_clock() -> None:
     async def story() -> None:
         manager = Manager()
         manager.latest = Instant(manager.clock.now() - WEEK)
@@ -203,13 +203,13 @@ def a_node_is_lost(*, fence: bool) -> ToyCluster:
     return cluster
 
 
-def test_fence_is_pending_from_node_loss_until_the_task_has_certainly_stopped() -> None:
+def test_task_fencing_is_pending_from_node_loss_until_the_task_has_certainly_stopped() -> None:
     view = a_node_is_lost(fence=True).view
     assert is_fencing(view, view.now)
     assert is_fencing(view, Instant(view.now + 25 * SECOND))
     assert not is_fencing(view, Instant(view.now + 30 * SECOND))
 
 
-def test_no_fence_is_pending_for_tasks_without_fencing() -> None:
+def test_cluster_time_does_not_wait_for_unreachable_tasks_that_need_no_fencing() -> None:
     view = a_node_is_lost(fence=False).view
     assert not is_fencing(view, view.now)

@@ -75,7 +75,7 @@ class NoRoomForSnapshots(MemoryConsensus):
         raise StorageFailed("no space left on device")
 
 
-def test_writer_batches_inputs_that_arrive_during_a_commit() -> None:
+def test_writer_batches_commands_that_arrive_during_a_raft_commit() -> None:
     async def story(manager: LiveManager) -> None:
         before = entries(manager)
         async with asyncio.TaskGroup() as group:
@@ -160,7 +160,7 @@ def test_writer_processes_a_timer_when_it_is_due() -> None:
     play(story)
 
 
-def test_writer_continues_an_oversized_decision_in_the_next_entry() -> None:
+def test_writer_continues_oversized_state_changes_in_the_next_raft_entry() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3000)))
         await manager.until(lambda: len(manager.tasks()) == 3000)
@@ -214,7 +214,7 @@ def test_engine_exception_fails_only_the_offending_input() -> None:
     play(story, LiveManager(delay_seconds=0.1))
 
 
-def test_new_leader_starts_with_a_full_pass() -> None:
+def test_new_leader_starts_by_reconciling_the_whole_state() -> None:
     async def story(manager: LiveManager) -> None:
         assert manager.view.cluster is not None
         await manager.apply(a_stack("shop", a_service(restart_seconds=30.0)))
@@ -247,7 +247,7 @@ def test_losing_leadership_fails_pending_and_new_submissions() -> None:
     play(story, LiveManager(delay_seconds=0.1))
 
 
-def test_writer_resolves_an_unknown_outcome_before_deciding_again() -> None:
+def test_writer_resolves_a_raft_write_with_unknown_outcome_before_the_next_batch() -> None:
     async def story(manager: LiveManager) -> None:
         consensus = manager.consensus
         assert isinstance(consensus, ForgetfulConsensus)
@@ -345,7 +345,7 @@ def test_inbox_returns_requeued_submissions_first_and_in_order() -> None:
     assert [id(one) for one in inbox.take_batch()] == [id(first), id(second), id(third)]
 
 
-def test_status_reports_are_observations_and_commands_are_not() -> None:
+def test_status_reports_count_as_retryable_observations_and_commands_do_not() -> None:
     report = ReportTasks(node_id=NODE, statuses=())
     assert Submission((report, a_source_report(1))).is_observation
     assert not Submission((report, ScaleService(name="a", replicas=1, principal=SYSTEM))).is_observation

@@ -183,7 +183,7 @@ def test_plan_explains_why_tasks_cannot_be_scheduled() -> None:
     play(story)
 
 
-def test_plan_reports_a_truncated_forecast(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plan_reports_when_the_rollout_simulation_was_cut_short(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3)))
         await manager.settle()

@@ -25,7 +25,7 @@ from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play
 
 
-def test_rollback_restores_all_stacks_and_holds_the_source_until_a_newer_commit() -> None:
+def test_rollback_restores_all_stacks_and_pauses_git_sync_until_a_newer_commit() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -148,7 +148,7 @@ def test_revision_diff_lists_changes_across_all_stacks() -> None:
     play(story)
 
 
-def test_source_that_requires_approval_holds_each_commit_until_approved() -> None:
+def test_git_source_that_requires_approval_deploys_no_commit_until_it_is_approved() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -177,7 +177,7 @@ def test_source_that_requires_approval_holds_each_commit_until_approved() -> Non
     play(story)
 
 
-def test_deployer_can_roll_back_to_a_revision_with_the_sources_host_permissions() -> None:
+def test_deployer_role_can_roll_back_a_revision_using_the_git_sources_host_permissions() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()

@@ -120,7 +120,7 @@ def test_staging_pieces_stay_below_the_size_limit_and_cover_all_content() -> Non
     assert sum(len(piece.blobs) for piece in pieces) == 12
 
 
-def test_config_of_maximum_size_is_staged_in_its_own_entry() -> None:
+def test_config_of_maximum_size_is_stored_in_its_own_raft_entry() -> None:
     async def story(manager: LiveManager) -> None:
         recorder = Recorder(manager)
         data = b"x" * (1000 * 1024)
@@ -146,7 +146,7 @@ def test_stack_of_2000_services_is_deployed_and_updated_atomically() -> None:
     play(story, node=False)
 
 
-def test_small_stack_is_deployed_in_one_entry() -> None:
+def test_small_stack_is_deployed_in_one_raft_entry() -> None:
     async def story(manager: LiveManager) -> None:
         recorder = Recorder(manager)
         content = prepared(secretive())
@@ -156,7 +156,7 @@ def test_small_stack_is_deployed_in_one_entry() -> None:
     play(story)
 
 
-def test_stored_content_is_not_staged_again() -> None:
+def test_deploy_does_not_resubmit_specs_and_blobs_that_are_already_stored() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(secretive())
         assert list(staging_inputs(prepared(secretive()), manager.view)) == []
@@ -203,7 +203,7 @@ def test_deploy_fails_after_staged_content_is_lost_on_every_attempt() -> None:
     assert len(writer.staged) == STAGE_ATTEMPTS
 
 
-def test_deploy_returns_the_rejection_of_its_staged_content() -> None:
+def test_deploy_reports_the_error_when_storing_its_specs_or_blobs_is_rejected() -> None:
     async def story(manager: LiveManager) -> None:
         content = prepared(a_stack("shop", a_service(config=b"right"), config=b"right"))
         forged = PreparedStacks(

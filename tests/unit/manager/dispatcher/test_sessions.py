@@ -426,7 +426,7 @@ def test_log_stream_is_granted_credit_as_lines_are_read(messages: tuple[LogChunk
     scenario(main, *ROWS)
 
 
-def test_agent_that_exceeds_its_log_window_loses_its_session() -> None:
+def test_agent_that_exceeds_the_log_flow_control_window_is_disconnected() -> None:
     async def main(harness: DispatcherHarness, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()

@@ -67,7 +67,7 @@ class Managers:
     ("number", "away", "stored"),
     [(1, "", True), (3, "", True), (3, "m1", True), (3, "m1 m2", False), (2, "m1", False)],
 )
-def test_content_replication_needs_a_majority_of_managers(tmp_path: Path, number: int, away: str, stored: bool) -> None:
+def test_blob_replication_needs_a_majority_of_managers(tmp_path: Path, number: int, away: str, stored: bool) -> None:
     async def story() -> None:
         managers = Managers(tmp_path, number)
         managers.away = set(away.split())
@@ -83,7 +83,7 @@ def test_content_replication_needs_a_majority_of_managers(tmp_path: Path, number
     asyncio.run(story())
 
 
-def test_manager_fetches_referenced_content_that_it_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_manager_fetches_referenced_blobs_that_it_lacks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Content that is unavailable at first is retried."""
     monkeypatch.setattr(content_replicator, "RETRY_SECONDS", 0.01)
 
@@ -108,7 +108,7 @@ def test_manager_fetches_referenced_content_that_it_lacks(tmp_path: Path, monkey
     asyncio.run(story())
 
 
-def test_content_is_uploaded_in_pieces_and_fetched_from_an_offset(tmp_path: Path) -> None:
+def test_blob_is_uploaded_in_chunks_and_fetched_from_an_offset(tmp_path: Path) -> None:
     async def story() -> None:
         manager = Managers(tmp_path, 1).all["m0"]
         arrived = 0

@@ -30,7 +30,7 @@ def a_node(*, noted: int = 0, confirmed: bool = True) -> NodeAcks:
     return node
 
 
-def test_node_is_settled_once_it_acknowledges_its_latest_update() -> None:
+def test_node_counts_as_up_to_date_once_it_acknowledges_its_latest_network_update() -> None:
     node = NodeAcks()
     assert node.settled == -1
     node.confirm(node.send())

@@ -98,7 +98,7 @@ def test_connection_draining_times_out_for_an_unresponsive_node() -> None:
     assert stop_after(sleeps=True) == pytest.approx(DRAIN_TIMEOUT_SECONDS, abs=0.1)
 
 
-def test_new_leader_holds_stopping_tasks_until_nodes_reconnect() -> None:
+def test_new_leader_delays_task_shutdown_for_draining_until_nodes_reconnect() -> None:
     stops: list[Any] = []
 
     async def scenario() -> None:

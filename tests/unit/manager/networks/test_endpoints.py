@@ -74,7 +74,7 @@ class EndpointHarness:
         return [(one.host, one.balanced) for one in self.known[FRONT].services[-1].members if one.node_id != HERE]
 
 
-def test_remote_task_is_a_member_once_assigned_and_load_balanced_while_running() -> None:
+def test_remote_task_joins_the_overlay_once_assigned_and_is_load_balanced_while_running() -> None:
     harness = EndpointHarness()
     assert harness.after() == [("192.0.2.2", False)]
     assert harness.after(a_task_status("t2", TaskState.RUNNING)) == [("192.0.2.2", True)]

@@ -245,7 +245,9 @@ def test_notification_of_a_reverted_commit_includes_its_tasks_last_log_lines() -
 
 
 @pytest.mark.parametrize(("owner", "has_host", "is_sent"), [("other", False, False), ("", False, False), ("other", True, True)])
-def test_secret_of_another_source_in_the_settings_is_used_only_with_host(owner: str, has_host: bool, is_sent: bool) -> None:
+def test_notifications_may_use_another_git_sources_secret_only_with_full_host_access(
+    owner: str, has_host: bool, is_sent: bool
+) -> None:
     async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
         source = Source(name="main", kind=SourceKind.GIT, location="https://git.test/ops/infra.git")
         await manager.submit(PutSource(source=source, principal=SYSTEM))

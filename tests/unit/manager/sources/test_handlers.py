@@ -91,7 +91,7 @@ def test_source_update_keeps_other_fields_and_never_reuses_credentials_for_a_new
         (PutSourceRequest(name="ops", new=True, git="https://git.test/x", interval_ns=1), "source.interval.bad"),
     ],
 )
-def test_invalid_source_is_refused_and_not_stored(request_: PutSourceRequest, code: str) -> None:
+def test_invalid_git_source_is_refused_and_not_stored(request_: PutSourceRequest, code: str) -> None:
     async def story(manager: LiveManager) -> None:
         with pytest.raises(StackdError) as refused:
             await manager.calls.call(PUT_SOURCE, request_, ANN)
@@ -116,7 +116,7 @@ def test_renamed_repository_keeps_its_tasks_under_the_new_url() -> None:
     play(story)
 
 
-def test_source_view_reflects_suspend_resume_and_remove() -> None:
+def test_git_source_status_reflects_suspend_resume_and_remove() -> None:
     async def story(manager: LiveManager) -> None:
         await upgraded(manager)
         with pytest.raises(NotFound):

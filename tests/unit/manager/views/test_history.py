@@ -74,7 +74,7 @@ def test_history_hides_environment_values() -> None:
     play(story)
 
 
-def test_history_keeps_a_failed_revisions_evidence_after_its_tasks_are_gone() -> None:
+def test_history_keeps_a_failed_deployments_errors_and_logs_after_its_tasks_are_gone() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()

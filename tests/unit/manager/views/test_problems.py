@@ -120,7 +120,7 @@ def test_paused_and_rolled_back_updates_report_their_cause(action: FailureAction
 
 
 @pytest.mark.parametrize(("source", "way_back"), [("", "`stackd service rollback shop_web`"), ("main", "`stackd rollback`")])
-def test_rollback_hint_depends_on_whether_a_source_owns_the_stack(source: str, way_back: str) -> None:
+def test_rollback_hint_depends_on_whether_the_stack_is_managed_by_git(source: str, way_back: str) -> None:
     cluster = ToyCluster()
     wanted = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.PAUSE))
     cluster.run(a_spec("v1"), wanted, source=source)
@@ -130,7 +130,7 @@ def test_rollback_hint_depends_on_whether_a_source_owns_the_stack(source: str, w
     assert the_problem(cluster).next.endswith(f"or roll back with {way_back}")
 
 
-def test_manual_change_to_a_sources_service_is_reported_as_a_problem() -> None:
+def test_manual_change_to_a_git_managed_service_is_reported_as_a_problem() -> None:
     cluster = ToyCluster()
     cluster.run(source="main")
     cluster.settle()
@@ -150,7 +150,7 @@ def test_down_node_is_a_problem_and_a_drained_node_is_not() -> None:
     assert (found.level, found.what, found.why) == ("act", "node host2 is down", "heartbeat expired")
 
 
-def test_source_errors_and_held_back_prunes_are_reported_as_problems() -> None:
+def test_git_sync_errors_and_stack_removals_awaiting_approval_are_reported_as_problems() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
         await manager.deploy_from_source(a_stack("shop", a_service()))
@@ -193,7 +193,7 @@ def test_manually_paused_rollout_is_reported_with_the_resume_command() -> None:
     assert "stackd service resume shop_web" in problem.next
 
 
-def test_stack_message_prefers_the_dependency_that_it_waits_for() -> None:
+def test_stack_status_message_prefers_a_service_that_waits_for_a_dependency() -> None:
     cluster = ToyCluster()
     deploy_with_migration(cluster, "v1")
     cluster.settle()

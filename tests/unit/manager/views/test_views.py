@@ -184,7 +184,7 @@ def test_completed_global_job_view_counts_its_completions_as_replicas() -> None:
     assert (shown.replicas, shown.running, shown.completed, shown.converged) == (2, 0, 2, True)
 
 
-def test_source_view_shows_the_time_of_the_leaders_last_poll() -> None:
+def test_git_source_view_shows_the_time_of_the_leaders_last_poll() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
         await manager.submit(ReportSource(name="main", seen="abc"))
@@ -201,7 +201,7 @@ def test_source_view_shows_the_time_of_the_leaders_last_poll() -> None:
     play(story)
 
 
-def test_cluster_sync_status_follows_the_sources_reports() -> None:
+def test_cluster_sync_status_follows_the_poll_results_of_its_git_sources() -> None:
     async def story(manager: LiveManager) -> None:
         source = Source(name="main", kind=SourceKind.GIT, location="https://git.test/x", ref="main")
         await manager.submit(PutSource(source=source, principal=SYSTEM))
@@ -224,7 +224,7 @@ def test_cluster_sync_status_follows_the_sources_reports() -> None:
     play(story)
 
 
-def test_source_is_degraded_when_a_service_fails_after_its_revision_converged() -> None:
+def test_git_source_is_degraded_when_a_service_fails_after_its_deployment_converged() -> None:
     async def story(manager: LiveManager) -> None:
         source = Source(name="main", kind=SourceKind.GIT, location="https://git.test/x", ref="main")
         await manager.submit(PutSource(source=source, principal=SYSTEM))

@@ -244,7 +244,7 @@ def listed(manager: LiveManager) -> set[str]:
 @pytest.mark.parametrize(
     ("code", "left"), [("manager.volume.lost", {"shop_data.before-bbbb"}), ("backup.repository.failed", set())]
 )
-def test_failed_restore_lists_what_may_remain_and_can_be_repeated(code: str, left: set[str]) -> None:
+def test_failed_volume_restore_lists_possible_leftover_volumes_and_can_be_repeated(code: str, left: set[str]) -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         node.restore_errors = [code]
         with pytest.raises(StackdError):
@@ -256,7 +256,7 @@ def test_failed_restore_lists_what_may_remain_and_can_be_repeated(code: str, lef
     beside(story)
 
 
-def test_restore_lists_and_skips_an_unrecorded_leftover() -> None:
+def test_volume_restore_lists_and_skips_an_unrecorded_volume_left_by_an_earlier_restore() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         node.restore_errors = ["backup.volume.exists"]
         await restore(manager)
@@ -265,7 +265,7 @@ def test_restore_lists_and_skips_an_unrecorded_leftover() -> None:
     beside(story)
 
 
-def test_restore_under_a_taken_name_does_not_list_the_foreign_volume() -> None:
+def test_restore_under_a_name_already_in_use_does_not_record_the_existing_volume_as_its_own() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         node.restore_errors = ["backup.volume.exists"]
         with pytest.raises(StackdError):
