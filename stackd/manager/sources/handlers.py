@@ -120,7 +120,8 @@ class SourceHandlers:
             elif given is None:
                 raise StackdError(
                     "source.credentials.elsewhere",
-                    f"the {' and the '.join(before.credentials.parts)} of {before.name} is for {_server(before.location)}",
+                    f"cannot reuse the {' and the '.join(before.credentials.parts)} of source {before.name} on another host: "
+                    f"the stored login is for {_server(before.location)}",
                     hint="pass credentials for the new host, or --no-credentials",
                 )
         if given is None:
