@@ -27,10 +27,10 @@ from stackd.engine.state.values import ACTIVE, NodeState
 from stackd.engine.step import step
 
 EVENTS_MAX = 50_000
-"""Maximum number of engine steps in a forecast, so that planning ends for any stack file."""
+"""Maximum number of engine steps in a plan simulation, so that planning ends for any stack file."""
 
 SCANNED_TASKS_MAX = 20_000_000
-"""Maximum number of task records that a forecast may scan, about one minute of work like EVENTS_MAX.
+"""Maximum number of task records that a plan simulation may scan, about one minute of work like EVENTS_MAX.
 
 Each step scans all tasks of the affected jobs, so the cost of a job is quadratic in its number of runs.
 """
@@ -39,7 +39,7 @@ SCANNED_TASKS_PER_REPORT = 20
 """Estimated number of task records scanned per status report of a service that is not a job."""
 
 HORIZON = Duration(24 * HOUR)
-"""Maximum simulated time that a forecast covers."""
+"""Maximum simulated time that the dry run of a deployment covers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ STOPPED = "stopped"
 
 @dataclass(frozen=True, slots=True)
 class ForecastEvent:
-    """A user-visible task event in a forecast. `action` is "created", "running" or "stopped"."""
+    """A user-visible task event that a plan simulation predicts. `action` is "created", "running" or "stopped"."""
 
     after: Duration
     service_id: ServiceId
@@ -75,7 +75,7 @@ class ForecastEvent:
 
 @dataclass(slots=True)
 class Forecast:
-    """The result of a forecast.
+    """The predicted result of a change, from simulating it on a copy of the cluster state.
 
     `view` is the final state. `lowest` is the minimum number of running tasks of each service in which a task started or ended.
     `waits` gives the reason for each service that waits for a dependency. `complete` is False if a limit was reached before the
@@ -92,7 +92,7 @@ class Forecast:
 
 
 class _CountedEntropy:
-    """Deterministic source of IDs for the simulated tasks of a forecast."""
+    """Deterministic generator of IDs for the tasks in a plan simulation."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -114,7 +114,7 @@ _STATE_AFTER = {
 
 
 class _ForecastRun:
-    """A forecast in progress: the copy of the state, the queue of future events, and the results so far.
+    """A plan simulation in progress: the copy of the state, the queue of future events, and the results so far.
 
     `_expected` holds the next status that each task's node will report. A queued report that is no longer expected, because the
     task was stopped in the meantime, is skipped.
@@ -135,7 +135,7 @@ class _ForecastRun:
         self.result = Forecast(replies=(), view=store.view)
 
     def begin(self, inputs: Sequence[Input]) -> Forecast:
-        """Run a single decision on the inputs without simulating what follows."""
+        """Run one engine step on the given commands, without simulating how the nodes react."""
         self.result.replies = self._decide(inputs, self._start)
         self.result.complete = False
         return self.result
@@ -267,10 +267,10 @@ def forecast(
     *,
     ahead: bool = True,
 ) -> Forecast:
-    """Predict the effects of `inputs` at time `now`. If `ahead` is False, run only the first decision.
+    """Predict the effects of the commands in `inputs` by simulating them from time `now`.
 
-    `store` is modified, so pass a fork of the live store. `abandoned` is called at every step, and the forecast stops early
-    when it returns True.
+    If `ahead` is False, run only one engine step. `store` is modified, so pass a fork of the live store. `abandoned` is called
+    at every step, and the simulation stops early when it returns True.
     """
     run = _ForecastRun(store, now, timings or TaskTimings())
     return run.run(inputs, abandoned) if ahead else run.begin(inputs)

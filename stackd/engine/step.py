@@ -1,4 +1,4 @@
-"""The engine's entry point: computes one decision from the state, the inputs and the time.
+"""The engine's entry point: computes the next state changes from the state, the incoming commands and reports, and the time.
 
 The pipeline admits the inputs. For each dirty service it then counts update failures, advances the tasks in each slot, and runs
 the orchestrator and the updater. Finally it allocates and schedules new tasks, reaps old ones and updates revisions. Every
@@ -67,7 +67,10 @@ class Decision:
 
 
 def step(state: Tables, inputs: Sequence[Input], now: Instant, entropy: Entropy) -> Decision:
-    """Compute the decision for `inputs`, leaving `state` unchanged. If `now` is before the state's time, that time is used."""
+    """Compute the state changes and replies for a batch of commands and reports, leaving `state` unchanged.
+
+    If `now` is before the state's time, that time is used.
+    """
     with drafting(state, max(state.now, now), entropy) as draft:
         return _decide(draft, inputs)
 
@@ -177,7 +180,7 @@ def _orchestrate(slots: SlotSet) -> None:
 
 
 def _mark_changed(draft: Draft, dirty: Dirty) -> None:
-    """Mark the slots that this decision changed for the final stages. A slot that only got its first task is skipped."""
+    """Mark the slots that this engine step changed for its final stages. A slot that only got its first task is skipped."""
     for key in draft.changed_tasks():
         task = draft.tasks.get(key)
         if task is None or task.service_id not in dirty.services:
@@ -206,7 +209,10 @@ def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None
 
 
 def _run_stage(draft: Draft, faults: dict[str, str], stage: str, work: Callable[[], None]) -> None:
-    """Run a stage. If it raises, undo its writes, keep those of the other stages, and emit one event for the error."""
+    """Run one stage of the engine's pipeline.
+
+    If it raises, undo its writes, keep those of the other stages, and emit one event for the error.
+    """
     savepoint = draft.savepoint()
     try:
         work()
@@ -218,7 +224,9 @@ def _run_stage(draft: Draft, faults: dict[str, str], stage: str, work: Callable[
 
 
 def _unfreeze(draft: Draft) -> None:
-    """Unfreeze all frozen services, because a new leader may run a version that can handle them."""
+    """Resume reconciling all services that were frozen after an internal error, because a new leader's version may handle
+    them.
+    """
     for service in [row for row in draft.services.values() if row.frozen]:
         draft.put(msgspec.structs.replace(service, frozen=""))
 

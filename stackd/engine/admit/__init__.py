@@ -1,4 +1,4 @@
-"""Admission: validates the engine's inputs and writes them to the draft before the other stages run.
+"""Admission: validates the engine's inputs and writes them to the uncommitted state before the other stages run.
 
 A command is either applied completely or rejected with a message and no change. Reports from nodes never fail: late, foreign or
 unknown entries in them are ignored.
@@ -113,9 +113,9 @@ __all__ = ["admit"]
 
 
 def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
-    """Write an input to the draft and mark the affected services as dirty.
+    """Write a command or report to the uncommitted state, and mark the affected services for reconciliation.
 
-    If the input is rejected or raises an internal error, all its writes are rolled back.
+    If it is rejected or raises an internal error, all its writes are rolled back.
     """
     savepoint = draft.savepoint()
     try:
@@ -268,7 +268,7 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
 
 
 def _check_feature_level(draft: Draft, given: Input) -> None:
-    """Reject a command that uses a field above the cluster's feature level, because the field would be silently dropped."""
+    """Reject a command that uses a field which not all managers support yet, because the field would be silently dropped."""
     need = required_level(given)
     if need.level > draft.level:
         raise Refusal(
@@ -279,7 +279,7 @@ def _check_feature_level(draft: Draft, given: Input) -> None:
 
 
 def _full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
-    """Mark everything as dirty for a new leader, and reset node states and rollout deadlines.
+    """Mark all services for reconciliation by a new leader, and reset node states and rollout deadlines.
 
     The cluster's first leader also creates the cluster record.
     """

@@ -1,4 +1,4 @@
-"""Attribution of commands. Every event that a command causes during its admission names the command's principal."""
+"""Attribution of commands for the audit log: every event that a command causes during admission names the command's sender."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from stackd.engine.state.view import TABLE_OF
 
 
 def audited(draft: Draft, given: Input, admit: Callable[[], Applied]) -> Applied:
-    """Run `admit` on behalf of the input's principal, if it has one."""
+    """Run the `admit` callback so that the events it emits name the command's sender (its principal), if there is one."""
     principal = getattr(given, "principal", SYSTEM)
     if principal == SYSTEM:
         return admit()

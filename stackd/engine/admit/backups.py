@@ -89,7 +89,7 @@ def record_restore(draft: Draft, given: RecordRestore) -> Applied:
 
 
 def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
-    """Pin the slots that use the moved volumes to the target node. The copies on the source node are kept, but not mounted."""
+    """Pin the replicas that use the moved volumes to the target node. The copies on the old node are kept, but not mounted."""
     status = draft.node_statuses.get(given.to)
     hostname = status.description.hostname if status is not None else ""
     for name in given.names:

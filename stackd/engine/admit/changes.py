@@ -1,4 +1,4 @@
-"""The change list that is stored with a revision: changed stack file keys with their source positions."""
+"""The list of changes stored with a deployed revision: the changed stack file keys, each with its file and line."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _FILE_LENGTH = 200
 
 
 class ChangeCollector:
-    """Collects the changes of one revision. `places` holds the source positions of the keys in its stack files."""
+    """Collects the stack file changes of one deployed revision. `places` holds the file and line of each key."""
 
     def __init__(self, places: Iterable[KeyPosition]) -> None:
         self._places = {(place.service, place.key): place for place in places}
@@ -50,7 +50,7 @@ class ChangeCollector:
         self._found.append(Change(service=service, action=action, key=key, before=before, after=after, file=file, line=line))
 
     def _position_of(self, service: str, key: str) -> KeyPosition | None:
-        """Return the source position of a key, or of its nearest parent if the key was removed from the file."""
+        """Return the file and line of a stack file key, or of its nearest parent if the key was removed from the file."""
         while (place := self._places.get((service, key))) is None and key:
             key = key.rpartition(".")[0]
         return place

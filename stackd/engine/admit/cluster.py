@@ -33,7 +33,7 @@ CERTIFICATE_LIFETIME_MIN = Duration(HOUR)
 CERTIFICATE_LIFETIME_MAX = Duration(3650 * DAY)
 
 FILE_KEYS_MAX = 16
-"""Maximum number of age keys for encrypted files. Every key is tried on every file, and keys are rarely rotated."""
+"""Maximum number of `age` encryption keys for files in git. Every key is tried on every file, and keys are rarely rotated."""
 
 POOLS_MAX = 64
 """Maximum number of address pools. Each subnet allocation may search all of them."""
@@ -138,7 +138,7 @@ def _set_certificate_life(draft: Draft, life_ns: Duration | None) -> bool:
 
 
 def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
-    """Raise the cluster's feature level and reconcile everything, so that records held back by the old level are written."""
+    """Enable the features that all managers now support, and reconcile everything to write the records that need them."""
     present = draft.cluster
     if present is None or given.level <= present.feature_level:
         return Applied(changed=False)
@@ -151,7 +151,7 @@ def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
 
 
 def add_file_key(draft: Draft, given: AddFileKey) -> Applied:
-    """Add an age key for encrypted files and make it the key that new files are encrypted for."""
+    """Add an `age` encryption key to the cluster, and make it the key that new secret files are encrypted for."""
     present = draft.cluster
     if present is None:
         raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")

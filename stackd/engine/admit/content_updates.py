@@ -34,7 +34,7 @@ def update_file(draft: Draft, dirty: Dirty, given: UpdateFile) -> Applied:
         raise Refusal(
             "deploy.object.owned",
             f'{given.kind} "{present.name}" belongs to stack "{present.stack}"',
-            "edit its file and redeploy the stack",
+            "edit the config's or secret's file and redeploy the stack",
         )
     check_file(draft, given.kind, given.file)
     if present.digest == given.file.digest:

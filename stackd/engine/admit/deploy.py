@@ -1,6 +1,7 @@
-"""Admission of deployments: content is staged first, then one command applies a revision to all its stacks atomically.
+"""Admission of deployments: one command applies a revision to all its stacks atomically.
 
-Only records that differ from the state are written. Deploying an unchanged manifest writes nothing.
+Its specs, configs and secrets are uploaded (staged) first. Only records that differ from the state are written. Deploying an
+unchanged manifest writes nothing.
 """
 
 from __future__ import annotations
@@ -40,7 +41,9 @@ from stackd.spec.stack import ServiceSettings
 
 
 def stage_content(draft: Draft, given: StageContent) -> Applied:
-    """Store new specs and blobs. Raises Refusal if content does not match its digest."""
+    """Store the task specs and config or secret data uploaded for a deployment. Raises Refusal if any does not match its
+    digest.
+    """
     changed = False
     for row in given.specs:
         if spec_digest(row.spec) != row.digest:
@@ -60,7 +63,7 @@ def stage_content(draft: Draft, given: StageContent) -> Applied:
 
 
 def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applied:
-    """Create, update and prune stacks so that they match the revision's manifests."""
+    """Create, update and prune stacks so that they match the manifests of the revision being deployed."""
     if given.base_version and given.base_version != base_version(draft):
         raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
     if (held := _rolled_back_before(draft, given)) is not None:
@@ -93,7 +96,7 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
 def _existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
     """Return the ID of the existing revision that an unchanged manifest corresponds to.
 
-    Return None if the source is at a new commit, which is recorded as a revision even if it changes nothing.
+    Return None if the git source is at a new commit, which is recorded as a revision even if it changes nothing.
     """
     if given.source:
         latest = latest_revision(view, given.source)
@@ -103,7 +106,9 @@ def _existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
 
 
 def _rolled_back_before(view: View, given: DeployRevision) -> Revision | None:
-    """Return the source's latest revision if it is the same commit and was rolled back. Only a user may retry such a commit."""
+    """Return the git source's latest revision if it is the same commit and was rolled back. Only a user may retry that
+    commit.
+    """
     if given.principal.kind is not PrincipalKind.SOURCE:
         return None
     latest = latest_revision(view, given.source)
@@ -162,7 +167,7 @@ def _check_blobs(view: View, stack: StackManifest, service: ServiceManifest) -> 
 
 
 class _Deployment:
-    """A deployment in progress. `written` lists the created or changed services, and `services` all that need reconciling."""
+    """Writes one deployment to the state. `written` lists the created or changed services, and `services` all to reconcile."""
 
     def __init__(self, draft: Draft, dirty: Dirty, given: DeployRevision) -> None:
         self._draft = draft
@@ -382,7 +387,7 @@ class _Deployment:
         return service
 
     def prune_stack(self, name: str) -> None:
-        """Remove a stack that is no longer in the source, unless the stack has another owner."""
+        """Remove a stack whose file is no longer in its git or directory source, unless the stack has another owner."""
         stack = self._draft.stacks.get(name)
         if stack is not None and stack.owner.source == self._given.source:
             self.touched = True

@@ -93,7 +93,9 @@ def _check_revision(view: View, rights: HostAccessChecker, given: DeployRevision
 
 
 class _Effects:
-    """Finds the services that a change affects, and requires their host access from the sender or the `stack`'s `source`."""
+    """Finds the services that a change affects, and checks that the sender, or the `stack`'s git `source`, has their host
+    access.
+    """
 
     def __init__(self, view: View, rights: HostAccessChecker, stack: str = "", source: str = "") -> None:
         self._view = view
@@ -102,7 +104,7 @@ class _Effects:
         self._source = source
 
     def service(self, present: Service | None, digest: SpecDigest, settings: ServiceSettings) -> None:
-        """Check the settings and the volumes of a new or changed service."""
+        """Check that the sender has the host access needed to set the settings and volumes of a new or changed service."""
         row = self._view.specs.get(digest)
         if row is None:
             return  # the command itself is refused
@@ -123,12 +125,14 @@ class _Effects:
             self._require("set the command to run before backups", (*own, *others), with_node_files=True)
 
     def volumes(self, verb: str, names: set[str], but: Service | None = None) -> None:
-        """Check a change to the data of volumes."""
+        """Check that whoever changes the data of volumes has the host access of the services that mount them."""
         for name in sorted(names):
             self._require(f'{verb} the volume "{name}"', self._mounting({name}, but), with_node_files=False)
 
     def file(self, kind: ExternalKind, file: FileManifest, but: Collection[str] = ()) -> None:
-        """Check new content of a config or secret, except for the services of the stacks in `but`."""
+        """Check that whoever changes a config or secret has the host access of the services using it, except in the stacks in
+        `but`.
+        """
         present = find_object(self._view, kind, file.name)
         if isinstance(present, Network) or (present and (present.digest, present.template) == (file.digest, file.template)):
             return
@@ -136,7 +140,9 @@ class _Effects:
         self._require(f'change the {kind} "{file.name}"', users, with_node_files=True)
 
     def images(self, names: Iterable[str]) -> None:
-        """Check that images are pushed or removed. Rollback targets count, because they name their image too."""
+        """Check that whoever pushes or removes images has the host access of the services that use them, even as a rollback
+        target.
+        """
         for name in dict.fromkeys(names):
             keys = _image_keys(name)
             specs = self._specs(whole=True)
@@ -144,7 +150,10 @@ class _Effects:
             self._require(f'change the image "{name}"', users, with_node_files=False)
 
     def network(self, spec: NetworkSpec) -> None:
-        """Check a new network. Services name their networks, so a rollback could join one that was created again."""
+        """Check the host access needed to create a network.
+
+        Services name their networks, so a rollback could join one that was created again.
+        """
         present = self._view.networks.get(spec.name)
         if spec.driver in HOST_INTERFACE_DRIVERS and (present is None or present.spec.driver != spec.driver):
             subject = f'cannot create the network "{spec.name}": it'

@@ -1,4 +1,4 @@
-"""The host access that deployed services hold. A caller needs the same access to change what they run.
+"""Read-only lookup of the host access of deployed services. Anyone who changes what they run needs the same access.
 
 Some access is checked only at admission. Nodes don't check it again, so a service that has it without `host` keeps running.
 """
@@ -23,7 +23,7 @@ _PROCESS = "process"
 
 
 class GrantedSpec(NamedTuple):
-    """One version of a service's spec, with the allowlist that it was granted."""
+    """One version of a service's spec, with the host access allowlist under which it was accepted."""
 
     service: Service
     spec: TaskSpec
@@ -44,7 +44,7 @@ def granted_specs(view: View, service: Service, *, previous: bool = False, tasks
 
 
 def held_access(view: View, granted: GrantedSpec, *, with_node_files: bool) -> Iterator[HostAccess]:
-    """Yield the host access that a spec holds. `with_node_files` includes the unrestricted view of a node without Docker."""
+    """Yield the host access that a task spec has. `with_node_files` also counts reading all files of a node without Docker."""
     is_unrestricted = HOST in granted.allowed
     for access in host_access_of(granted.spec):
         # Nodes don't check where the templates of an unrestricted service lead.
@@ -56,7 +56,7 @@ def held_access(view: View, granted: GrantedSpec, *, with_node_files: bool) -> I
 
 
 def admission_only_access(view: View, spec: TaskSpec) -> Iterator[HostAccess]:
-    """Yield the host access of a spec that nodes don't check again."""
+    """Yield the kinds of host access in a task spec that only admission checks, and that nodes don't check again."""
     yield from weakened_protection(spec.container)
     for attachment in spec.networks:
         network = view.networks.get(attachment.network)
@@ -65,7 +65,7 @@ def admission_only_access(view: View, spec: TaskSpec) -> Iterator[HostAccess]:
 
 
 def may_run_on_node_files(view: View, spec: TaskSpec, node: NodeId) -> bool:
-    """Return True if the node could run the spec's command on its own files instead of the image."""
+    """Return True if the node could run the task's command directly on the host's file system instead of inside the image."""
     status = view.node_statuses.get(node)
     return (
         spec.executor in ("", _PROCESS)

@@ -32,7 +32,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
 ENTRIES_MAX = 100
-"""Maximum number of allowlist entries: more than can be reviewed, yet small enough to send with every task."""
+"""Maximum number of host access allowlist entries: more than can be reviewed, yet small enough to send with every task."""
 
 
 class HostAccessChecker:
@@ -74,7 +74,9 @@ class HostAccessChecker:
         return self._allowed(self._principal)
 
     def require(self, subject: str, held: Iterable[HostAccess], *, stack: str = "", source: str = "") -> None:
-        """Collect a violation if any of the `held` access is not allowed. `subject` starts its message."""
+        """Record a policy violation if the caller is not allowed some of the host access in `held`. `subject` starts the
+        message.
+        """
         principal = self._acting(source)
         for access in denied_access(held, self._allowed(principal))[:1]:
             violation = msgspec.structs.replace(self._violation(principal, stack, subject, access), key="")
@@ -82,7 +84,7 @@ class HostAccessChecker:
                 self._violations.append(violation)
 
     def is_unrestricted(self, source: str = "") -> bool:
-        """Return True if the caller, or the `source` if one is given, may use everything."""
+        """Return True if the caller, or the git or directory `source` if one is given, has unrestricted host access."""
         return HOST in self._allowed(self._acting(source))
 
     def check(self) -> None:
@@ -96,7 +98,9 @@ class HostAccessChecker:
         return Principal(kind=PrincipalKind.SOURCE, name=source) if source else self._principal
 
     def _granted_before(self, stack: str, spec: TaskSpec, present: Service | None) -> tuple[str, ...]:
-        """Return the allowlist for a spec that an automatic revert restores, which gains no access by it."""
+        """Return the host access allowlist for a spec that an automatic revert restores. The revert grants no additional
+        access.
+        """
         for one in granted_specs(self._view, present, previous=True) if present is not None else ():
             if msgspec.structs.replace(spec, force=one.spec.force) == one.spec:
                 return one.allowed
@@ -107,7 +111,9 @@ class HostAccessChecker:
         return EVERYTHING if denied_access(host_access_of(spec), allowed) else allowed  # only an admin could have added it
 
     def _new_admission_only_access(self, spec: TaskSpec, present: Service | None) -> list[HostAccess]:
-        """Return the spec's admission-only access, except what the service was already deployed with while it lacked `host`."""
+        """Return the host access that nodes don't check again, except what the service already had without the `host`
+        permission.
+        """
         specs = granted_specs(self._view, present) if present is not None else ()
         kept = {access for one in specs if HOST not in one.allowed for access in admission_only_access(self._view, one.spec)}
         return [access for access in admission_only_access(self._view, spec) if access not in kept]
@@ -161,7 +167,7 @@ class HostAccessChecker:
 
 
 def foreign_secrets(view: View, stack: str, spec: TaskSpec, source: str = "") -> list[HostAccess]:
-    """Return the secrets that a service of `stack` uses but that belong to a stack of another source.
+    """Return the secrets that a service of `stack` uses but that belong to a stack of another GitOps source.
 
     `source` is the stack's current or future owner. All manually deployed stacks count as one source, because any deployer may
     change all of them. Manually created secrets are shared by all stacks.
@@ -183,7 +189,7 @@ def _source_of(view: View, stack: str) -> str | None:
 
 
 def update_allowlist(present: tuple[str, ...], allow: Iterable[str], disallow: Iterable[str]) -> tuple[str, ...]:
-    """Return the allowlist with `disallow` removed and `allow` added.
+    """Return the host access allowlist with `disallow` removed and `allow` added.
 
     Raises Refusal if a removed entry is still covered by a broader one.
     """
@@ -196,9 +202,7 @@ def update_allowlist(present: tuple[str, ...], allow: Iterable[str], disallow: I
 
 
 def validate_allowlist(entries: Iterable[str]) -> tuple[str, ...]:
-    """Return the allowlist entries normalized, deduplicated and sorted. Raises Refusal if any is invalid or there are too
-    many.
-    """
+    """Normalize, deduplicate and sort a host access allowlist. Raises Refusal if an entry is invalid or there are too many."""
     try:
         found = tuple(sorted({normalize_entry(entry) for entry in entries}))
     except ValueError as error:

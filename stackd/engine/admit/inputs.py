@@ -42,7 +42,9 @@ from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, ExternalKind, Networ
 
 
 class StageContent(Record):
-    """Command to store content-addressed specs and blobs before the deployment that needs them. Known content is skipped."""
+    """Command to upload task specs and config or secret data, by digest, before the deployment that needs them. Known ones are
+    skipped.
+    """
 
     specs: tuple[SpecRow, ...] = ()
     blobs: tuple[Blob, ...] = ()
@@ -290,7 +292,7 @@ class RemoveObject(Record):
 
 
 class PutSource(Record):
-    """Command to add or update a source. A suspended source stays suspended.
+    """Command to add or update a GitOps source. A suspended source stays suspended.
 
     With `new`, the command is rejected if the name exists. Without `with_credentials`, the stored credentials are kept as long
     as the repository location is the same.
@@ -303,14 +305,14 @@ class PutSource(Record):
 
 
 class RemoveSource(Record):
-    """Command to remove a source. Its stacks keep running without an owning source."""
+    """Command to remove a GitOps source (a git repository or directory). Its stacks keep running without an owner."""
 
     name: str
     principal: Principal
 
 
 class ApproveSource(Record):
-    """Command to approve a commit of a source. With `at_once`, it is deployed even outside the deployment windows."""
+    """Command to approve a commit of a git source. With `at_once`, it is deployed even outside the deployment windows."""
 
     name: str
     commit: str
@@ -319,7 +321,7 @@ class ApproveSource(Record):
 
 
 class SuspendSource(Record):
-    """Command to suspend syncing of a source for `span_ns` (0: until resumed), or to `resume` it."""
+    """Command to suspend syncing of a GitOps source for `span_ns` (0: until resumed), or to `resume` it."""
 
     name: str
     principal: Principal
@@ -329,7 +331,7 @@ class SuspendSource(Record):
 
 
 class ReportSource(Record):
-    """Report of the result of polling a source. A report with an error changes nothing but the source's status.
+    """Report of the result of polling a GitOps source. A report with an error changes nothing but the source's status.
 
     The engine fills in the start time of each of the `waits`. If `outlets` is None, the notification settings stay unchanged.
     `passed` lists the commits that were not deployed.
@@ -348,7 +350,7 @@ class ReportSource(Record):
 
 
 class ReportNotifications(Record):
-    """Report of the notifications and commit statuses sent for a source. `untold` is the delivery error, or "" if none."""
+    """Report of the notifications and commit statuses sent for a GitOps source. `untold` is the delivery error, or ""."""
 
     name: str
     told: tuple[SentNotification, ...]
@@ -461,7 +463,9 @@ class FinishRootRotation(Record):
 
 
 class AddFileKey(Record):
-    """Command to add an age key for decrypting files and encrypting new ones. With `only_first`, do nothing if a key exists."""
+    """Command to add an `age` key for decrypting files and encrypting new ones. With `only_first`, do nothing if a key
+    exists.
+    """
 
     key: FileKey
     principal: Principal
@@ -521,7 +525,7 @@ class Wake(Record):
 
 
 class ReleaseVolume(Record):
-    """Command to unpin slots from a volume's node, so that they start without the data or with the copy on the node `to`."""
+    """Command to unpin replicas from a volume's node, so that they start without the data or with the copy on the node `to`."""
 
     name: str
     principal: Principal
@@ -599,7 +603,7 @@ class PutCertificates(Record):
 
 
 class MoveVolumes(Record):
-    """Report that volumes were copied from `node` to the node `to`. The slots that use them run on the new node from now on."""
+    """Report that volumes were copied from `node` to the node `to`. The replicas that use them run there from now on."""
 
     names: tuple[str, ...]
     node: NodeId
@@ -608,13 +612,13 @@ class MoveVolumes(Record):
 
 
 class FullPass(Record):
-    """Request to reconcile everything. It is the first input of a new leader."""
+    """Request to reconcile all services. It is the first request that a newly elected leader gives the engine."""
 
     cluster_id: str = ""
 
 
 class RaiseLevel(Record):
-    """Report that all managers support the given feature level."""
+    """Report that all managers support the given feature level, so the cluster may use the features of that level."""
 
     level: int
 

@@ -1,4 +1,4 @@
-"""Admission check that a command takes no volume or host name from its owner (`state.ownership`).
+"""Admission check that a command takes no volume or host name from another GitOps source (`state.ownership`).
 
 The check compares the claims before and after the command, so it covers routes and labels from every entry point, and what a
 source uses already keeps deploying. `host` in the allowlist permits sharing between sources. It does not permit two services on
@@ -37,7 +37,7 @@ _SHARE_HINT = "use another {what}; to share it on purpose, an admin must deploy 
 
 @contextmanager
 def checked_isolation(view: View, given: ServiceCommand) -> Iterator[None]:
-    """Raise Refusal after the block if the services that it wrote for `given` claim what belongs to others."""
+    """Raise Refusal after the `with` block if the services that the command wrote use another owner's volume or host name."""
     stacks = _stacks_of(view, given)
     before = _services_of(view, stacks)
     yield
@@ -57,7 +57,7 @@ def checked_isolation(view: View, given: ServiceCommand) -> Iterator[None]:
 
 
 def may_share(view: View, principal: Principal = SYSTEM, role: UserRole = UserRole.ADMIN, *, source: str = "") -> bool:
-    """Return True if `source`, or else the principal, may use what belongs to other sources."""
+    """Return True if the GitOps `source`, or else the caller, may use the volumes and host names of other sources."""
     who = Principal(kind=PrincipalKind.SOURCE, name=source) if source else principal
     return HOST in HostAccessChecker(view, who, role).allowlist()
 
@@ -78,7 +78,7 @@ def _services_of(view: View, stacks: Iterable[str]) -> dict[str, Service]:
 
 
 def _check_duplicates(view: View, new: list[RouteClaim]) -> None:
-    """Raise Refusal if a new claim is for the host name and path of another service.
+    """Raise Refusal if a new HTTP route has the host name and path of another service.
 
     Labels within one stack may repeat them, because another proxy can tell such services apart by their entry points. But they
     cannot take a name that an ingress node serves already.
@@ -111,7 +111,9 @@ class _Owners:
         self._pruned = {stack for stack in stacks if stack and stack not in view.stacks}
 
     def foreign_holder(self, claim: RouteClaim | VolumeClaim) -> str | None:
-        """Return the stack of another source that owns what `claim` asks for, or None. A service without a stack has ""."""
+        """Return the stack of another GitOps source that owns the claimed volume or host name, or None. "" means a service
+        without a stack.
+        """
         view, source = self._view, source_of(self._view, claim.stack)
         if isinstance(claim, RouteClaim):
             holders = [one.stack for one in self._claims.serving(claim.route) or self._claims.on_host(claim.route.host)]
@@ -140,7 +142,9 @@ def _check_owners(owners: _Owners, view: View, given: ServiceCommand, new: list[
 
 
 def _may_share(view: View, given: ServiceCommand, stack: str) -> bool:
-    """Return True if the command may share. A rollback has the permissions of the version that it restores."""
+    """Return True if the command may use others' volumes and host names. A rollback has the permissions of the version it
+    restores.
+    """
     if isinstance(given, RollbackService):
         service = view.service_named(given.name)
         return service is not None and HOST in service.allowed

@@ -117,7 +117,7 @@ def remove_node(draft: Draft, dirty: Dirty, given: RemoveNode) -> Applied:
     status = draft.node_statuses.get(given.id)
     name = status.description.hostname if status is not None and status.description.hostname else given.id
     if _is_manager(node, status):
-        raise Refusal("node.remove.manager", f"{name} is a manager", "demote it first with `stackd node demote`")
+        raise Refusal("node.remove.manager", f"{name} is a manager", "demote the node first with `stackd node demote`")
     if status is not None and status.state is not NodeState.DOWN and not given.force:
         raise Refusal("node.remove.up", f"{name} is not down", "stop stackd on that node first, or use --force")
     delete_node(draft, dirty, node)

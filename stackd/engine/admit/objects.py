@@ -105,7 +105,7 @@ def check_file(view: View, kind: ExternalKind, file: FileManifest) -> None:
         raise Refusal(
             "deploy.secret.driver",
             f'{kind} "{file.name}" uses the driver "{file.driver}", which no node provides',
-            "provide its content in a file",
+            f"put the {kind}'s content in a file, and name that file",
         )
     if file.digest not in view.blobs:
         raise Refusal("deploy.content.missing", f'the content of {kind} "{file.name}" was not staged', "retry the command")

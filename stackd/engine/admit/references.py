@@ -57,7 +57,7 @@ def services_attached(view: View, network: str) -> list[str]:
 
 
 def collect_objects(draft: Draft) -> None:
-    """Delete the networks, configs and secrets that are marked for removal and no longer used."""
+    """Garbage-collect the networks, configs and secrets that are marked for removal and no longer used."""
     leaving = list(_marked_for_removal(draft))
     if not leaving:
         return

@@ -47,7 +47,7 @@ def stack_of(view: View, name: str) -> Stack:
 
 
 def check_not_owned(view: View, stack_name: str, *, override: bool) -> None:
-    """Raise Refusal for a manual change to a stack that a source owns, because the next sync would undo it."""
+    """Raise Refusal for a manual change to a stack that a GitOps source owns, because the next sync would undo it."""
     stack = view.stacks.get(stack_name)
     if stack is not None and stack.owner.source and not override:
         raise Refusal(

@@ -23,8 +23,8 @@ def remove_stack(draft: Draft, dirty: Dirty, given: RemoveStack) -> Applied:
 def remove_service(draft: Draft, dirty: Dirty, given: RemoveService) -> Applied:
     """Remove a service.
 
-    Removing a stack's last service also removes its networks, configs and secrets, unless a source owns the stack and will
-    restore it. The stack record stays, so that removing the stack afterwards succeeds.
+    Removing a stack's last service also removes its networks, configs and secrets, unless a GitOps source owns the stack and
+    will restore it. The stack record stays, so that removing the stack afterwards succeeds.
     """
     service = service_of(draft, given.name)
     check_not_owned(draft, service.stack, override=given.override)

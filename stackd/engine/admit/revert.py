@@ -1,8 +1,8 @@
 """Automatic revert of a failed revision to the last converged one (`--on-failure revert`).
 
-The source is then held (`Source.hold`) until it has a new commit, so the bad commit is not retried. The revert runs in the
-decision after the failure was detected, and is checked again after a leader change; a reverted revision is no longer the
-latest, so it is not reverted twice. A revert that fails is not itself reverted.
+Syncing of its git source is then paused (`Source.hold`) until there is a new commit, so the bad commit is not retried. The
+revert runs in the engine step after the failure was detected, and is checked again after a leader change; a reverted revision
+is no longer the latest, so it is not reverted twice. A revert that fails is not itself reverted.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def _revisions_to_revert(view: View) -> Iterator[Revision]:
 
 
 def _is_latest(view: View, revision: Revision) -> bool:
-    """Return True if no newer revision has replaced this one."""
+    """Return True if no newer deployment has replaced the given revision."""
     if revision.source:
         return latest_revision(view, revision.source) == revision
     stacks = [view.stacks.get(name) for name in revision.stacks]
@@ -53,7 +53,8 @@ def _is_latest(view: View, revision: Revision) -> bool:
 def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
     """Build the deployment that reverts a failed revision.
 
-    A source returns to its last converged revision. Manually applied stacks each return to their own last converged manifest.
+    A GitOps source returns to its last converged revision. Manually applied stacks each return to their own last converged
+    manifest.
     """
     stacks: dict[str, StackManifest] = {}
     targets: list[Revision] = []

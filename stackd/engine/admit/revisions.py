@@ -27,7 +27,7 @@ REVISIONS_KEPT = 100
 
 
 def latest_revision(view: View, source: str) -> Revision | None:
-    """Return the newest revision of a source, or None."""
+    """Return the most recently deployed revision of a GitOps source, or None."""
     return max(
         (revision for revision in view.revisions.values() if revision.source == source),
         key=lambda revision: (revision.created_at, revision.id),
@@ -36,7 +36,7 @@ def latest_revision(view: View, source: str) -> Revision | None:
 
 
 def last_good_revision(view: View, source: str, *, stack: str = "") -> Revision | None:
-    """Return the last converged revision before the source's current one whose manifests are still stored.
+    """Return the last converged revision before the GitOps source's current one whose manifests are still stored.
 
     For manual deployments, only revisions that include `stack` count. Repeated reverts go further back in the history.
     """
@@ -61,7 +61,7 @@ def trim_revisions(draft: Draft) -> None:
 
 
 def keep_manifests(draft: Draft, stacks: Iterable[StackManifest]) -> tuple[ManifestDigest, ...]:
-    """Store a revision's manifests and return their digests.
+    """Store a deployed revision's stack manifests and return their digests.
 
     If they do not fit into the log entry, none are stored and the revision cannot be a revert target.
     """
@@ -75,7 +75,9 @@ def keep_manifests(draft: Draft, stacks: Iterable[StackManifest]) -> tuple[Manif
 
 
 def finish_revisions(draft: Draft, dirty: Dirty) -> None:
-    """Finish the rolling revisions whose outcome is now known. Only revisions with a dirty service are checked."""
+    """Mark deployments in progress as finished once their outcome is known. Only those with a service to reconcile are
+    checked.
+    """
     for revision in sorted(draft.revisions_in(RevisionState.ROLLING), key=lambda row: row.created_at):
         touched = [service for service in revision.services if service in dirty.services]
         if not touched and revision.services:
@@ -91,14 +93,14 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
 
 
 def _own_services(view: View, revision: Revision) -> list[Service]:
-    """Return the services that have not been changed since this revision deployed them."""
+    """Return the services that a revision deployed and that have not been changed since."""
     rows = (view.services.get(key) for key in revision.services)
     ours = (row for row in rows if row is not None and not row.removing and row.revision == revision.id)
     return [row for row in ours if not row.override or _was_rolled_back(view, row, revision) or _is_rolling_back(view, row)]
 
 
 def _superseded_reason(view: View, revision: Revision) -> str:
-    """Return the reason why a revision is superseded, or "" if it still owns a service or changed none."""
+    """Return why later changes superseded a deployed revision, or "" if it changed no service or one still has its version."""
     if not revision.services or _own_services(view, revision):
         return ""
     rows = [row for key in revision.services if (row := view.services.get(key)) is not None and not row.removing]

@@ -44,7 +44,7 @@ def change_service(
     principal: Principal,
     **fields: Any,
 ) -> Service:
-    """Store a new spec or new settings for a service. A frozen service is unfrozen and retried."""
+    """Store a new spec or new settings for a service. A service that was frozen after an internal error is reconciled again."""
     scaled_only = spec == service.spec and _unscaled(settings) == _unscaled(service.settings)
     rollout = draft.rollouts.get(service.id)
     rolling = rollout is not None and rollout.state in ACTIVE
@@ -130,7 +130,7 @@ def scale_service(draft: Draft, dirty: Dirty, given: ScaleService) -> Applied:
 def force_update(draft: Draft, dirty: Dirty, given: ForceUpdate) -> Applied:
     """Replace all tasks of a service by incrementing the spec's force counter.
 
-    The service still matches its source, so no override is required.
+    The service still matches its stack file, so no override is required.
     """
     service = service_of(draft, given.name, given.version)
     present = existing_spec(draft, service.spec)
@@ -168,7 +168,7 @@ def _submit(
     principal: Principal,
     **fields: Any,
 ) -> Applied:
-    """Apply a manual change to a service. If a source owns the stack, the change is an override until the next sync."""
+    """Apply a manual change to a service. If a GitOps source owns the stack, the change is an override until the next sync."""
     override = _is_owned(draft, service) or service.override
     changed = change_service(draft, dirty, service, spec, settings, principal=principal, override=override, **fields)
     check_ports(draft, [changed])
@@ -199,7 +199,7 @@ def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Appl
 
 
 def _cancel_pending_version(draft: Draft, dirty: Dirty, service: Service, principal: Principal) -> Applied:
-    """Roll back a service by discarding its pending version, which replaces no tasks."""
+    """Roll back a service by discarding the update that is waiting for its dependencies. No tasks are replaced."""
     override = _is_owned(draft, service) or service.override
     draft.put(msgspec.structs.replace(service, next=None, override=override, version=draft.next_version, updated_at=draft.now))
     dirty.mark([service.id])

@@ -36,17 +36,19 @@ from stackd.engine.state.values import (
 from stackd.engine.state.view import View
 
 HELD, UNAPPROVED, WAITING = "source.held", "source.unapproved", "source.waiting"
-"""Refusal codes for a source that is held at an earlier revision, needs an approval, or defers all changes by its settings."""
+"""Refusal codes for a git commit that is not deployed yet: it was reverted, needs approval, or is deferred by the source's
+settings.
+"""
 
 DEFERRAL_CODES = (HELD, UNAPPROVED, WAITING)
-"""Refusal codes that defer a deployment and are not errors. The source retries at its next poll."""
+"""Refusal codes that defer a deployment and are not errors. The GitOps source retries at its next poll."""
 
 SKIPPED_COMMITS_MAX = 30
-"""Maximum number of skipped commits stored per source. The list is rewritten with every poll result."""
+"""Maximum number of skipped commits stored per git source. The list is rewritten with every poll result."""
 
 
 def put_source(draft: Draft, given: PutSource) -> Applied:
-    """Add or update a source.
+    """Add or update a GitOps source: a git repository or directory to deploy from.
 
     If a source that owns stacks changes location, it is marked as moved, because stacks missing there may be a mistake.
     """
@@ -84,12 +86,12 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
 
 
 def _credentials_for(source: Source, before: Source | None) -> SealedCredentials | None:
-    """Return the source's stored credentials, or None if its repository location changed."""
+    """Return the git source's stored credentials, or None if its repository location changed."""
     return before.credentials if before is not None and before.location == source.location else None
 
 
 def remove_source(draft: Draft, given: RemoveSource) -> Applied:
-    """Remove a source. Its stacks keep running, and the next deployment of each stack becomes its owner."""
+    """Remove a GitOps source. Its stacks keep running, and the next deployment of each stack becomes its owner."""
     source = _source(draft, given.name)
     for stack in list(draft.stacks.values()):
         if stack.owner.source == source.name:
@@ -101,7 +103,7 @@ def remove_source(draft: Draft, given: RemoveSource) -> Applied:
 
 
 def suspend_source(draft: Draft, given: SuspendSource) -> Applied:
-    """Suspend or resume a source. Both operations are idempotent."""
+    """Suspend or resume syncing from a GitOps source. Both operations are idempotent."""
     source = _source(draft, given.name)
     if given.resume:
         if source.suspension is None and source.hold is None:
@@ -145,7 +147,9 @@ def deferral_code(source: Source | None, commit: str) -> str:
 
 
 def check_source_may_deploy(view: View, given: DeployRevision) -> None:
-    """Raise Refusal if the source was suspended while it was being polled, or if the commit is held or unapproved."""
+    """Raise Refusal if the git source was suspended while it was being polled, or if the commit was reverted or is not
+    approved.
+    """
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     if source is not None and source.suspension is not None:
         raise Refusal(
@@ -165,13 +169,15 @@ def approver_of(view: View, given: DeployRevision) -> str:
 
 
 def reverts_on_failure(view: View, given: DeployRevision) -> bool:
-    """Return True if the deployment's source is configured to revert failed commits."""
+    """Return True if the deployment's git source is configured to revert failed commits."""
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     return source is not None and source.reverts
 
 
 def hold_source(draft: Draft, given: DeployRevision) -> None:
-    """Hold a source at the revision that it was reverted to, or clear the hold when a newer commit is deployed."""
+    """Pause syncing of a git source after a revert, so that the bad commit is not redeployed, or end the pause at a newer
+    commit.
+    """
     source = draft.sources.get(given.source)
     if source is not None:
         hold = Hold(commit=given.back_from, at=draft.now, principal=given.principal) if given.back_from else None
@@ -185,7 +191,7 @@ def _source(view: View, name: str) -> Source:
 
 
 def _location_changed(before: Source, after: Source) -> bool:
-    """Return True if a source's location changed. A directory whose node is unknown is assumed to be on the same node."""
+    """Return True if a GitOps source's location changed. A directory whose node is unknown is assumed to be on the same one."""
     is_another_node = bool(before.node and after.node) and before.node != after.node
     return is_another_node or _location(before) != _location(after)
 
@@ -195,7 +201,7 @@ def _location(source: Source) -> tuple[object, ...]:
 
 
 def report_source(draft: Draft, given: ReportSource) -> Applied:
-    """Record the result of polling a source. An unchanged result writes nothing."""
+    """Record the result of polling a GitOps source. An unchanged result writes nothing."""
     before = draft.source_statuses.get(given.name)
     status = SourceStatus(
         name=given.name,
@@ -227,7 +233,7 @@ def report_source(draft: Draft, given: ReportSource) -> Applied:
 
 
 def report_notifications(draft: Draft, given: ReportNotifications) -> Applied:
-    """Record the notifications sent for a source, so that they are not sent again."""
+    """Record the notifications sent for a GitOps source, so that they are not sent again."""
     status = draft.source_statuses.get(given.name)
     if status is None or (status.told, status.untold) == (given.told, given.untold):
         return Applied(changed=False)
@@ -236,14 +242,16 @@ def report_notifications(draft: Draft, given: ReportNotifications) -> Applied:
 
 
 def _waiting_since(wait: Wait, before: SourceStatus | None, now: Instant) -> Wait:
-    """Return the wait with its original start time. A newer commit does not reset that time."""
+    """Return the record of a deferred deployment with the time at which it first began to wait. A newer commit does not reset
+    that time.
+    """
     earlier = before.waits if before is not None else ()
     began = (one.since for one in earlier if (one.stack, one.reason) == (wait.stack, wait.reason))
     return msgspec.structs.replace(wait, since=next(began, now))
 
 
 def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: ReportSource) -> tuple[SkippedCommit, ...]:
-    """Return the source's skipped commits, oldest first. A commit that was waiting is marked as superseded by a newer one."""
+    """Return the git source's undeployed commits, oldest first. One that was waiting is marked as superseded by a newer one."""
     found = {one.commit: one for one in known}
     deployed = {row.label for row in view.revisions.values() if row.source == given.name} if given.passed else set()
     for one in given.passed:

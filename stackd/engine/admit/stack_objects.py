@@ -93,7 +93,7 @@ class StackObjects:
         return True
 
     def _existing(self, stack: StackManifest, kind: ExternalKind, name: str) -> NamedObject | None:
-        """Return the existing object with this name, or None. Raises Refusal if the stack may not take it over."""
+        """Return the network, config or secret with this name, or None. Raises Refusal if the stack may not take it over."""
         check_name(self._draft, kind, name)
         present = find_object(self._draft, kind, name)
         if present is None or present.stack == stack.name or self._given.adopt:
@@ -106,11 +106,13 @@ class StackObjects:
         raise Refusal(
             "deploy.object.owned",
             f'{kind} "{name}" belongs to {owner}',
-            "rename it, reference it with `external: true`, or take it over with --adopt",
+            "rename the network, config or secret, reference it with `external: true`, or take it over with --adopt",
         )
 
     def _may_revive(self, stack: StackManifest, kind: ExternalKind, present: NamedObject) -> bool:
-        """Return True if a stack may take over an object that is marked for removal: not from under another source."""
+        """Return True if a stack may take over a network, config or secret that is marked for removal. It may not if another
+        GitOps source owns it.
+        """
         draft, given, source = self._draft, self._given, stack.owner.source
         if may_share(draft, given.principal, given.role, source=source):
             return True
@@ -121,7 +123,7 @@ class StackObjects:
         return all(user.stack in deployed or source_of(draft, user.stack) == source for user in users)
 
     def _is_released_by(self, owner: str, kind: ExternalKind, name: str) -> bool:
-        """Return True if the same revision removes the object from the stack that owns it."""
+        """Return True if the same deployment removes the network, config or secret from the stack that owns it."""
         if owner in self._given.prune:
             return True
         other = next((one for one in self._given.stacks if one.name == owner), None)

@@ -41,7 +41,9 @@ def apply_pending_version(draft: Draft, dirty: Dirty, service: Service) -> Servi
 
 
 def _submit(draft: Draft, dirty: Dirty, service: Service, version: NextVersion) -> Service:
-    """Apply a pending version with the spec version and principal of its original deployment."""
+    """Apply a service update that waited for its dependencies, keeping the spec version and author of its original
+    deployment.
+    """
     revision = draft.revisions.get(service.revision)
     changed = change_service(
         draft,

@@ -114,7 +114,9 @@ def _check_stack(view: View, stack: StackManifest) -> None:
 
 
 def _check_staged(view: View, name: str, digest: SpecDigest, settings: ServiceSettings, present: Service | None) -> None:
-    """Check a service whose spec is staged. The command itself reports a spec that is missing."""
+    """Validate a service whose task spec was uploaded beforehand. A missing spec is reported later, when the command is
+    applied.
+    """
     is_unchanged = present is not None and (present.spec, present.settings) == (digest, settings)
     if not is_unchanged and (row := view.specs.get(digest)) is not None:
         check_service(view, name, row.spec, settings, present)
@@ -141,7 +143,7 @@ def _invalid_ingress_ports(labels: Pairs) -> Iterator[InvalidValue]:
 
 
 def _invalid_in_cluster(given: UpdateCluster) -> Iterator[InvalidValue]:
-    """Yield the invalid settings that `update_cluster` stores without reading them."""
+    """Yield the invalid values among the cluster settings that `update_cluster` stores without parsing them."""
     if given.backup is not None:
         yield from invalid_numbers(given.backup, "backup.")
         yield from invalid_schedule(given.backup)

@@ -20,7 +20,7 @@ from stackd.engine.state.view import View
 
 
 def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
-    """Unpin slots from the node that has their volume, so that they start without the data or with the copy on the node
+    """Unpin replicas from the node that has their volume, so that they start without the data or with the copy on the node
     `to`.
     """
     copies = [copy for copy in _copies(draft, given.name, or_none=bool(given.to)) if copy.node_id != given.to]
@@ -39,7 +39,7 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
 
 
 def _pin_to_node(draft: Draft, given: ReleaseVolume) -> str:
-    """Pin every slot that uses the volume to the node `given.to`, and return that node's name."""
+    """Pin every replica that uses the volume to the node `given.to`, and return that node's name."""
     if given.to not in draft.nodes:
         raise Refusal(
             "node.unknown", f"node {given.to} is not a member of this cluster", "run `stackd node ls` to list the nodes"
@@ -53,7 +53,9 @@ def _pin_to_node(draft: Draft, given: ReleaseVolume) -> str:
         for slot in range(1, service.settings.replicas + 1)
     )
     if not users:
-        raise Refusal("volume.unused", f"no service uses the volume {given.name}", "deploy the stack that needs it first")
+        raise Refusal(
+            "volume.unused", f"no service uses the volume {given.name}", "deploy the stack that needs the volume first"
+        )
     status = draft.node_statuses.get(given.to)
     hostname = status.description.hostname if status is not None else ""
     copy = draft.volumes.get(f"{given.name}@{given.to}") or Volume(name=given.name, node_id=given.to, hostname=hostname)
@@ -68,7 +70,7 @@ def _pin_to_node(draft: Draft, given: ReleaseVolume) -> str:
 
 
 def record_volume_locations(draft: Draft, locations: Iterable[VolumeLocation]) -> None:
-    """Record the nodes that already have volume data, for slots that are not yet pinned to a copy."""
+    """Record the nodes that already have volume data, for replicas that are not yet pinned to a copy."""
     for location in locations:
         holder, copies = Holder(service=location.service, slot=location.slot), draft.copies_of(location.volume)
         if location.node_id not in draft.nodes or any(holder in copy.holders or copy.removing for copy in copies):

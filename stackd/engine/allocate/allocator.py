@@ -34,7 +34,9 @@ Guard = Callable[[ServiceId, Callable[[], None]], None]
 
 
 def allocate(draft: Draft, dirty: Dirty, guard: Guard) -> None:
-    """Allocate endpoints for the dirty services and addresses for their new tasks. Failed tasks go to `dirty.unaddressed`."""
+    """Allocate virtual IPs and ports for changed services, and IP addresses for their new tasks. Tasks that get none go to
+    `dirty.unaddressed`.
+    """
     if dirty.subnets:
         allocate_subnets(draft)
         _retry_missing_networks(draft)
@@ -158,7 +160,7 @@ def _record_failures(draft: Draft, service: Service, failed: list[tuple[Task, Al
 
 
 def release_unused(draft: Draft) -> None:
-    """Release the subnets of unused removed networks, and retry the allocations that this decision has made possible."""
+    """Release the subnets of unused removed networks, and retry the allocations that freed addresses or new subnets allow."""
     provided = bool(draft.removed_networks()) and release_subnets(draft) and allocate_subnets(draft)
     tasks, endpoints = draft.addressless_tasks(), draft.unallocated_endpoints()
     if (tasks or endpoints) and (provided or _has_freed(draft)):
@@ -169,13 +171,13 @@ def release_unused(draft: Draft) -> None:
 
 
 def _has_new_subnet(draft: Draft, network_id: str) -> bool:
-    """Return True if the network became usable in this decision."""
+    """Return True if the network got its subnet, and so became usable, in the current engine step."""
     before, status = draft.former(NetworkStatus, network_id), draft.network_statuses.get(network_id)
     return status is not None and not status.reason and (before is None or bool(before.reason))
 
 
 def _has_freed(draft: Draft) -> bool:
-    """Return True if this decision may have freed an address or port of a task, an attached container or a service endpoint."""
+    """Return True if this engine step may have freed an address or port of a task, attached container or service endpoint."""
     if draft.changed(Endpoint) or draft.changed(AttachedContainer):
         return True
     return any(

@@ -54,7 +54,7 @@ class _Cursors:
 
 @dataclass(slots=True)
 class AddressAllocator:
-    """Allocates IP addresses during one decision. `finish` stores the allocation position of each network."""
+    """Allocates IP addresses during one engine step. `finish` stores where each network's round-robin search continues."""
 
     draft: Draft
     _networks: dict[NetworkId, _Cursors] = field(default_factory=dict)

@@ -176,7 +176,7 @@ def _vni(spec: NetworkSpec, used: set[int]) -> int:
 
 
 def _is_used(view: View, status: NetworkStatus) -> bool:
-    """Return True if a task or service has an address on the network. Proxy endpoints only serve those, so they do not
+    """Return True if a task or service has an address on the network. The ingress proxy only serves those, so it doesn't
     count.
     """
     proxy_addresses = sum(len(tuple(addresses_of(attachment))) for attachment in proxy_attachments(status))

@@ -22,7 +22,9 @@ from stackd.spec.stack import ROUTES_LEVEL
 
 
 def reconcile_proxy_endpoints(draft: Draft, dirty: Dirty) -> None:
-    """Allocate missing proxy endpoints for the dirty services, and release those of nodes that are no longer ingress nodes."""
+    """Give each ingress node's proxy an IP address on the networks of changed services, and release those of former ingress
+    nodes.
+    """
     if draft.level < ROUTES_LEVEL or not (draft.changed(Node) or draft.ingress_nodes()):
         return
     has_changed = any(ingress_ports(draft.former(Node, id)) != ingress_ports(draft.nodes.get(id)) for id in draft.changed(Node))
@@ -48,7 +50,9 @@ def _release_endpoints(draft: Draft, ingress_nodes: Sequence[NodeId]) -> None:
 
 
 def _allocate_endpoints(draft: Draft, service: Service, ingress_nodes: Sequence[NodeId], allocator: AddressAllocator) -> None:
-    """Allocate proxy endpoints on the service's first network. A failure is retried when the service next changes."""
+    """Allocate an IP address for each ingress proxy on the service's first network. A failure is retried when the service next
+    changes.
+    """
     try:
         for status in networks_of(draft, spec_of(draft, service.spec))[:1]:
             known = {endpoint.node_id for endpoint in status.doorways}

@@ -37,7 +37,7 @@ def check_state(view: View) -> list[str]:
 
 
 def _check_levels(view: View) -> Iterator[str]:
-    """Check that no stored record needs a higher feature level than the cluster has."""
+    """Check that no stored record uses a feature above the cluster's feature level, which is what all managers support."""
     level = view.cluster.feature_level if view.cluster is not None else 1
     if level == FEATURE_LEVEL:
         return
@@ -104,7 +104,7 @@ def _check_listeners(view: View) -> Iterator[str]:
 
 
 def _check_ledger(view: View) -> Iterator[str]:
-    """Check that the ledger's per-node usage matches a recount of all tasks."""
+    """Check that the incrementally tracked resource usage of each node matches a recount of all tasks."""
     counted: dict[NodeId, Usage] = {}
     for task in view.tasks.values():
         charge = charge_of(task, view.statuses.get(task.id), view.specs)
@@ -176,7 +176,7 @@ def _check_parallelism(old: View, new: View) -> Iterator[str]:
 
 
 def _slots_taken_down(old: View, new: View, service: Service) -> int:
-    """Count the slots in which this step stopped a running task before its replacement was running."""
+    """Count the slots in which a state transition stopped a running task before its replacement was running."""
     rollout = new.rollouts.get(service.id)
     if service.removing or rollout is None or rollout.state not in ACTIVE:
         return 0
@@ -188,7 +188,7 @@ def _slots_taken_down(old: View, new: View, service: Service) -> int:
 
 
 def _was_replaced(old: View, new: View, task: Task) -> bool:
-    """Return True if this step stopped a running task that was not being evicted."""
+    """Return True if a state transition stopped a running task that was not being evicted from its node."""
     before = old.tasks.get(task.id)
     if before is None or not is_live(before) or task.desired is not TaskState.SHUTDOWN:
         return False
@@ -196,7 +196,7 @@ def _was_replaced(old: View, new: View, task: Task) -> bool:
 
 
 def _slots_in_transition(view: View, service: Service) -> int:
-    """Count the slots whose new task was released by the updater but is not running yet.
+    """Count the slots whose new task was allowed to start by the rolling updater but is not running yet.
 
     A task of a superseded update counts only once it is starting. Slots whose node accepts no more tasks are ignored.
     """

@@ -74,7 +74,9 @@ def _drains(view: View, task: Task) -> bool:
 
 
 def _check_fences(old: View, new: View, service: Service) -> Iterator[str]:
-    """Check that no task is started in a slot where a fenced task may still be running."""
+    """Check that no task is started while an at-most-once (fenced) task of the same slot may still run on an unreachable
+    node.
+    """
     if update_config_of(service, new.rollouts.get(service.id)).order is UpdateOrder.START_FIRST:
         return
     for key, slot in slots_of(new, service).items():
@@ -92,7 +94,7 @@ def _was_released(old: View, task: Task) -> bool:
 
 
 def _possibly_running(view: View, slot: Slot, task: Task) -> list[Task]:
-    """Return the other fenced tasks of the slot that are not known to have stopped."""
+    """Return the slot's other at-most-once (fenced) tasks that are not known to have stopped."""
     started = [one for one in slot.tasks if one.id != task.id and view.status_of(one.id).running_at]
     return [one for one in started if one.spec in view.specs and spec_of(view, one.spec).fence and not is_down(view, one)]
 

@@ -17,7 +17,7 @@ from stackd.engine.state.view import View
 
 
 class NodeFilterResult(NamedTuple):
-    """The filters that one node fails for a task, in order. Empty if the node can run the task."""
+    """The scheduler filters that one node fails for a task, in order. Empty if the node can run the task."""
 
     info: NodeInfo
     filters: tuple[Filter, ...]
@@ -32,7 +32,7 @@ class FilterReport(NamedTuple):
 
 
 def build_filter_report(view: View, service: Service, task: Task | None = None) -> FilterReport:
-    """Run all filters on each candidate node for a task, in node ID order.
+    """Run all scheduler filters on each candidate node for a task, in node ID order.
 
     A task that is bound to a node has only that candidate. If `task` is None, check for one more replica of the service.
     """

@@ -1,4 +1,4 @@
-"""The scheduler's per-node resource accounting: the usage from the ledger plus the placements made so far.
+"""The scheduler's per-node resource accounting: the usage of existing tasks plus the placements made so far.
 
 A replacement task that waits for its predecessor on the same node is charged only for what it needs in addition, and does not
 count as an extra task, because the two never run at once.
@@ -73,8 +73,8 @@ class NodeSet:
         return heapq.merge(sorted(map(candidate, self._seen.values())), self._unseen(frozenset(self._seen)))
 
     def _unseen(self, seen: frozenset[NodeId]) -> Iterator[Candidate]:
-        """Yield the nodes that have no NodeInfo yet, ranked by the ledger, starting with those that have no task of the
-        service.
+        """Yield the nodes that the scheduler has not examined yet, least loaded first, starting with those that have no task of
+        the service.
         """
         ledger = self._view.ledger
         members = {NodeId(node_id): count for node_id, count in self._members.items() if count > 0 and node_id not in seen}

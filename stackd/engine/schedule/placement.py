@@ -136,7 +136,7 @@ class _GroupPlacer:
         return info
 
     def _spread_tree(self) -> SpreadTree:
-        """Return the spread tree of the nodes, building it on first use."""
+        """Return the tree that groups the nodes by spread placement preferences, building it on first use."""
         if self._tree is None:
             self._tree = SpreadTree(self._spread, self._nodes, lambda info: self._failed_filter(info) is None)
         return self._tree

@@ -43,7 +43,7 @@ Guard = Callable[[ServiceId, Callable[[], None]], None]
 
 
 def assign(draft: Draft, dirty: Dirty, guard: Guard) -> None:
-    """Assign the pending tasks of the dirty services to nodes."""
+    """Assign the pending tasks of the services being reconciled to nodes."""
     groups = _groups(draft, dirty)
     if not groups:
         return
@@ -114,7 +114,9 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
 
 
 def _batches(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator[list[Task]]:
-    """Yield batches of tasks to place: first those already in this log entry, then as many others as fit into it."""
+    """Yield batches of tasks to schedule: first those already in the Raft log entry being built, then as many others as fit
+    into it.
+    """
     fresh = [task for task in tasks if task.id in draft.changed(Task)]
     if fresh:
         yield fresh

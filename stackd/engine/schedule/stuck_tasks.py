@@ -39,7 +39,7 @@ class StuckTask(NamedTuple):
 
 
 def find_stuck_task(view: View, service: Service) -> StuckTask | None:
-    """Return the reason for the service's first stuck slot, or None if waiting may still help.
+    """Return why the service's first stuck replica cannot start, or None if waiting may still help.
 
     A slot is stuck if no node is suitable, if its last two tasks were rejected, or if one was and the restart delay is long.
     """

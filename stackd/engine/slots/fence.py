@@ -15,18 +15,22 @@ from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 
 MARGIN = Duration(5 * SECOND)
-"""Safety margin added to the lease and the stop grace period.
+"""Safety margin added to a node's lease and the stop grace period before an unreachable task is presumed stopped.
 
 It covers a slow node clock (a tenth of a 15 s lease, far more than real drift), the final SIGKILL and the agent's reaction
 time.
 """
 
 DEFAULT_LEASE = Duration(15 * SECOND)
-"""Lease duration used until the cluster record exists."""
+"""Default time without manager contact after which a node stops its at-most-once tasks. Used until the cluster record
+exists.
+"""
 
 
 def fence_end(view: View, task: Task) -> Instant:
-    """Return the time by which an unreachable fenced task has stopped, or 0 if it is unfenced, reachable or has ended."""
+    """Return the time by which an at-most-once (fenced) task on an unreachable node has surely stopped, or 0 for other or ended
+    tasks.
+    """
     row = view.specs.get(task.spec)
     if row is None or not row.spec.fence or not task.node_id:
         return Instant(0)

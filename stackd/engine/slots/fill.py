@@ -1,4 +1,4 @@
-"""Helpers shared by all orchestrators for filling and emptying a slot."""
+"""Helpers shared by all orchestrators for creating a task in an empty replica slot, and for removing a slot's tasks."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def pending_task_budget(slots: SlotSet) -> int:
 
 
 def fill_slot(slots: SlotSet, key: SlotKey) -> None:
-    """Create a task in a loaded slot that has no live task.
+    """Create a task in a replica slot that has no live task.
 
     The task inherits the slot's restart count if the spec is unchanged, and waits for any task that is still stopping there. If
     the previous task had an outdated spec, the slot becomes part of the active rollout.
@@ -56,7 +56,9 @@ def fill_slot(slots: SlotSet, key: SlotKey) -> None:
 
 
 def _attempts(slots: SlotSet, before: Task) -> tuple[Instant, ...]:
-    """Return the restart times that a new task inherits from `before`, plus one if `before` ended without being stopped."""
+    """Return the restart timestamps that a new task inherits from its predecessor `before`, adding one if that task ended by
+    itself.
+    """
     ended = slots.draft.status_of(before.id).state in SELF_TERMINATED
     return attempts_after(slots.draft, slots.service, before) if ended else before.restarts
 

@@ -247,7 +247,7 @@ def _is_stopping(view: View, task: Task) -> bool:
 
 
 def _slot_condition(view: View, service: Service, wanted: DesiredSpec, slot: Slot) -> _LazyCondition | None:
-    """Return the condition that keeps a filled slot from its desired state, or None."""
+    """Return what keeps a replica slot that has a task from reaching its desired state, or None."""
     live = slot.live
     if not live:
         return _finished_condition(view, service, wanted, slot.latest)

@@ -19,10 +19,10 @@ from stackd.spec.stack import ServiceMode
 
 @dataclass(frozen=True, slots=True)
 class OutOfScopeRuns:
-    """Summary of a job's slots that are out of scope, by slot name. `done` slots have a completed run, `open` ones an active
-    run.
+    """Summary, by slot name, of the slots of a job that are not being reconciled.
 
-    Both sets may also contain slots in scope (`looked_at`), for which the tasks themselves are authoritative.
+    `done` slots have a completed run, `open` ones an active run. Both sets may also contain slots that are being reconciled
+    (`looked_at`), for which the tasks themselves are authoritative.
     """
 
     done: Set[str] = frozenset()
@@ -38,7 +38,9 @@ class OutOfScopeRuns:
 
     @property
     def number_open(self) -> int:
-        """Return the number of active slots, excluding those in which a run presumed lost has completed after all."""
+        """Return the number of the job's slots with an active run, excluding those in which a run presumed lost has completed
+        after all.
+        """
         counted_as_done = (self.done & self.open) - self.looked_at
         return len(self.open) - len(self.looked_at & self.open) - len(counted_as_done)
 
@@ -92,7 +94,7 @@ def runs_of(view: View, service: Service, scope: Scope = None) -> JobRuns:
 
 
 def _undetermined_slots(view: View, service: Service) -> set[SlotKey]:
-    """Return the slots whose runs all ended without completing. Only their tasks show whether they will be retried."""
+    """Return the job's slots whose runs all ended without completing. Only their tasks show whether they will be retried."""
     over, opened, done = (
         view.ledger.run_outcomes.slots(service, outcome) for outcome in (RunOutcome.OVER, RunOutcome.OPEN, RunOutcome.DONE)
     )
@@ -102,7 +104,7 @@ def _undetermined_slots(view: View, service: Service) -> set[SlotKey]:
 
 
 def _name(key: SlotKey) -> str:
-    """Return the slot's name in the `RunOutcomes` index."""
+    """Return the key under which a job's slot is stored in the index of run outcomes."""
     return str(key[0] or key[1])
 
 

@@ -31,7 +31,7 @@ from stackd.spec.stack import ServiceMode
 
 
 def advance_slot(slots: SlotSet, slot: Slot) -> None:
-    """Run the task lifecycle rules on one slot."""
+    """Apply the eviction, restart and delayed start rules to the tasks of one replica slot."""
     if slots.service.settings.mode is ServiceMode.REPLICATED:
         _drop_prepared(slots, slot)
         _finish_moves(slots, slot)
@@ -41,9 +41,10 @@ def advance_slot(slots: SlotSet, slot: Slot) -> None:
 
 
 def _drop_prepared(slots: SlotSet, slot: Slot) -> None:
-    """Remove prepared update tasks whose node must be left. Failed ones are kept, because they count as attempts.
+    """Remove the tasks prepared for an update on a node that they must now leave.
 
-    This runs first, so that such a task is not taken for the replacement of a task that must also leave.
+    Failed ones are kept, because they count as attempts. This runs first, so that such a task is not taken for the replacement
+    of a task that must also leave.
     """
     for task in slot.live:
         if is_terminal(slots.draft.status_of(task.id).state):
@@ -105,7 +106,9 @@ def _restart_ended(slots: SlotSet, slot: Slot) -> None:
 
 
 def _start_due(slots: SlotSet, slot: Slot) -> None:
-    """Start each prepared task whose start gate has opened, or whose predecessor ended without the updater stopping it."""
+    """Start each prepared task whose delay and wait for its predecessor are over, or whose predecessor ended without the
+    updater stopping it.
+    """
     draft = slots.draft
     for task in slot.live:
         if task.desired is not TaskState.READY:

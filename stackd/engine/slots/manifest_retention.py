@@ -56,7 +56,9 @@ def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest
 
 
 def entry_has_space(draft: Draft) -> bool:
-    """Return True if the log entry is not full. Otherwise schedule garbage collection to continue in the next entry."""
+    """Return True if the Raft log entry being built has room. Otherwise schedule garbage collection to continue in the next
+    entry.
+    """
     if draft.full:
         draft.more[CONTENT] = None
     return not draft.full

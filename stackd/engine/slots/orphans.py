@@ -38,7 +38,9 @@ def orphan_lost(slots: SlotSet) -> None:
 
 
 def _lost_tasks(slots: SlotSet) -> Iterator[tuple[Task, NodeStatus]]:
-    """Yield the service's tasks on down nodes: those in scope, or all of them if a deadline has expired."""
+    """Yield the service's tasks on down nodes: those in the slots being reconciled, or all of them if a deadline has
+    expired.
+    """
     view = slots.draft
     if slots.scope is not None and DEADLINE not in slots.scope:
         tasks = [task for slot in slots.in_scope() for task in slot.tasks]

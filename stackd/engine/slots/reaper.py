@@ -26,13 +26,13 @@ DEFAULT_HISTORY = 5
 """Task history limit per slot, including the live task, used until the cluster record exists."""
 
 STAGED_CONTENT_TTL = Duration(10 * MINUTE)
-"""Time for which staged but unreferenced content is kept for its deployment, before garbage collection checks it again."""
+"""Time for which uploaded specs, configs and secrets wait for their deployment before garbage collection checks them again."""
 
 
 def with_removed_slots(draft: Draft, service: Service, scope: Scope) -> Scope:
-    """Return `scope`, extended after a deadline by the slots with tasks marked for removal.
+    """Return the slots to reconcile (`scope`), adding those with tasks marked for removal if a deadline has expired.
 
-    Their fence may have expired, which no other input reports.
+    A removed at-most-once task on a lost node may now be known to have stopped, which no node would report.
     """
     if scope is None or DEADLINE not in scope:
         return scope
@@ -40,7 +40,9 @@ def with_removed_slots(draft: Draft, service: Service, scope: Scope) -> Scope:
 
 
 def remove_all(slots: SlotSet) -> None:
-    """Mark all tasks of a removed service for removal. Partial passes skip this, because a full pass has already done it."""
+    """Mark all tasks of a removed service for removal. This is skipped when only some slots are reconciled, as it was done
+    before.
+    """
     if slots.scope is not None:
         return
     for task in slots.draft.budgeted(slots.service.id, [task for slot in slots for task in slot.tasks]):
@@ -77,7 +79,7 @@ def _end_unplaced(draft: Draft, task: Task) -> None:
 
 
 def _may_delete(view: View, task: Task) -> bool:
-    """Return True if a task's record can be deleted: the task will never run again, and its fence has expired."""
+    """Return True if a task's record can be deleted: the task will never run again and, if at-most-once, has surely stopped."""
     state = view.status_of(task.id).state
     return (is_terminal(state) or state < TaskState.ASSIGNED) and fence_end(view, task) <= view.now
 

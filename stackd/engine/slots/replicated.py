@@ -47,7 +47,7 @@ def reconcile(slots: SlotSet) -> None:
 
 
 def _has_lost_any(slots: SlotSet) -> bool:
-    """Return True if a slot in scope lost its last live task. Slots that are being removed do not count."""
+    """Return True if a replica slot being reconciled lost its last live task. Slots that are being removed do not count."""
     return any(
         not slot.live and not is_finished(slots.draft, slot) and slot.latest.desired is not TaskState.REMOVE
         for slot in slots.in_scope()

@@ -17,7 +17,9 @@ def failure_count(view: View, service: Service, task: Task) -> int:
 
 
 def attempts_after(view: View, service: Service, task: Task) -> tuple[Instant, ...]:
-    """Return the restart times that count against the replacement of `task`, including now. A spec change resets them."""
+    """Return the restart timestamps, including now, that count toward `max_attempts` for the replacement of `task`. A spec
+    change resets them.
+    """
     if task.spec != service.spec:
         return ()
     return counted_restarts(restart_policy_of(view, task), (*task.restarts, view.now), view.now)

@@ -1,4 +1,4 @@
-"""The mutable slots of one service during a decision, with the operations to create, start, stop and remove tasks.
+"""The mutable slots of one service during an engine step, with the operations to create, start, stop and remove tasks.
 
 All task changes by the orchestrators go through this module and are immediately visible to later stages. A task's desired state
 only increases. A task that must not start yet gets the desired state READY, so its node prepares it and waits. It is released
@@ -31,7 +31,9 @@ REASON_LENGTH = 120
 
 
 class SlotSet:
-    """The slots of `service` that are in `scope` or have a pending replacement or start. Other slots are loaded on demand."""
+    """The replica slots of `service` that need reconciling (`scope`) or have a pending replacement or start. Others are loaded
+    on demand.
+    """
 
     def __init__(self, draft: Draft, service: Service, scope: Scope) -> None:
         self.draft = draft
@@ -50,7 +52,7 @@ class SlotSet:
         return iter([self._slots[key] for key in sorted(self._slots)])
 
     def in_scope(self) -> list[Slot]:
-        """Return the slots in scope, without those included only for a pending replacement or start."""
+        """Return the replica slots marked for reconciliation, without those loaded only for a pending replacement or start."""
         scope = self.scope
         return [slot for slot in self if scope is None or slot.key in scope]
 
@@ -58,7 +60,7 @@ class SlotSet:
         return self._slots.get(key) or self._others.get(key)
 
     def widen(self) -> None:
-        """Extend the scope to all slots of the service."""
+        """Extend this reconciliation to all replica slots of the service."""
         if self.scope is not None:
             self._slots = self.group_by_slot(self.draft.tasks_of_service(self.service.id))
             self.scope = None

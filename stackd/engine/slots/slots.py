@@ -50,7 +50,10 @@ class Slot:
         return next((task for task in reversed(self.tasks) if task.desired is not TaskState.REMOVE), self.tasks[-1])
 
     def is_held(self, task: Task) -> bool:
-        """Return True if the task is prepared and waits for the updater to start it. The new task of a move is never held."""
+        """Return True if the task is prepared and waits for the rolling updater to start it.
+
+        The replacement of a task that is moving to another node never waits for the updater.
+        """
         if task.desired is not TaskState.READY or task.order is UpdateOrder.START_FIRST:
             return False
         return task.gate is None or any(task.replaces == other.id for other in self.live)
@@ -79,14 +82,14 @@ def group_by_slot(tasks: list[Task]) -> dict[SlotKey, Slot]:
 
 
 def nodes_in(view: View, scope: Scope) -> list[Node]:
-    """Return the nodes whose global slots are in `scope`, sorted by ID."""
+    """Return the sorted IDs of the nodes whose global service slots are among those to reconcile (`scope`)."""
     if scope is None:
         return sorted(view.nodes.values(), key=lambda node: node.id)
     return [node for _, node_id in sorted(scope) if (node := view.nodes.get(node_id)) is not None]
 
 
 def with_transitioning_slots(view: View, service: Service, scope: Scope) -> Scope:
-    """Return `scope` plus the slots in which a task is replacing another or waiting to start."""
+    """Return the slots to reconcile (`scope`) plus those in which a task is replacing another or waiting to start."""
     if scope is None:
         return None
     return scope | {slot_key(task) for task in view.transitioning_tasks(service.id)}
@@ -119,7 +122,7 @@ def still_stopping(view: View, slot: Slot) -> Task | None:
 def is_down(view: View, task: Task) -> bool:
     """Return True if the task has ended, was stopped before assignment, or is on a lost node.
 
-    A lost fenced task counts as down only after its fence has expired.
+    A lost at-most-once (fenced) task counts as down only once its node must have stopped it.
     """
     state = view.status_of(task.id).state
     if state < TaskState.ASSIGNED and not is_live(task):
@@ -147,7 +150,7 @@ def is_lost(view: View, task: Task) -> bool:
 
 
 def _may_still_run(view: View, status: NodeStatus, task: Task) -> bool:
-    """Return True if a fenced task may still be running on an unhealthy node that is marked down.
+    """Return True if an at-most-once (fenced) task may still be running on an unhealthy node that is marked down.
 
     The agent there still has a lease but cannot stop tasks, so only the node can confirm that the task has ended.
     """
@@ -155,7 +158,9 @@ def _may_still_run(view: View, status: NodeStatus, task: Task) -> bool:
 
 
 def node_condition(view: View, node_id: NodeId) -> str:
-    """Return the condition for which tasks are moved off a node whose agent is still connected, or ""."""
+    """Return the problem, such as an unresponsive dockerd, that moves tasks off a node whose agent is still connected, or
+    "".
+    """
     status = view.node_statuses.get(node_id)
     return status.trouble if status is not None else ""
 
@@ -248,7 +253,9 @@ def accepts_tasks(view: View, service: Service, spec: TaskSpec, slot: SlotKey) -
 
 
 def spec_of(view: View, digest: SpecDigest) -> TaskSpec:
-    """Return the spec with the given digest. Raises LookupError if it is missing, which freezes the service."""
+    """Return the task spec with the given digest. Raises LookupError if it is missing, which suspends reconciliation of the
+    service.
+    """
     row: SpecRow | None = view.specs.get(digest)
     if row is None:
         raise LookupError(f"spec {digest} is not in the state")

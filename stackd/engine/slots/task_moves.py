@@ -20,7 +20,9 @@ from stackd.spec.stack import ServiceMode, UpdateOrder
 
 
 def is_move_replacement(task: Task) -> bool:
-    """Return True if the task is the new task of a move, whose predecessor keeps running until it has started."""
+    """Return True if the task replaces one that is moving to another node, and that keeps running until this task has
+    started.
+    """
     return task.order is UpdateOrder.START_FIRST and bool(task.replaces)
 
 

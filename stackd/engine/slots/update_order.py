@@ -41,7 +41,9 @@ def has_ordered_updates(settings: ServiceSettings) -> bool:
 
 
 def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
-    """Return the blockers of a pending version, a new service or a new job iteration. Empty for an unchanged service."""
+    """Return the dependencies that block a service's pending update, first start or new job iteration. Empty for an unchanged
+    service.
+    """
     if service.next is not None:
         return list(_dependency_blockers(view, service))
     if has_started(view, service):
@@ -99,7 +101,7 @@ def _ordered_before(view: View, service: Service) -> Iterable[tuple[Service, Dep
 
 
 def _blockers_of(view: View, other: Service, condition: DependencyCondition, submitted: Instant) -> Iterator[UpdateBlocker]:
-    """Yield at most one blocker for the dependency `other`."""
+    """Yield the reason, if there is one, why the dependency `other` blocks a service's update."""
     if other.next is not None:
         yield UpdateBlocker(other, f"waits until {other.name} is updated, which is also waiting")
         return

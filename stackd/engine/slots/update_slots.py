@@ -1,4 +1,4 @@
-"""The updater's read-only view of slots: the new task, the old tasks, and whether the slot is dirty (semantics 8.2).
+"""The updater's read-only view of slots: the new task, the old tasks, and whether the slot needs updating (semantics 8.2).
 
 A rolling update of thousands of slots cannot scan them all in every step, so `upcoming_slots` continues from the rollout's
 cursor.
@@ -85,7 +85,7 @@ def _is_given_up(slots: SlotSet, update_slot: UpdateSlot) -> bool:
 
 
 def _is_in_transition(view: View, wanted: DesiredSpec, slot: Slot) -> bool:
-    """Return True if the slot's new task has been released but is not running yet.
+    """Return True if the slot's new task has been allowed to start but is not running yet.
 
     A task of a superseded update counts only once it is starting.
     """
@@ -98,7 +98,9 @@ def _is_in_transition(view: View, wanted: DesiredSpec, slot: Slot) -> bool:
 
 
 def upcoming_slots(slots: SlotSet, rollout: Rollout) -> Iterator[UpdateSlot]:
-    """Yield the slots that need updating from the rollout's cursor on, except those already in scope."""
+    """Yield the slots that still need updating, from the rolling update's saved position on, except those already being
+    reconciled.
+    """
     known = {slot.key for slot in slots}
     for slot in _slots_from(slots, rollout):
         if slot.key >= rollout.cursor and slot.key not in known:
@@ -108,7 +110,9 @@ def upcoming_slots(slots: SlotSet, rollout: Rollout) -> Iterator[UpdateSlot]:
 
 
 def _slots_from(slots: SlotSet, rollout: Rollout) -> Iterator[Slot]:
-    """Yield the service's slots in key order, starting at or shortly before the rollout's cursor."""
+    """Yield the service's slots in key order, starting at or shortly before the position that the rolling update has
+    reached.
+    """
     view, service = slots.draft, slots.service
     if rollout.cursor >= END_OF_SLOTS:
         return

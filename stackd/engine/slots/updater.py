@@ -71,7 +71,9 @@ def update(slots: SlotSet) -> None:
 
 
 def _update(slots: SlotSet) -> bool:
-    """Advance the update using only the loaded slots. Return False if all slots are needed, to start or finish a rollout."""
+    """Advance a rolling update using only the slots already read. Return False if all slots are needed, to start or finish the
+    update.
+    """
     draft, service = slots.draft, slots.service
     update_slots = [update_slot for slot in slots if (update_slot := _prune_slot(slots, slot)) is not None]
     todo = [update_slot for update_slot in update_slots if needs_update(slots, update_slot)]
@@ -171,7 +173,9 @@ class _UpdatePass:
         self._keeps_data = bool(persistent_volumes(slots.wanted.spec))
 
     def run(self, update_slots: list[UpdateSlot], todo: list[UpdateSlot], unseen: Iterator[UpdateSlot]) -> bool:
-        """Start, stop and prepare tasks as the update config allows. Return False if a full pass is needed first."""
+        """Start, stop and prepare tasks as the update config allows. Return False if all of the service's slots must be read
+        first.
+        """
         draft, config = self._draft, self._config
         self._adopt_prepared(update_slots)
         moving = sum(update_slot.moving for update_slot in update_slots)
@@ -327,7 +331,7 @@ def _order_of(config: UpdateConfig, new: Task) -> UpdateOrder:
 
 
 def _waits_for_its_node(view: View, update_slot: UpdateSlot, new: Task) -> bool:
-    """Return True if the slot has no running task, and its released new task has not been accepted by a node yet."""
+    """Return True if the slot has no running task, and its new task may start but has not been accepted by a node yet."""
     return update_slot.moving and not update_slot.up and view.status_of(new.id).state <= TaskState.ASSIGNED
 
 

@@ -80,7 +80,7 @@ def _copy_for(view: View, holder: Holder, name: str) -> Volume | None:
 
 
 def nodes_with_stale_copies(view: View, volumes: tuple[str, ...]) -> frozenset[NodeId]:
-    """Return the nodes that have a stale copy, one without holders, of any of the volumes."""
+    """Return the nodes that have an outdated copy of any of the volumes, that is, a copy that no replica uses anymore."""
     return frozenset(copy.node_id for name in volumes for copy in view.copies_of(name) if not copy.holders)
 
 
@@ -113,7 +113,7 @@ def hold_volumes(draft: Draft, service: Service, task: Task, volumes: tuple[str,
 
 
 def track_existing_volumes(draft: Draft) -> None:
-    """Pin each slot whose unfinished tasks are all on one reachable node, when the feature level first allows it.
+    """Pin each slot whose unfinished tasks are all on one reachable node, once all managers support volume tracking.
 
     `reconcile_volumes` alone would miss a task that is stopping, or whose node is removed later in the same decision.
     """
@@ -212,7 +212,7 @@ def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tup
 
 
 def release_copy(draft: Draft, copy: Volume, *holders: Holder) -> None:
-    """Remove holders from a volume copy. A copy with no holders and no data is deleted."""
+    """Unpin replica slots from a node's copy of a volume. The copy's record is deleted if it has no slots and no data."""
     left = _sorted(set(copy.holders) - set(holders))
     if left or copy.since:
         draft.put(msgspec.structs.replace(copy, holders=left))
@@ -221,7 +221,9 @@ def release_copy(draft: Draft, copy: Volume, *holders: Holder) -> None:
 
 
 def _holder(service: Service, task: Task) -> Holder:
-    """Return the holder record for a task's slot. It uses the service's name, so that a redeployed stack finds its data."""
+    """Return the record that names a task's slot as a user of a volume. It has the service's name, so a redeployed stack finds
+    its data.
+    """
     return Holder(service=service.name, slot=task.slot)
 
 

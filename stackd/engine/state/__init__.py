@@ -1,1 +1,1 @@
-"""The cluster state: stored records, their tables and indexes, and the draft that a decision writes to."""
+"""The cluster state: stored records, their tables and indexes, and the uncommitted draft that an engine step writes to."""

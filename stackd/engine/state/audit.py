@@ -21,14 +21,14 @@ ENTRIES_MAX = 50_000
 DAYS_MAX = 3650
 
 EXPIRED_MAX = 200
-"""Maximum number of expired entries that one decision deletes. Readers skip the rest."""
+"""Maximum number of expired audit log entries that one engine step deletes. Readers skip the rest."""
 
 MESSAGE_BYTES, SUBJECT_BYTES = 400, 160
-"""Maximum sizes of an entry's texts. They bound the log, and keep a whole ring buffer of entries within one Raft log entry."""
+"""Maximum sizes of an audit entry's texts. They bound the log, and keep a full event ring buffer within one Raft log entry."""
 
 
 class RowWriter(Protocol):
-    """The write operations of a decision's draft. The view that is passed with it must show these writes."""
+    """Interface for writing rows to the uncommitted cluster state. The view that is passed with it must show these writes."""
 
     def put(self, row: Row, /) -> None: ...
 

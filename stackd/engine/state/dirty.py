@@ -1,7 +1,8 @@
-"""The dirty set: the services and slots that a decision must reconcile. Inputs only mark them; the facts come from the view.
+"""The dirty set: the services and slots that an engine step must reconcile.
 
-Every stage is level-triggered, so marking too much costs time but never correctness. Single slots can be marked instead of a
-whole service, so that a report on one of thousands of tasks stays cheap.
+Commands and reports only mark them; what to do is read from the state. Every stage is level-triggered, so marking too much
+costs time but never correctness. Single slots can be marked instead of a whole service, so that a report on one of thousands of
+tasks stays cheap.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ GLOBAL_MODES = frozenset({ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB})
 
 
 DEADLINE: SlotKey = (-1, _NO_NODE)
-"""Pseudo slot key that marks an expired deadline of the service. Most deadlines belong to slots that are in scope anyway."""
+"""Pseudo slot key that marks an expired deadline of the service. Most deadlines belong to slots that are reconciled anyway."""
 
 JOB_MODES = frozenset({ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB})
 """The service modes whose tasks run to completion."""
@@ -61,7 +62,7 @@ def stability_wakeup_key(service: ServiceId) -> ServiceId:
 
 @dataclass(slots=True)
 class Dirty:
-    """The work that a decision must do.
+    """The reconciliation work that one engine step must do.
 
     - `services`: the dirty services with their scopes, in the order they were marked.
     - `capacity_changed`: pending tasks may fit on a node now.
@@ -90,12 +91,12 @@ class Dirty:
             scope.add(key)
 
     def mark_waiting(self, services: Iterable[ServiceId]) -> None:
-        """Mark only the waiting slots of the given services as dirty."""
+        """Mark for reconciliation only those slots of the given services that have a pending replacement or start."""
         for service in services:
             self.services.setdefault(service, set())
 
     def mark_due(self, services: Iterable[ServiceId]) -> None:
-        """Mark services whose deadline has expired."""
+        """Mark the services whose wake-up deadline has expired for reconciliation."""
         for service in services:
             if service.endswith(_STABILITY_SUFFIX):
                 service = ServiceId(service.removesuffix(_STABILITY_SUFFIX))

@@ -1,4 +1,4 @@
-"""The working state of a decision in progress.
+"""The draft: the cluster state with the uncommitted writes of the engine step in progress.
 
 A draft writes directly into the state, so that all tables and indexes show its writes to later stages, and undoes them at the
 end. The difference from the original state is the transaction. Putting an unchanged record writes nothing, so stages need not
@@ -33,7 +33,7 @@ BYTES_MAX = 700 * 1024
 """Maximum estimated size of one log entry. It is well below Raft's limit of 1 MiB, because sizes are only estimated."""
 
 FILLED_SHARE = 0.9
-"""Fraction of a log entry that new tasks may use. The rest is reserved for the decision's other changes."""
+"""Fraction of a log entry that new tasks may use. The rest is reserved for the engine step's other changes."""
 
 ROW_BYTES = 250
 """Estimated size in bytes of a record without a payload, such as a task with its status or an event."""
@@ -46,7 +46,7 @@ EVENTS_MAX = 1_000
 
 @dataclass(frozen=True, slots=True)
 class Savepoint:
-    """A position in a draft's undo log that the draft can be rolled back to."""
+    """A position in the undo log of uncommitted state changes, to which they can be rolled back."""
 
     writes: int
     event_seq: int
@@ -56,7 +56,7 @@ class Savepoint:
 
 @contextmanager
 def drafting(state: Tables, now: Instant, entropy: Entropy) -> Iterator[Draft]:
-    """Yield a draft on top of `state`, and restore `state` on exit.
+    """Yield a `Draft` that collects uncommitted writes on top of `state`, and restore `state` on exit.
 
     Nothing else may read the state in the meantime, so the body must not await.
     """
@@ -68,7 +68,7 @@ def drafting(state: Tables, now: Instant, entropy: Entropy) -> Iterator[Draft]:
 
 
 class Draft(Tables):
-    """The state plus the uncommitted writes of one decision.
+    """The cluster state plus the uncommitted writes of one engine step.
 
     - `now`: the cluster time of the decision.
     - `next_version`: the version for client-visible records written in this decision.
@@ -176,11 +176,13 @@ class Draft(Tables):
 
     @property
     def full(self) -> bool:
-        """Return True if the log entry has reached its record or size limit."""
+        """Return True if the Raft log entry being built has reached its record or size limit."""
         return self._changed >= CHANGES_MAX or self._size >= BYTES_MAX
 
     def budgeted(self, service: ServiceId, items: Iterable[T]) -> Iterator[T]:
-        """Yield `items` until the log entry is full, then defer the service to the next entry."""
+        """Yield `items` until the Raft log entry being built is full, then defer the service's remaining work to the next
+        entry.
+        """
         for item in items:
             if self.full:
                 self.more[service] = None
@@ -188,7 +190,7 @@ class Draft(Tables):
             yield item
 
     def filling(self, service: ServiceId, slots: Iterable[T]) -> Iterator[T]:
-        """Yield a service's empty `slots` until the log entry's share for new tasks is used up, then defer the rest."""
+        """Yield a service's empty `slots` while the Raft log entry being built has room for new tasks, and defer the rest."""
         for slot in slots:
             if self._changed >= FILLED_SHARE * CHANGES_MAX or self._size >= FILLED_SHARE * BYTES_MAX:
                 self.unfilled[service] = None
@@ -205,18 +207,18 @@ class Draft(Tables):
     # Changes made so far.
 
     def changed(self, kind: type[Row]) -> Set[str]:
-        """Return the keys of the rows of one type that this decision has written."""
+        """Return the keys of the rows of one type that the current engine step has written."""
         return self._former[TABLE_OF[kind]].keys()
 
     def former(self, kind: type[R], key: str) -> R | None:
-        """Return a row as it was before this decision, or None."""
+        """Return a row as it was before the current engine step, or None."""
         name = TABLE_OF[kind]  # type: ignore[index]  # Row is a union type
         former: dict[str, Any] = self._former[name]
         row: R | None = former[key] if key in former else self.tables[name].get(key)
         return row
 
     def changed_tasks(self) -> Set[str]:
-        """Return the IDs of the tasks whose record or status this decision has written."""
+        """Return the IDs of the tasks whose record or status the current engine step has written."""
         return self.changed(Task) | self.changed(TaskStatus)
 
     def overwritten_since(self, savepoint: Savepoint) -> Iterator[Row]:
@@ -239,13 +241,13 @@ class Draft(Tables):
         self._changed, self._size = to.changed, to.size
 
     def undo_all(self) -> None:
-        """Restore the state to what it was before the decision."""
+        """Undo all uncommitted writes, restoring the state to what it was before the engine step."""
         for name, former in self._former.items():
             for key, before in former.items():
                 self.write(name, key, before)
 
     def transaction(self) -> Transaction | None:
-        """Return the draft's changes as a transaction, ordered by table and key, or None if nothing changed."""
+        """Return the uncommitted changes as a transaction, ordered by table and key, or None if nothing changed."""
         puts: list[Row] = []
         deletes: list[tuple[str, str]] = []
         for name, former in self._former.items():

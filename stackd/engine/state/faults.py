@@ -49,5 +49,5 @@ def parse_contained(parse: Callable[[dict[str, str]], LabelRoutes], labels: Pair
 
 
 def label_fault(found: LabelRoutes) -> str:
-    """Return the error that `parse_contained` caught, or ""."""
+    """Return the internal error that was caught while parsing a service's routing labels, or ""."""
     return next((text.removeprefix(_FAILED) for text in found.unread if text.startswith(_FAILED)), "")

@@ -21,7 +21,7 @@ HOST = "host"
 EVERYTHING = (HOST,)
 
 DATA_FOLDERS = ("/data", "/media", "/mnt", "/srv")
-"""Default allowlist of a new cluster: directories that conventionally hold service data and no system files."""
+"""Default host path allowlist of a new cluster: directories that conventionally hold service data and no system files."""
 
 VARIABLE = "env:"
 """Prefix of an allowlist entry that lets git sources read a variable of the daemon's environment."""
@@ -43,7 +43,7 @@ _CONFINED = ("no-new-privileges", "seccomp=builtin", "apparmor=docker-default", 
 _PROTECTIVE = re.compile(
     r"no-new-privileges(=(1|t|T|true|True|TRUE))?|seccomp=builtin|apparmor=docker-default|systempaths=confined"
 )
-"""The options among `_CONFINED` that really keep the protection, unlike `no-new-privileges=false`."""
+"""The exact security options that really keep a container confined, unlike lookalikes such as `no-new-privileges=false`."""
 
 _REMOTE = frozenset({"nfs", "nfs4", "cifs", "smb3", "tmpfs"})
 """File system types that expose no host data."""
@@ -81,7 +81,9 @@ def host_access_of(spec: TaskSpec) -> Iterator[HostAccess]:
 
 
 def weakened_protection(container: ContainerSpec) -> Iterator[HostAccess]:
-    """Yield the security options that start like a protective option, but are not one."""
+    """Yield the security options that have the prefix of a protective option but do not protect, such as
+    `no-new-privileges=false`.
+    """
     for option in container.security_options:
         text = option.replace(":", "=", 1)
         if text.startswith(_CONFINED) and not _PROTECTIVE.fullmatch(text):

@@ -118,7 +118,7 @@ def charge_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow]
 
 
 class TaskAccount(NamedTuple):
-    """One task's contribution to each index of the ledger."""
+    """One task's contribution to the cluster-wide totals of resource usage, addresses, failures and task counts."""
 
     charge: Charge | None = None
     attachments: Attachments = ()
@@ -132,7 +132,7 @@ EMPTY_ACCOUNT = TaskAccount()
 
 
 def account_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow]) -> TaskAccount:
-    """Compute a task's current contribution to the ledger."""
+    """Compute a task's current contribution to the totals of resource usage, addresses, failures and task counts."""
     if task is None:
         return EMPTY_ACCOUNT
     return TaskAccount(
@@ -146,7 +146,7 @@ def account_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow
 
 
 class Ledger:
-    """Totals over all tasks.
+    """Incrementally maintained totals over all tasks, such as resource usage per node.
 
     The ledger holds each node's usage, the schedulable nodes `by_load`, the `addresses` in use, the task `failures`, the
     `underway` and `running` counts by service, and the `run_outcomes` of jobs.
@@ -207,7 +207,7 @@ class Ledger:
         return (self._accounts.get(task_id) or EMPTY_ACCOUNT).charge
 
     def update_task(self, task_id: str, account: TaskAccount) -> None:
-        """Replace a task's previous contribution to the ledger with `account`."""
+        """Replace a task's previous contribution to the resource usage and task count totals with `account`."""
         before = self._accounts.get(task_id) or EMPTY_ACCOUNT
         if before == account:
             return

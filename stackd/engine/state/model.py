@@ -295,7 +295,7 @@ class Source(Record, tag="source"):
 
 
 class Revision(Record, tag="revision"):
-    """One deployed state of a source: a commit, a snapshot of a directory, or a manual `apply`.
+    """One deployed state of a GitOps source: a commit, a snapshot of a directory, or a manual `apply`.
 
     - `label`: the commit ID, or a digest of the directory's content.
     - `manifests`: the deployed stacks, or () if they are not retained.
@@ -379,7 +379,7 @@ class AuditQueue(Record, tag="audit-queue"):
         return str(self.principal)
 
     def entry_key(self, number: int) -> str:
-        """Return the table key of the entry with the given number."""
+        """Return the table key of the audit log entry with the given number."""
         return f"{self.principal}/{number}"
 
 

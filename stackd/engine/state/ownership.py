@@ -1,4 +1,4 @@
-"""Ownership of secrets, volumes and host names by sources. It is derived from the state and never stored.
+"""Ownership of secrets, volumes and host names by GitOps sources. It is derived from the state and never stored.
 
 All manually deployed stacks and services count as one source, named "", because any deployer may change all of them.
 
@@ -53,23 +53,25 @@ class RouteClaim(NamedTuple):
 
 
 def source_of(view: View, stack: str) -> str:
-    """Return the source that owns a stack, or "" if none does."""
+    """Return the GitOps source that owns a stack, or "" if none does."""
     row = view.stacks.get(stack)
     return row.owner.source if row is not None else ""
 
 
 def describe_source(source: str) -> str:
-    """Return a source's name as a phrase for messages."""
+    """Return a GitOps source's name as a phrase for messages."""
     return f'source "{source}"' if source else "a manual deployment"
 
 
 def is_foreign_secret(view: View, source: str, secret: Secret) -> bool:
-    """Return True if a stack of a source other than `source` defined the secret."""
+    """Return True if the secret was defined by a stack of a GitOps source other than `source`."""
     return bool(secret.stack) and source_of(view, secret.stack) != source
 
 
 def namesake_stack(view: View, claim: VolumeClaim) -> str:
-    """Return the stack whose name is the prefix of a volume's name, preferring the claimant's own. Return "" if none is."""
+    """Return the stack whose name is the prefix of a volume's name, preferring the stack that mounts it, or "" if there is
+    none.
+    """
     if claim.stack and claim.name.startswith(f"{claim.stack}_"):
         return claim.stack
     prefixes = (claim.name[:at] for at in reversed(range(len(claim.name))) if claim.name[at] == "_")
@@ -121,24 +123,24 @@ class Claims:
         self._templates = [name for name in self._volumes if name.find("{{") > 0]
 
     def on_volume(self, name: str) -> Iterator[VolumeClaim]:
-        """Yield the claims on volumes that may be the volume `name`."""
+        """Yield the services' uses of volumes whose name or name template may match the volume `name`."""
         for other in self._volumes if "{{" in name else (name, *self._templates):
             if _may_be_equal(name, other):
                 yield from self._volumes.get(other, ())
 
     def on_route(self, route: Route) -> list[RouteClaim]:
-        """Return the claims on exactly the host name and path of `route`."""
+        """Return the services' HTTP routes that have exactly the host name and path of `route`."""
         return [claim for claim in self._hosts.get(route.host, ()) if claim.route.path == route.path]
 
     def on_host(self, host: str) -> list[RouteClaim]:
-        """Return the claims on any path of a host name, of the wildcard that covers it, or of the names that it covers."""
+        """Return the services' HTTP routes on a host name, on the wildcard that covers it, or on the names that it covers."""
         wildcard = _wildcard(host)
         if host == wildcard:
             return list(self._below.get(host, ()))
         return [*self._hosts.get(host, ()), *self._hosts.get(wildcard, ())]
 
     def serving(self, route: Route) -> list[RouteClaim]:
-        """Return the claims that receive the requests for `route`: the most specific ones that cover it."""
+        """Return the services' HTTP routes that receive the requests for `route`: the most specific ones that cover it."""
         for host in (route.host, _wildcard(route.host)):
             covering = [claim for claim in self._hosts.get(host, ()) if _is_below(route.path, claim.route.path)]
             if covering:

@@ -126,7 +126,9 @@ class Rollout(Record, tag="rollout"):
 
 
 class Holder(Record):
-    """A slot that holds a volume copy, identified by full service name and slot number. Global services use slot 0."""
+    """A replica slot whose data is in a node's copy of a volume, identified by full service name and slot number (0 if
+    global).
+    """
 
     service: str
     slot: int
@@ -176,7 +178,7 @@ class Volume(Record, tag="volume"):
 
 
 class SourceStatus(Record, tag="source-status"):
-    """The result of the last poll of a source. If `error` is set, nothing was deployed.
+    """The result of the last poll of a GitOps source. If `error` is set, nothing was deployed.
 
     - `warnings`: problems that did not block the deployment.
     - `waits`: the changes that are not deployed yet.

@@ -37,7 +37,7 @@ UNINDEXED_MAX = 1_000
 
 
 class Transaction(Record):
-    """The changes of one decision, which form one Raft log entry. `deletes` holds pairs of table name and key."""
+    """The state changes of one engine step, which form one Raft log entry. `deletes` holds pairs of table name and key."""
 
     now: Instant
     puts: tuple[Row, ...] = ()
@@ -75,7 +75,7 @@ _decode_rows = decoder(tuple[Row, ...]).decode
 
 
 class Tables(View):
-    """The writable state.
+    """The writable tables of the cluster state.
 
     The index and the ledger are updated lazily on read, only for the rows that changed. A row that a decision writes, undoes
     and writes again on commit is therefore indexed once.
@@ -158,7 +158,7 @@ class Tables(View):
         self._ledger.list_node(node_id, exists=node is not None, is_open=is_schedulable(node, self.node_statuses.get(node_id)))
 
     def flush_indexes(self, max_pending: int = 0) -> None:
-        """Apply the deferred index and ledger updates if more than `max_pending` rows have changed."""
+        """Apply the deferred updates of the indexes and resource usage totals if more than `max_pending` rows have changed."""
         if sum(map(len, self._unindexed.values())) + len(self._uncharged) > max_pending:
             for name in TABLE_OF.values():
                 self._flush_table(name)
@@ -275,7 +275,7 @@ class Store:
         return transaction
 
     def fork(self) -> Store:
-        """Return an independent copy of the store, for example to run a forecast on."""
+        """Return an independent copy of the store, for example to simulate a deployment on."""
         other = Store.__new__(Store)
         other._tables = self._tables.fork()
         other.undecodable = self.undecodable

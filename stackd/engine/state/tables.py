@@ -117,7 +117,9 @@ class SortedKeys:
     """Target number of keys per block. Blocks split above twice this size, and neighbours merge when they fit into one."""
 
     _SORTS_AT = 32
-    """Cost of moving one key, in sorted keys. It determines when a full sort is cheaper than single moves."""
+    """Cost of moving one key, as the number of keys that could be sorted in that time. It decides when a full sort is
+    cheaper.
+    """
 
     def __init__(self) -> None:
         self._blocks: list[tuple[Position, ...]] = []
@@ -169,7 +171,9 @@ class SortedKeys:
         return True
 
     def renumber(self, moves: Collection[tuple[int, int, str]]) -> None:
-        """Change the numbers of keys, given as (old number, new number, key). Absent keys are ignored."""
+        """Change the sort numbers of keys in the sorted set, given as (old number, new number, key). Absent keys are
+        ignored.
+        """
         if len(moves) * self._SORTS_AT < sum(map(len, self._blocks)):
             for before, after, key in moves:
                 if self.discard(before, key):

@@ -29,7 +29,7 @@ class PrincipalKind(enum.StrEnum):
 
 
 class Principal(Record):
-    """The identity that performed an action: a user, a node, a source or stackd itself."""
+    """The identity that performed an action: a user, a node, a GitOps source or stackd itself."""
 
     kind: PrincipalKind
     name: str
@@ -118,7 +118,7 @@ class ManagerStatus(Record):
 
 
 class Owner(Record):
-    """The owner of a stack. `source` is "" if the stack was deployed manually."""
+    """The owner of a stack: the GitOps `source` that deploys it, or "" if the stack was deployed manually."""
 
     source: str = ""
     file: str = ""
@@ -214,7 +214,7 @@ class SealedCredentials(Record):
 
 
 class Suspension(Record):
-    """The suspension of a source's syncing. If `until` is 0, it lasts until the source is resumed."""
+    """The suspension of syncing from a GitOps source. If `until` is 0, it lasts until the source is resumed."""
 
     at: Instant
     principal: Principal
@@ -223,7 +223,7 @@ class Suspension(Record):
 
 
 class Approval(Record):
-    """The approval of a source's commit. With `at_once`, the commit is deployed even outside the deployment windows."""
+    """The approval of a git source's commit. With `at_once`, the commit is deployed even outside the deployment windows."""
 
     commit: str
     at: Instant
@@ -237,7 +237,7 @@ class WaitReason(enum.StrEnum):
 
 
 class Wait(Record):
-    """A deferred change to a stack of a source, or to all its stacks if `stack` is "".
+    """A deferred change to a stack of a GitOps source, or to all its stacks if `stack` is "".
 
     `until` is when its deployment window opens, or 0 if unknown.
     """
@@ -251,7 +251,7 @@ class Wait(Record):
 
 
 class Hold(Record):
-    """A hold on a source after a revert: `commit` is not deployed again, but any later commit is."""
+    """A pause in syncing a git source after a revert: `commit` is not deployed again, but any later commit is."""
 
     commit: str
     at: Instant
@@ -268,7 +268,7 @@ class Recipients(Record):
 
 
 class NotificationSettings(Record):
-    """The notification settings of a source.
+    """The notification settings of a GitOps source.
 
     `forge` is the type of git host for commit statuses: None disables them, and "" detects it from the host name. `token` names
     a secret, or is "" to use the source's own credentials.
@@ -293,7 +293,7 @@ class SentNotification(Record):
 
 
 class SkippedCommit(Record):
-    """A commit of a source that was not deployed: it was rejected (`error`), superseded (`newer`), or is still waiting."""
+    """A commit of a git source that was not deployed: it was rejected (`error`), superseded (`newer`), or is still waiting."""
 
     needs_level: ClassVar[int] = 5
 
@@ -346,7 +346,7 @@ class RootRotation(Record):
 
 
 class FileKey(Record):
-    """An age key pair for encrypted files in sources. The private key is sealed with the cluster key."""
+    """An `age` key pair for encrypted files in GitOps sources. The private key is encrypted with the cluster key."""
 
     needs_level: ClassVar[int] = 3
 

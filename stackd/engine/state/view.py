@@ -1,4 +1,4 @@
-"""The read-only view of the state that every decision uses: the tables and their indexed lookups.
+"""The read-only view of the state that every engine step uses: the tables and their indexed lookups.
 
 A `View` may be the store's live state, a fork of it, or a decision's draft; readers cannot tell which. The owner of the tables
 maintains the indexes, so no lookup scans a table.

@@ -99,7 +99,7 @@ def facts(runs: JobRuns, slots: list[SlotKey]) -> tuple[int, int, int, list[bool
 
 @given(st.integers(0, 2**32))
 @options(max_examples=200, deadline=None)
-def test_job_progress_from_a_partial_scope_matches_a_full_scan(seed: int) -> None:
+def test_job_progress_computed_from_some_slots_matches_a_scan_of_all_tasks(seed: int) -> None:
     drawn = RandomJob(seed)
     store = Store()
     specs = [SpecRow(digest=spec_digest(spec), spec=spec) for spec in SPECS]

@@ -232,7 +232,7 @@ def test_scheduler_with_lazy_node_set_matches_a_full_scan(seed: int) -> None:
 
 @given(st.integers(0, 2**32))
 @options(max_examples=80, deadline=None)
-def test_incremental_ledger_matches_a_full_recount(seed: int) -> None:
+def test_incrementally_tracked_resource_usage_matches_a_full_recount(seed: int) -> None:
     drawn = RandomState(random.Random(seed))
     store = a_store(drawn.rows())
     fork = store.fork()

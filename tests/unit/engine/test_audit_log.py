@@ -97,7 +97,7 @@ def test_audit_log_stores_nothing_until_all_managers_support_it() -> None:
     assert subjects(cluster, ANN) == ["0"]
 
 
-def test_decision_on_a_full_audit_log_does_not_scan_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_engine_step_does_not_scan_a_full_audit_log(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "ENTRIES_MAX", 500)
     lookups, cluster = Lookups(monkeypatch), ToyCluster(checked=False)
     act(cluster, ANN, 2 * EVENTS_MAX)

@@ -214,7 +214,7 @@ def test_updated_service_does_not_conflict_with_its_own_port() -> None:
     assert isinstance(cluster.deploy(("web", published(8080, image="v2"), settings(1))), Applied)
 
 
-def test_prune_removes_only_stacks_owned_by_the_source() -> None:
+def test_prune_removes_only_stacks_owned_by_the_syncing_git_source() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, stack="mine", source="infra", principal=SOURCE)
     cluster.deploy(WEB, stack="hand")
@@ -261,7 +261,7 @@ def test_manual_changes_to_a_source_owned_stack_require_override(override: bool)
         assert isinstance(cluster.submit(command), Applied if override else Rejected)
 
 
-def test_the_next_sync_undoes_an_override() -> None:
+def test_next_git_sync_undoes_a_manual_override() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE, label="c1")
     cluster.settle()
@@ -270,7 +270,7 @@ def test_the_next_sync_undoes_an_override() -> None:
     assert (cluster.service().settings.replicas, cluster.service().override) == (2, False)
 
 
-def test_override_flag_is_cleared_when_the_source_matches_the_manual_change() -> None:
+def test_override_flag_is_cleared_when_git_matches_the_manual_change() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE, label="c1")
     cluster.submit(ScaleService(name="shop_web", replicas=5, principal=TEST_USER, override=True))
@@ -433,7 +433,7 @@ def test_revision_stays_rolling_during_a_rollback_with_a_failed_slot() -> None:
     assert revision(cluster, "c2").state is RevisionState.ROLLED_BACK
 
 
-def test_rolled_back_revision_is_not_retried_by_its_source() -> None:
+def test_git_sync_does_not_retry_a_rolled_back_revision() -> None:
     cluster = ToyCluster()
     rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1))
     cluster.deploy(("web", a_spec("v1"), rolling), label="c1", source="infra", principal=SOURCE)

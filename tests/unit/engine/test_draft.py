@@ -27,7 +27,7 @@ def a_draft(cluster: ToyCluster) -> Draft:
     return Draft(cluster.view, cluster.now, random.Random(1))
 
 
-def test_draft_put_of_an_unchanged_row_writes_nothing() -> None:
+def test_storing_an_unchanged_row_produces_no_transaction() -> None:
     cluster = a_cluster()
     draft = a_draft(cluster)
     for task in cluster.tasks():
@@ -35,7 +35,7 @@ def test_draft_put_of_an_unchanged_row_writes_nothing() -> None:
     assert draft.transaction() is None
 
 
-def test_draft_change_that_is_reverted_writes_nothing() -> None:
+def test_uncommitted_change_that_is_reverted_produces_no_transaction() -> None:
     cluster = a_cluster()
     draft = a_draft(cluster)
     task = cluster.tasks()[0]
@@ -44,7 +44,7 @@ def test_draft_change_that_is_reverted_writes_nothing() -> None:
     assert draft.transaction() is None
 
 
-def test_row_created_and_deleted_in_one_draft_writes_nothing() -> None:
+def test_row_created_and_deleted_before_commit_produces_no_transaction() -> None:
     cluster = a_cluster()
     draft = a_draft(cluster)
     draft.put(msgspec.structs.replace(cluster.tasks()[0], id="fresh"))
@@ -52,7 +52,7 @@ def test_row_created_and_deleted_in_one_draft_writes_nothing() -> None:
     assert draft.transaction() is None
 
 
-def test_indexes_and_ledger_show_draft_changes_until_the_draft_ends() -> None:
+def test_indexes_and_resource_totals_show_uncommitted_changes_until_they_are_undone() -> None:
     cluster = a_cluster()
     service = cluster.service()
     first, second = cluster.tasks()
@@ -73,7 +73,7 @@ def test_indexes_and_ledger_show_draft_changes_until_the_draft_ends() -> None:
     assert sorted(b"".join(cluster.store.freeze().chunks())) == sorted(before)
 
 
-def test_exception_in_a_draft_restores_the_state() -> None:
+def test_exception_undoes_uncommitted_state_changes() -> None:
     cluster = a_cluster()
     events = cluster.view.event_seq
 
@@ -89,7 +89,7 @@ def test_exception_in_a_draft_restores_the_state() -> None:
     assert cluster.view.event_seq == events == max(event.seq for event in cluster.view.events.values())
 
 
-def test_draft_rollback_restores_rows_indexes_and_event_sequence() -> None:
+def test_rollback_to_a_savepoint_restores_rows_indexes_and_event_sequence() -> None:
     cluster = a_cluster()
     draft = a_draft(cluster)
     first, second = cluster.tasks()
@@ -121,7 +121,7 @@ def test_event_ring_buffer_keeps_the_latest_events() -> None:
     assert draft.events_after(draft.event_seq - 1)[0].seq == first + draft_module.EVENTS_MAX + 5
 
 
-def test_draft_keeps_the_earliest_future_wakeup() -> None:
+def test_earliest_future_wakeup_of_a_service_wins() -> None:
     draft = a_draft(ToyCluster())
     service = ServiceId("s")
     draft.wake(Instant(START + 50), service)

@@ -138,7 +138,7 @@ def test_update_during_a_drain_moves_tasks_with_the_new_spec() -> None:
     assert {task.node_id for task in cluster.running()} == {"node2"}
 
 
-def test_drain_stops_a_fenced_task_before_its_replacement_runs() -> None:
+def test_drain_stops_an_at_most_once_task_before_its_replacement_runs() -> None:
     cluster = a_cluster(1, 2, a_spec(fence=True))
     cluster.drain(int(cluster.running()[0].node_id[-1]))
     most = 0
@@ -189,7 +189,7 @@ def test_stopping_fenced_task_on_a_lost_node_delays_its_replacement() -> None:
     assert cluster.now - at >= 25 * SECOND
 
 
-def test_fence_survives_a_leader_change_and_node_removal() -> None:
+def test_wait_for_a_lost_at_most_once_task_survives_a_leader_change_and_node_removal() -> None:
     cluster = a_cluster(1, 2, a_spec(fence=True))
     (old,) = cluster.running()
     cluster.alive.discard(old.node_id)
@@ -339,7 +339,7 @@ def test_update_to_a_bad_image_keeps_the_old_task_with_drain_start_first() -> No
     assert [task.id for task in cluster.running()] == [old.id]
 
 
-def test_removed_task_is_reaped_when_its_fence_expires_together_with_a_report() -> None:
+def test_removed_at_most_once_task_is_deleted_when_its_lease_expires_during_a_status_report() -> None:
     cluster = a_cluster(2, 2, a_spec(fence=True))
     (lost,), (other,) = on_node(cluster, 1), on_node(cluster, 2)
     cluster.alive.discard(lost.node_id)

@@ -30,7 +30,7 @@ def prepared(cluster: ToyCluster) -> list[Task]:
     return [task for task in cluster.live() if task.desired is TaskState.READY]
 
 
-def test_finished_slot_is_not_refilled_when_its_prepared_task_is_dropped() -> None:
+def test_replica_with_no_restarts_left_gets_no_new_task_when_its_prepared_task_is_dropped() -> None:
     """The updater fills the slot later; the orchestrator must not treat it as empty. `ToyCluster` checks each log entry."""
     cluster, old, new = a_cluster_in_an_update()
     cluster.drain(int(old.node_id.removeprefix("node")))

@@ -140,7 +140,7 @@ def test_change_to_a_service_without_host_access_is_allowed_for_a_deployer(clust
 
 @pytest.mark.parametrize("name", ["hook", "config"])
 @pytest.mark.parametrize(("owner", "expected"), [(ROOT, Rejected), (ANN, Applied)])
-def test_change_to_a_command_on_node_files_is_refused_only_if_it_sees_them_all(
+def test_changing_a_host_process_service_is_refused_only_if_it_can_read_all_node_files(
     cluster: ToyCluster, name: str, owner: Principal, expected: type
 ) -> None:
     cluster.describe_node(1, executors=("process",))
@@ -148,7 +148,7 @@ def test_change_to_a_command_on_node_files_is_refused_only_if_it_sees_them_all(
     assert isinstance(CHANGES[name](cluster, spec, ANN), expected)
 
 
-def test_pushed_image_of_a_privileged_rollback_target_is_refused(cluster: ToyCluster) -> None:
+def test_pushing_the_image_of_a_privileged_rollback_target_is_refused(cluster: ToyCluster) -> None:
     deploy(cluster, ROOT, an_agent(privileged=True))
     deploy(cluster, ANN, plain())
     cluster.settle()
@@ -183,7 +183,7 @@ def test_macvlan_network_creation_is_refused_for_a_deployer(cluster: ToyCluster)
 @pytest.mark.parametrize(
     "fields", [{"networks": (NetworkAttachment(network="lan"),)}, {"security_options": ("no-new-privileges:false",)}]
 )
-def test_admission_only_access_is_refused_for_new_services_and_kept_with_a_warning(
+def test_host_access_that_nodes_do_not_check_is_refused_if_new_and_warned_about_if_existing(
     cluster: ToyCluster, fields: dict[str, Any]
 ) -> None:
     cluster.submit(CreateNetwork(spec=LAN, principal=ROOT))

@@ -63,7 +63,7 @@ def update(cluster: ToyCluster, spec: TaskSpec | None = None) -> Forecast:
     return run_forecast(cluster, *deployment(spec or a_spec("v2"), cluster.service().settings))
 
 
-def test_forecast_of_scaling_up_creates_and_starts_the_missing_tasks() -> None:
+def test_plan_simulation_of_scaling_up_creates_and_starts_the_missing_tasks() -> None:
     cluster = a_cluster(3)
     result = run_forecast(cluster, scale(5))
     assert result.replies == (Applied(changed=True, version=result.replies[0].version),)  # type: ignore[union-attr]
@@ -73,14 +73,14 @@ def test_forecast_of_scaling_up_creates_and_starts_the_missing_tasks() -> None:
     assert result.complete
 
 
-def test_forecast_of_scaling_down_stops_the_surplus_tasks() -> None:
+def test_plan_simulation_of_scaling_down_stops_the_surplus_tasks() -> None:
     cluster = a_cluster(3)
     result = run_forecast(cluster, scale(1))
     assert actions(result) == {"stopped": 2}
     assert result.lowest[cluster.service().id] == 1
 
 
-def test_forecast_of_a_service_removal_ends_without_the_service() -> None:
+def test_plan_simulation_predicts_that_a_removed_service_is_gone() -> None:
     cluster = a_cluster(3)
     result = run_forecast(cluster, RemoveService(name="shop_web", principal=TEST_USER))
     assert actions(result) == {"stopped": 3}
@@ -88,7 +88,7 @@ def test_forecast_of_a_service_removal_ends_without_the_service() -> None:
 
 
 @pytest.mark.parametrize(("order", "lowest"), [(UpdateOrder.STOP_FIRST, 2), (UpdateOrder.START_FIRST, 3)])
-def test_forecast_of_a_rolling_update_follows_the_update_order(order: UpdateOrder, lowest: int) -> None:
+def test_plan_simulation_of_a_rolling_update_follows_the_update_order(order: UpdateOrder, lowest: int) -> None:
     cluster = a_cluster(3, update=UpdateConfig(monitor_ns=1, order=order))
     result = update(cluster)
     service = result.view.service_named("shop_web")
@@ -98,18 +98,18 @@ def test_forecast_of_a_rolling_update_follows_the_update_order(order: UpdateOrde
     assert service_health(result.view, service).converged
 
 
-def test_forecast_gives_a_reason_for_created_tasks() -> None:
+def test_plan_simulation_gives_a_reason_for_created_tasks() -> None:
     assert {event.reason for event in run_forecast(a_cluster(3), scale(5)).moments if event.action == "created"} != {""}
 
 
-def test_forecast_duration_includes_the_update_delay() -> None:
+def test_plan_simulation_includes_the_update_delay_in_its_duration() -> None:
     quick = update(a_cluster(3, update=UpdateConfig(monitor_ns=0)))
     slow = update(a_cluster(3, update=UpdateConfig(monitor_ns=0, delay_ns=Duration(10 * SECOND))))
     ends = [next(iter(result.settled_after.values())) for result in (quick, slow)]
     assert ends[1] - ends[0] == 20 * SECOND
 
 
-def test_forecast_continues_an_update_that_is_in_its_delay() -> None:
+def test_plan_simulation_continues_an_update_that_is_in_its_delay() -> None:
     """The forecast starts without timers, so it must derive the deadline from the rollout record."""
     cluster = a_cluster(3, update=UpdateConfig(monitor_ns=1, delay_ns=Duration(10 * SECOND)))
     cluster.run(a_spec("v2"), cluster.service().settings)
@@ -122,7 +122,7 @@ def test_forecast_continues_an_update_that_is_in_its_delay() -> None:
     assert actions(result)["running"] == 2
 
 
-def test_forecast_never_runs_a_task_that_is_stopped_while_preparing() -> None:
+def test_plan_simulation_never_runs_a_task_that_is_stopped_while_preparing() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(), settings(2))
     cluster.until(lambda: all(cluster.state(task) is TaskState.PREPARING for task in cluster.tasks()))
@@ -133,7 +133,7 @@ def test_forecast_never_runs_a_task_that_is_stopped_while_preparing() -> None:
     assert len(result.view.tasks) == 0
 
 
-def test_forecast_simulates_no_reports_from_a_down_node() -> None:
+def test_plan_simulation_expects_no_reports_from_a_down_node() -> None:
     cluster = a_cluster(4, nodes=2)
     cluster.crash(2)
     cluster.settle()
@@ -142,7 +142,7 @@ def test_forecast_simulates_no_reports_from_a_down_node() -> None:
     assert left <= {"node2"}
 
 
-def test_forecast_reports_a_task_with_insufficient_resources() -> None:
+def test_plan_simulation_reports_a_task_with_insufficient_resources() -> None:
     cluster = a_cluster(1)
     cluster.deploy(("web", a_spec(), settings(1)), ("big", a_spec(reservations=Resources(nano_cpus=99 * 10**9)), settings(1)))
     result = run_forecast(cluster)
@@ -153,14 +153,14 @@ def test_forecast_reports_a_task_with_insufficient_resources() -> None:
     assert "insufficient resources" in health.message
 
 
-def test_forecast_terminates_when_no_node_meets_a_constraint() -> None:
+def test_plan_simulation_terminates_when_no_node_meets_a_constraint() -> None:
     cluster = a_cluster(2)
     result = update(cluster, a_spec("v2", placement=on("node.labels.disk == ssd")))
     assert result.complete
     assert "running" not in actions(result)
 
 
-def test_forecast_does_not_modify_the_original_store() -> None:
+def test_plan_simulation_does_not_modify_the_original_store() -> None:
     cluster = a_cluster(3)
     before = b"".join(cluster.store.freeze().chunks())
     run_forecast(cluster, scale(9))
@@ -168,20 +168,20 @@ def test_forecast_does_not_modify_the_original_store() -> None:
     assert b"".join(cluster.store.freeze().chunks()) == before
 
 
-def test_forecast_is_deterministic() -> None:
+def test_plan_simulation_is_deterministic() -> None:
     cluster = a_cluster(3)
     answers = [run_forecast(cluster, scale(9)) for _ in range(2)]
     assert encode([event.task for event in answers[0].moments]) == encode([event.task for event in answers[1].moments])
 
 
-def test_forecast_is_cut_off_at_its_time_horizon() -> None:
+def test_plan_simulation_is_cut_off_at_its_time_horizon() -> None:
     cluster = a_cluster(4, update=UpdateConfig(monitor_ns=1, delay_ns=Duration(10 * HOUR)))
     result = update(cluster)
     assert not result.complete
     assert actions(result)["running"] == 3
 
 
-def test_forecast_completes_job_runs_and_then_starts_the_dependent_service() -> None:
+def test_plan_simulation_completes_job_runs_and_then_starts_the_dependent_service() -> None:
     cluster = a_cluster(1)
     after_job = Dependency(service="job", condition=DependencyCondition.COMPLETED)
     jobs = settings(4, mode=ServiceMode.REPLICATED_JOB, max_concurrent=2)
@@ -198,12 +198,12 @@ def test_forecast_completes_job_runs_and_then_starts_the_dependent_service() -> 
 
 
 @pytest.mark.parametrize("limit", ["EVENTS_MAX", "SCANNED_TASKS_MAX"])
-def test_forecast_is_incomplete_when_it_reaches_a_work_limit(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plan_simulation_is_incomplete_when_it_reaches_a_work_limit(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, limit, 5)
     assert not update(a_cluster(4)).complete
 
 
-def test_abandoned_forecast_stops_early() -> None:
+def test_abandoned_plan_simulation_stops_early() -> None:
     cluster = a_cluster(3)
     asked: list[None] = []
 

@@ -78,7 +78,7 @@ def test_read_only_mount_of_etc_localtime_requests_no_host_access() -> None:
         ({"security_options": ("label=disable",)}, "security_opt.label=disable"),
     ],
 )
-def test_privileges_are_allowed_only_by_the_host_entry_not_by_a_path(settings: dict[str, Any], key: str) -> None:
+def test_privileges_are_allowed_only_by_the_allowlist_entry_host_not_by_a_path(settings: dict[str, Any], key: str) -> None:
     assert requested_access(**settings) == [(key, "")]
     requests = list(host_access_of(TaskSpec(container=ContainerSpec(image="app", **settings))))
     assert denied_access(requests, ("/",)) == requests
@@ -105,7 +105,7 @@ def test_allowlist_path_covers_its_subpaths_but_not_its_siblings() -> None:
     ]
 
 
-def test_root_path_covers_only_absolute_paths() -> None:
+def test_allowlist_entry_for_the_root_directory_covers_only_absolute_paths() -> None:
     assert is_within("/etc", "/")
     assert not is_within("", "/")
     assert not is_within("etc", "/")

@@ -22,13 +22,13 @@ def report(cluster: ToyCluster, *held: str) -> bool:
     return cluster.view.sources.get("infra").moved
 
 
-def test_source_without_stacks_is_not_marked_as_moved() -> None:
+def test_gitops_source_without_stacks_is_not_marked_as_moved_when_its_location_changes() -> None:
     cluster = ToyCluster()
     assert not put(cluster, "https://git.test/one")
     assert not put(cluster, "https://git.test/two")
 
 
-def test_relocated_source_is_marked_as_moved_until_no_prune_is_pending() -> None:
+def test_relocated_gitops_source_is_marked_as_moved_until_no_stack_removal_is_pending() -> None:
     cluster = ToyCluster()
     put(cluster, "https://git.test/one")
     cluster.deploy(("web", a_spec(), settings(1)), source="infra", principal=INFRA)
@@ -39,7 +39,7 @@ def test_relocated_source_is_marked_as_moved_until_no_prune_is_pending() -> None
     assert not report(cluster)
 
 
-def test_same_path_on_another_node_marks_the_source_as_moved() -> None:
+def test_same_path_on_another_node_marks_a_directory_source_as_moved() -> None:
     cluster = ToyCluster()
     put(cluster, "/srv/stacks")
     cluster.deploy(("web", a_spec(), settings(1)), source="infra", principal=INFRA)

@@ -94,14 +94,16 @@ def code(reply: Reply) -> str:
         ("{{.Node.Hostname}}_data", "blog_data", ""),
     ],
 )
-def test_volume_that_may_be_another_sources_is_refused(cluster: ToyCluster, held: str, wanted: str, refusal: str) -> None:
+def test_volume_name_that_may_belong_to_another_git_source_is_refused(
+    cluster: ToyCluster, held: str, wanted: str, refusal: str
+) -> None:
     assert code(push(cluster, "a", "shop", a_task(held))) == ""
     assert code(push(cluster, "b", "blog", a_task(wanted))) == refusal
     assert ("blog" in cluster.view.stacks) == (not refusal)
     assert code(push(cluster, "a", "admin", a_task(held))) == ""
 
 
-def test_volume_refusal_names_the_owner_and_the_key(cluster: ToyCluster) -> None:
+def test_refusal_of_a_foreign_volume_names_its_owner_and_the_stack_file_key(cluster: ToyCluster) -> None:
     push(cluster, "a", "shop", a_task("shop_data"))
     reply = push(cluster, "b", "blog", a_task("shop_data"))
     assert isinstance(reply, Rejected)
@@ -120,12 +122,14 @@ def test_volume_refusal_names_the_owner_and_the_key(cluster: ToyCluster) -> None
         ("www.shop.test", "blog.shop.test", ""),
     ],
 )
-def test_route_on_another_sources_host_name_is_refused(cluster: ToyCluster, held: str, wanted: str, refusal: str) -> None:
+def test_route_on_a_host_name_of_another_git_source_is_refused(
+    cluster: ToyCluster, held: str, wanted: str, refusal: str
+) -> None:
     push(cluster, "a", "shop", wanted=routed(held))
     assert code(push(cluster, "b", "blog", wanted=routed(wanted))) == refusal
 
 
-def test_path_below_a_host_name_is_open_to_its_source_and_closed_to_foreign_labels(cluster: ToyCluster) -> None:
+def test_only_the_git_source_that_owns_a_host_name_may_route_paths_below_it(cluster: ToyCluster) -> None:
     push(cluster, "a", "shop", wanted=routed("shop.test"))
     assert code(push(cluster, "b", "blog", wanted=settings(1, labels=TRAEFIK))) == "policy.route"
     assert code(push(cluster, "b", "blog", a_task(labels=TRAEFIK))) == "policy.route"
@@ -133,13 +137,15 @@ def test_path_below_a_host_name_is_open_to_its_source_and_closed_to_foreign_labe
 
 
 @pytest.mark.parametrize("first", [routed("shop.test"), settings(1, labels=CADDY)])
-def test_older_service_cannot_take_a_name_by_a_label_even_for_an_admin(cluster: ToyCluster, first: ServiceSettings) -> None:
+def test_older_service_cannot_take_a_routed_host_name_by_a_label_even_for_an_admin(
+    cluster: ToyCluster, first: ServiceSettings
+) -> None:
     push(cluster, "", "blog")
     push(cluster, "", "shop", wanted=first)
     assert code(push(cluster, "", "blog", wanted=settings(1, labels=CADDY))) == "deploy.route.conflict"
 
 
-def test_labels_in_one_stack_may_repeat_a_name_unless_it_is_served_already(cluster: ToyCluster) -> None:
+def test_routing_labels_in_one_stack_may_repeat_a_host_name_unless_ingress_serves_it(cluster: ToyCluster) -> None:
     def deploy(*names: str) -> str:
         return code(cluster.deploy(*((name, a_task(), settings(1, labels=CADDY)) for name in names)))
 
@@ -153,7 +159,7 @@ def test_renamed_stack_keeps_its_volume_and_host_name(cluster: ToyCluster) -> No
     assert code(push(cluster, "a", "store", a_task("shop_data"), routed("shop.test"), prune=("shop",))) == ""
 
 
-def test_manual_commands_of_a_deployer_cannot_take_from_a_source(cluster: ToyCluster) -> None:
+def test_manual_commands_of_a_deployer_cannot_take_what_a_git_source_owns(cluster: ToyCluster) -> None:
     push(cluster, "a", "shop", a_task("shop_data"), routed("shop.test"))
     push(cluster, "", "blog")
     for spec, wanted, refusal in (
@@ -167,7 +173,7 @@ def test_manual_commands_of_a_deployer_cannot_take_from_a_source(cluster: ToyClu
         assert code(cluster.submit(CreateService(name="new", stack="", spec=digest, settings=wanted, principal=ANN))) == refusal
 
 
-def test_rollback_cannot_take_back_a_name_that_was_given_up(cluster: ToyCluster) -> None:
+def test_rollback_cannot_take_back_a_host_name_that_was_given_up(cluster: ToyCluster) -> None:
     push(cluster, "", "blog", wanted=routed("shop.test"))
     push(cluster, "", "blog")
     cluster.settle()
@@ -175,7 +181,7 @@ def test_rollback_cannot_take_back_a_name_that_was_given_up(cluster: ToyCluster)
     assert code(cluster.submit(RollbackService(name="blog_web", principal=ANN))) == "deploy.route.conflict"
 
 
-def test_name_stays_reserved_while_an_update_can_roll_back_to_it(cluster: ToyCluster) -> None:
+def test_host_name_stays_reserved_while_an_update_can_roll_back_to_it(cluster: ToyCluster) -> None:
     push(cluster, "a", "shop", wanted=routed("shop.test"))
     cluster.settle()
     push(cluster, "a", "shop", a_task(image="v2"))
@@ -184,7 +190,7 @@ def test_name_stays_reserved_while_an_update_can_roll_back_to_it(cluster: ToyClu
     assert code(push(cluster, "b", "blog", wanted=routed("shop.test"))) == ""
 
 
-def test_what_was_shared_with_host_keeps_deploying_with_a_warning_but_cannot_grow(cluster: ToyCluster) -> None:
+def test_sharing_between_git_sources_that_is_no_longer_allowed_warns_and_cannot_grow(cluster: ToyCluster) -> None:
     cluster.submit(UpdateCluster(principal=TEST_USER, allow=EVERYTHING))
     push(cluster, "a", "shop", a_task("shop_data"), routed("shop.test"))
     assert not warnings_of(cluster.view, "shop")

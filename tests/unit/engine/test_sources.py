@@ -25,7 +25,7 @@ def put_source(name: str = "infra", location: str = "https://git.test/one", **fi
     return PutSource(source=source, principal=TEST_USER)
 
 
-def test_a_suspended_source_deploys_nothing_until_it_is_resumed() -> None:
+def test_suspended_git_source_deploys_nothing_until_it_is_resumed() -> None:
     cluster = ToyCluster()
     cluster.submit(put_source())
     cluster.submit(SuspendSource(name="infra", principal=TEST_USER, reason="moving", span_ns=Duration(60 * SECOND)))
@@ -46,7 +46,7 @@ def test_a_suspended_source_deploys_nothing_until_it_is_resumed() -> None:
     assert isinstance(cluster.deploy(WEB, source="infra", principal=INFRA), Applied)
 
 
-def test_stacks_of_a_removed_source_keep_running_and_can_be_deployed_manually() -> None:
+def test_stacks_of_a_removed_git_source_keep_running_and_can_be_deployed_manually() -> None:
     cluster = ToyCluster()
     cluster.submit(put_source())
     cluster.deploy(WEB, source="infra", principal=INFRA)
@@ -58,7 +58,7 @@ def test_stacks_of_a_removed_source_keep_running_and_can_be_deployed_manually() 
     assert cluster.submit(RemoveSource(name="infra", principal=TEST_USER)).code == "source.not_found"
 
 
-def test_adding_a_source_with_an_existing_name_is_rejected() -> None:
+def test_adding_a_git_source_with_an_existing_name_is_rejected() -> None:
     cluster = ToyCluster()
     cluster.submit(put_source())
     refused = cluster.submit(PutSource(source=put_source(location="x").source, principal=TEST_USER, new=True))
@@ -76,7 +76,7 @@ def test_source_credentials_are_dropped_when_the_repository_changes() -> None:
     assert cluster.view.sources.get("infra").credentials is None
 
 
-def test_stack_moves_to_another_source_only_with_adopt() -> None:
+def test_stack_moves_to_another_git_source_only_with_the_adopt_flag() -> None:
     cluster = ToyCluster()
     cluster.submit(put_source())
     cluster.submit(put_source("other"))
@@ -89,7 +89,7 @@ def test_stack_moves_to_another_source_only_with_adopt() -> None:
     assert cluster.deploy(WEB, source="infra", principal=INFRA).code == "deploy.owner"
 
 
-def test_deploy_marks_only_changed_services_as_dirty() -> None:
+def test_deploy_marks_only_changed_services_for_reconciliation() -> None:
     cluster = ToyCluster()
     stays, changes = ("db", a_spec("v1"), settings(1)), ("web", a_spec("v2"), settings(1))
     cluster.deploy(stays, WEB)

@@ -222,7 +222,7 @@ def listening(image: str, **fields: Any) -> TaskSpec:
     return a_spec(image, ports=(PORT,), **fields)
 
 
-def test_prepared_task_does_not_take_the_port_of_a_slot_started_in_the_same_decision() -> None:
+def test_prepared_task_does_not_take_the_port_of_a_task_started_in_the_same_engine_step() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(listening("v1"), settings(1, update=START_FIRST))
     cluster.settle()
@@ -344,7 +344,7 @@ def test_rollout_counts_a_failing_slot_once_despite_retries() -> None:
     assert (rollout(cluster).state, rollout(cluster).done, rollout(cluster).total) == (RolloutState.COMPLETED, 2, 2)
 
 
-def test_stop_first_fallback_applies_in_the_decision_that_places_another_task() -> None:
+def test_stop_first_fallback_applies_in_the_engine_step_that_places_another_task() -> None:
     """The other task replaces no running task, so it frees no capacity. `ToyCluster` checks each log entry."""
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec("v1", reservations=NEARLY_ALL), settings(2, update=START_FIRST))

@@ -225,7 +225,7 @@ def test_existing_optional_dependency_blocks_a_service_until_it_is_removed() -> 
     assert len(cluster.live("shop_web")) == 1
 
 
-def test_dependent_may_start_in_the_decision_that_drains_its_dependency() -> None:
+def test_service_may_start_in_the_engine_step_that_drains_the_node_of_its_dependency() -> None:
     """The dependency was still running when the dependent was reconciled. `ToyCluster` checks each step."""
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(1), needing("db"))

@@ -68,7 +68,7 @@ def test_service_that_raises_an_error_is_frozen_and_others_continue() -> None:
     cluster.until(lambda: len(cluster.running("shop_web")) == 3)
 
 
-def test_frozen_service_stays_frozen_without_writes_after_a_leader_change() -> None:
+def test_service_frozen_by_an_internal_error_causes_no_writes_after_a_leader_change() -> None:
     cluster = a_cluster_with_a_broken_service()
     cluster.new_leader()
     before = cluster.entries
@@ -76,7 +76,7 @@ def test_frozen_service_stays_frozen_without_writes_after_a_leader_change() -> N
     assert cluster.written_since(before) == {NodeStatus}
 
 
-def test_frozen_service_is_unfrozen_by_an_update_or_a_new_leader() -> None:
+def test_service_frozen_by_an_internal_error_is_retried_by_an_update_or_a_new_leader() -> None:
     cluster = a_cluster()
     service = cluster.service()
     put(cluster, msgspec.structs.replace(service, frozen="KeyError: x"))
@@ -152,7 +152,7 @@ def test_repeated_status_report_writes_only_new_details() -> None:
     assert (status.pid, status.container_id, status.at) == (42, "c1", at)
 
 
-def test_task_running_at_uses_cluster_time() -> None:
+def test_task_start_timestamp_uses_cluster_time() -> None:
     cluster = ToyCluster()
     cluster.run()
     cluster.until(lambda: bool(cluster.running()))
@@ -213,7 +213,7 @@ def test_no_task_is_scheduled_on_a_drained_or_unknown_node() -> None:
 # Sources.
 
 
-def test_unchanged_source_and_poll_result_write_nothing() -> None:
+def test_unchanged_git_source_and_poll_result_write_nothing() -> None:
     cluster = ToyCluster()
     source = Source(name="infra", kind=SourceKind.DIRECTORY, location="/srv/infra")
     assert cluster.submit(PutSource(source=source, principal=TEST_USER)) == Applied(changed=True, version=cluster.view.version)
@@ -226,7 +226,7 @@ def test_unchanged_source_and_poll_result_write_nothing() -> None:
     assert cluster.entries == before
 
 
-def test_source_error_keeps_the_last_revision_and_emits_one_event() -> None:
+def test_git_source_error_keeps_the_last_revision_and_emits_one_event() -> None:
     cluster = ToyCluster()
     cluster.submit(ReportSource(name="infra", seen="abc", revision=RevisionId("r1")))
     for _ in range(3):
@@ -241,7 +241,7 @@ def test_source_error_keeps_the_last_revision_and_emits_one_event() -> None:
 # The first leader, limits, cost.
 
 
-def test_first_full_pass_creates_the_cluster_record() -> None:
+def test_first_reconciliation_by_a_leader_creates_the_cluster_record() -> None:
     store = Store()
     decision = step(store.view, [FullPass(cluster_id="c1")], START, random.Random(1))
     assert decision.transaction is not None

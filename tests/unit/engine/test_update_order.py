@@ -330,7 +330,7 @@ def test_port_published_by_a_pending_version_is_reserved() -> None:
     assert reply.code == "deploy.port.conflict"
 
 
-def test_each_deploy_job_reruns_whenever_its_stack_changes() -> None:
+def test_job_set_to_run_on_each_deploy_reruns_whenever_its_stack_changes() -> None:
     cluster = ToyCluster()
     smoke = after("web", mode=ServiceMode.REPLICATED_JOB, each_deploy=True)
 

@@ -62,7 +62,7 @@ def test_task_with_a_volume_on_a_down_node_waits_for_that_node() -> None:
     assert running_on(cluster) == volume_node
 
 
-def test_when_lost_empty_restarts_elsewhere_and_never_mounts_the_stale_copy() -> None:
+def test_task_allowed_to_lose_its_volume_restarts_elsewhere_and_never_mounts_the_stale_copy() -> None:
     cluster = a_running_database(settings(1, when_lost=WhenLost.EMPTY), nodes=2)
     volume_node = running_on(cluster)
     cluster.crash(number_of(volume_node))
@@ -169,7 +169,7 @@ def test_volumes_of_existing_tasks_are_recorded_when_the_feature_level_is_raised
     assert copy.since
 
 
-def test_volume_is_recorded_if_its_stack_is_removed_in_the_decision_that_raises_the_feature_level() -> None:
+def test_volume_is_recorded_if_its_stack_is_removed_just_as_volume_tracking_is_enabled() -> None:
     cluster = a_running_database(level=1)
     volume_node = running_on(cluster)
     cluster.submit(RemoveStack(name="shop", principal=SYSTEM), RaiseLevel(level=FEATURE_LEVEL))
@@ -177,7 +177,7 @@ def test_volume_is_recorded_if_its_stack_is_removed_in_the_decision_that_raises_
     assert [(copy.node_id, len(copy.holders)) for copy in cluster.view.volumes.values()] == [(volume_node, 1)]
 
 
-def test_slot_moving_while_the_feature_level_is_raised_holds_one_volume_copy() -> None:
+def test_replica_moving_just_as_volume_tracking_is_enabled_is_pinned_to_one_volume_copy() -> None:
     cluster = a_running_database(nodes=2, level=1)
     former = running_on(cluster)
     cluster.drain(number_of(former), Availability.PAUSE)
@@ -189,7 +189,7 @@ def test_slot_moving_while_the_feature_level_is_raised_holds_one_volume_copy() -
     assert {copy.node_id: len(copy.holders) for copy in cluster.view.volumes.values()} == {former: 0, present: 1}
 
 
-def test_lost_fenced_task_does_not_reclaim_a_released_volume() -> None:
+def test_lost_at_most_once_task_does_not_reclaim_a_released_volume() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_database(fence=True), settings(1, when_lost=WhenLost.EMPTY))
     cluster.settle()

@@ -31,21 +31,21 @@ def generic(*resources: GenericResource) -> Resources:
     return Resources(generic=resources)
 
 
-def test_covers_ignores_overcommitted_resources_that_are_not_requested() -> None:
+def test_resource_fit_check_ignores_overcommitted_resources_that_are_not_requested() -> None:
     overcommitted = Resources(nano_cpus=-1, memory_bytes=5)
     assert covers(overcommitted, Resources(memory_bytes=5))
     assert not covers(overcommitted, Resources(memory_bytes=6))
     assert not covers(overcommitted, Resources(nano_cpus=1))
 
 
-def test_covers_compares_the_count_of_named_and_counted_resources() -> None:
+def test_resource_fit_check_compares_the_count_of_named_and_counted_resources() -> None:
     for offered in (counted(2), named("a", "b")):
         assert covers(generic(offered), generic(counted(2)))
         assert not covers(generic(offered), generic(counted(3)))
         assert not covers(generic(offered), generic(counted(1, kind="fpga")))
 
 
-def test_claim_assigns_the_first_names_or_the_requested_amount() -> None:
+def test_generic_resource_request_gets_the_first_names_or_the_requested_amount() -> None:
     available = (counted(3, kind="fpga"), named("a", "b", "c"))
     wanted = (counted(2, kind="fpga"), counted(2))
     assert claim(available, wanted) == (counted(2, kind="fpga"), named("a", "b"))
@@ -57,12 +57,12 @@ def test_plus_and_minus_handle_named_resources_by_name() -> None:
     assert minus(both, generic(named("b"))) == generic(counted(1, kind="fpga"), named("a"))
 
 
-def test_unreserved_subtracts_usage_when_a_resource_switches_between_named_and_counted() -> None:
+def test_free_resources_exclude_usage_when_a_resource_switches_between_named_and_counted() -> None:
     assert unreserved(generic(counted(3)), generic(named("a", "b"))).generic == (counted(1),)
     assert unreserved(generic(named("a", "b", "c")), generic(counted(2))).generic == (named("a"),)
 
 
-def test_returned_deduplicates_named_resources() -> None:
+def test_releasing_a_named_resource_does_not_list_it_twice() -> None:
     assert returned(generic(named("a")), generic(named("a", "b"))) == generic(named("a", "b"))
 
 
@@ -78,7 +78,7 @@ def test_returned_deduplicates_named_resources() -> None:
         ((counted(1, kind="fpga"),), (counted(1, kind="fpga"), named("a")), (counted(1, kind="fpga"),)),
     ],
 )
-def test_still_offered_drops_generic_resources_the_node_no_longer_has(
+def test_inherited_reservation_drops_generic_resources_the_node_no_longer_has(
     described: tuple[GenericResource, ...], held: tuple[GenericResource, ...], passed_on: tuple[GenericResource, ...]
 ) -> None:
     of_task = Resources(nano_cpus=1, memory_bytes=2, generic=held)
@@ -86,7 +86,7 @@ def test_still_offered_drops_generic_resources_the_node_no_longer_has(
     assert left == Resources(nano_cpus=1, memory_bytes=2, generic=passed_on)
 
 
-def test_still_offered_always_keeps_cpu_and_memory() -> None:
+def test_inherited_reservation_always_keeps_cpu_and_memory() -> None:
     held = Resources(nano_cpus=4, memory_bytes=8)
     assert still_offered(NOTHING, held) == held
 
