@@ -125,13 +125,14 @@ class _Effects:
             self._require("set the command to run before backups", (*own, *others), with_node_files=True)
 
     def volumes(self, verb: str, names: set[str], but: Service | None = None) -> None:
-        """Check that whoever changes the data of volumes has the host access of the services that mount them."""
+        """Check that a caller who changes the data of volumes has the host access of the services that mount them."""
         for name in sorted(names):
             self._require(f'{verb} the volume "{name}"', self._mounting({name}, but), with_node_files=False)
 
     def file(self, kind: ExternalKind, file: FileManifest, but: Collection[str] = ()) -> None:
-        """Check that whoever changes a config or secret has the host access of the services using it, except in the stacks in
-        `but`.
+        """Check that a caller who changes a config or secret has the host access of the services that use it.
+
+        Services of the stacks in `but` are exempt.
         """
         present = find_object(self._view, kind, file.name)
         if isinstance(present, Network) or (present and (present.digest, present.template) == (file.digest, file.template)):
@@ -140,8 +141,9 @@ class _Effects:
         self._require(f'change the {kind} "{file.name}"', users, with_node_files=True)
 
     def images(self, names: Iterable[str]) -> None:
-        """Check that whoever pushes or removes images has the host access of the services that use them, even as a rollback
-        target.
+        """Check that a caller who pushes or removes images has the host access of the services that use them.
+
+        An image that a service would roll back to counts too.
         """
         for name in dict.fromkeys(names):
             keys = _image_keys(name)
