@@ -39,7 +39,7 @@ from stackd.net.kernel.codec import (
 
 NETLINK_NETFILTER = 12
 
-_NLMSG_ERROR, _NLMSG_DONE, _RTM_NEWLINK = 2, 3, 16
+_NLMSG_ERROR, _NLMSG_DONE, _RTM_NEWLINK, _RTM_NEWADDR = 2, 3, 16, 20
 _SIOCGIFINDEX = 0x8933
 _IFF_UP, _IFA_F_NODAD, _RTNH_F_ONLINK, _RTEXT_FILTER_SKIP_STATS = 1, 2, 4, 8
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
@@ -224,10 +224,14 @@ class Netlink(NetlinkSocket):
         self.request("RTM_NEWLINK", ACK, {"index": index, **_UP}, IFLA_MASTER=bridge)
 
     def add_address(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
-        """Add an address that is usable at once: IPv6 duplicate address detection is skipped."""
+        """Add an address that is usable at once: IPv6 duplicate address detection is skipped.
+
+        Like `add_veth`, this runs for every task, so the message is hand-written.
+        """
         family, flags = (socket.AF_INET, 0) if interface.version == 4 else (socket.AF_INET6, _IFA_F_NODAD)
-        fields = {"family": family, "prefixlen": interface.network.prefixlen, "flags": flags, "index": index}
-        self.request("RTM_NEWADDR", CREATE_NEW, fields, IFA_LOCAL=str(interface.ip), IFA_ADDRESS=str(interface.ip))
+        header = struct.pack("=BBBxi", family, interface.network.prefixlen, flags, index)
+        body = header + raw_attribute(_IFA_LOCAL, interface.packed) + raw_attribute(_IFA_ADDRESS, interface.packed)
+        self.send_batch(raw_message(_RTM_NEWADDR, CREATE_NEW, body))
 
     def add_subnet_route(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
         """Add the route to an address's own subnet, in the form that the kernel creates along with the address."""
