@@ -118,8 +118,8 @@ def rotate(invocation: Invocation, ca_cert: str | None, ca_key: str | None, deta
 
 
 def _reissue_own_context(invocation: Invocation, daemon: Daemon) -> Context | None:
-    """Reissue the caller's context (remote access credentials) under the new root certificate. Return None if no context is in
-    use.
+    """Request a new client certificate for the user running this command, so that their remote access survives the CA rotation.
+    Return the new credentials, or None if the CLI isn't connected with a client certificate.
     """
     if not invocation.selected_context:
         return None
@@ -132,10 +132,11 @@ def _reissue_own_context(invocation: Invocation, daemon: Daemon) -> Context | No
 
 
 def _replace_context(invocation: Invocation, context: Context) -> str:
-    """Replace the caller's context with `context` and use it for later calls. Return the new user token, or "" for a context
-    file.
+    """Replace the credentials that the CLI is connected with by `context`, and use them for later calls. Return them encoded as
+    a one-line token, or "" if the old ones came from a file, which is overwritten.
 
-    A token can't be replaced in place, so it is printed immediately: the user needs it even if the wait for the rotation fails.
+    A token can't be replaced in place, so it is printed immediately: the user needs it even if the wait for the CA rotation
+    fails.
     """
     if (path := invocation.context_file()) is not None:
         store_context(path, context)

@@ -115,8 +115,8 @@ def init(
 
 
 def _check_no_main_source(daemon: Daemon) -> None:
-    """Raise Refused if `stackd up` has already created the deployment source named "main". This is checked before the cluster
-    is initialized.
+    """Raise Refused if this standalone node already deploys stacks from a directory or git repository registered as "main", the
+    name that `cluster init --git` would use. This is checked before the cluster is initialized.
     """
     sources = daemon.call(SOURCES, Empty()).items if daemon.call(LOCAL_NODE, Empty()).state == _ALONE else ()
     if main := next((one for one in sources if one.name == MAIN), None):
@@ -191,8 +191,8 @@ def _poll_join(daemon: Daemon, joined: Future[LocalNodeView]) -> PollResult:
 
 
 def _progress_line(local_node: LocalNodeView, *, ready: bool) -> str:
-    """Return a progress line for the joining node, or "". The current operation takes precedence over the node's status
-    message.
+    """Return the line that `stackd cluster join` prints about this node's progress, or "". The join step that the daemon is
+    performing is shown in preference to its general status message.
     """
     if ready:
         return f"{local_node.state}: ready"

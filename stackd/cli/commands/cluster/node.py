@@ -32,7 +32,9 @@ SELF = "self"
 """Node name that refers to the node handling the request, as in Docker."""
 
 _DEMOTED_CODES = ("daemon.not_a_manager", "api.access.denied")
-"""Error codes from a manager that was just demoted: either it rejects the call itself, or the leader no longer accepts it."""
+"""Error codes that the CLI gets when the manager it is connected to has just been demoted: either that node rejects the call
+itself, or the leader rejects the forwarded call.
+"""
 
 _FOLLOW_UP_HINT = "the change continues; run `stackd node ls`, or `stackd cluster info` on the node, to check its progress"
 

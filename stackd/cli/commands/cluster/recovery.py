@@ -136,7 +136,9 @@ def _confirm(invocation: Invocation, question: str, *, yes: bool) -> None:
 
 
 def _with_unlock_key(invocation: Invocation, work: Callable[[str], T]) -> T:
-    """Call `work` without an unlock key. If the data is locked, prompt for the key or read it from stdin, and retry."""
+    """Call `work` with an empty unlock key. If it fails because autolock has encrypted the manager's state, prompt for the key
+    or read it from stdin, and call `work` again with it.
+    """
     try:
         return work("")
     except StackdError as error:

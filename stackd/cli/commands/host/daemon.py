@@ -281,7 +281,9 @@ def down(ctx: click.Context, invocation: Invocation, data_dir: Path | None, dock
 
 
 def _data_dir_from_host(environment: Mapping[str, str]) -> Path | None:
-    """Return the data directory that contains the socket in $STACKD_HOST, or None if the socket isn't at the standard path."""
+    """Return the daemon's data directory, inferred from the API socket path in $STACKD_HOST. Return None if that path isn't
+    where a daemon puts the socket inside its data directory.
+    """
     path = Path(environment.get("STACKD_HOST", "").removeprefix("unix://"))
     return path.parent if path.is_absolute() and path == socket_path(path.parent) else None
 

@@ -57,7 +57,9 @@ def doctor(
 
 
 def _query_daemon(invocation: Invocation, data_dir: Path) -> tuple[str, tuple[ServiceView, ...]]:
-    """Return the version of the daemon on `data_dir` ("" if it isn't running), and its services if it is a manager."""
+    """Return the version of the local daemon that keeps its state in `data_dir` ("" if it isn't running), and the cluster's
+    services if that daemon is a manager.
+    """
     invocation.host = f"unix://{socket_path(data_dir)}"
     version = ""
     try:
@@ -78,7 +80,9 @@ def _query_networks(invocation: Invocation) -> tuple[NetworkNodeView, ...]:
 
 
 def _ports_of_idle_services(services: Sequence[ServiceView]) -> list[RequiredPort]:
-    """Return the published ports of services with no running tasks, since a port conflict may be the cause."""
+    """Return the published ports of services that should have running tasks but have none. `stackd doctor` checks these ports,
+    since a conflict with another program may be the cause.
+    """
     idle = (service for service in services if service.replicas and not service.running)
     return [RequiredPort(port.published, port.protocol, one.name) for one in idle for port in one.ports if port.published]
 

@@ -125,8 +125,8 @@ def _manager(invocation: Invocation, user: bool, root: Path | None) -> ServiceMa
 
 
 def _data_dir(environment: str, manager: ServiceManager) -> Path | None:
-    """Return the `--data-dir` from the daemon's environment file, if any. Raises click.UsageError if the daemon options are
-    invalid.
+    """Return the `--data-dir` option found in `environment`, the text of the systemd unit's EnvironmentFile, or None. Raises
+    click.UsageError if the daemon options in it are invalid.
     """
     try:
         options = options_in(environment)
@@ -149,7 +149,9 @@ def _read(path: Path) -> str:
 
 
 def _write(path: Path, text: str, *, keep: bool = False) -> bool:
-    """Write `text` to `path`, and return True if the file changed. With `keep`, save the previous content as NAME~."""
+    """Write `text` to `path`, and return True if the file changed. With `keep`, first copy the old file to a backup whose name
+    ends in `~`.
+    """
     if _read(path) == text:
         return False
     try:
@@ -193,7 +195,7 @@ def _wait_for_daemon(invocation: Invocation, data_dir: Path, manager: ServiceMan
 
 
 def _running_daemon(invocation: Invocation, data_dir: Path) -> VersionResponse | None:
-    """Return the version information of the daemon on `data_dir`, or None if it doesn't respond."""
+    """Return the version information of the local daemon that keeps its state in `data_dir`, or None if it doesn't respond."""
     invocation.host = f"unix://{socket_path(data_dir)}"
     try:
         with invocation.daemon() as client:

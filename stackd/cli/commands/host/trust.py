@@ -1,4 +1,6 @@
-"""`stackd trust`: add the cluster's root certificate for local host names to the system trust store."""
+"""`stackd trust`: add the CA that signs the cluster's HTTPS certificates for .localhost, .test and .internal names to the
+system trust store.
+"""
 
 from __future__ import annotations
 

@@ -69,7 +69,9 @@ After=network-online.target docker.service time-sync.target
 _USER = {"order": "", "options_file": "%E/stackd/daemon.env", "data_dir": "", "state": "", "target": "default.target"}
 
 _ASSIGNMENT = re.compile(r"""^STACKD_OPTIONS=((?:"(?:[^"\\]|\\.)*"|'[^']*'|\\.|[^"'\\\n])*)\n?""", re.MULTILINE | re.DOTALL)
-"""Matches the STACKD_OPTIONS assignment. Quotes and backslashes can continue its value on the next line."""
+"""Matches the assignment of STACKD_OPTIONS (the daemon's command-line options) in a systemd environment file. Quotes and
+backslashes can continue the value on the next line.
+"""
 
 
 def unit_text(program: Sequence[str], *, user: bool = False) -> str:
@@ -91,7 +93,9 @@ def options_in(text: str) -> tuple[str, ...]:
 
 
 def program(script: str, interpreter: str) -> tuple[str, ...]:
-    """Return the absolute command for the running stackd: its console script, or else the interpreter with `-m`."""
+    """Return the command that starts this stackd installation, for use in a systemd unit: the absolute path of the `stackd`
+    script, or else the Python interpreter with `-m stackd.cli`.
+    """
     if Path(script).name == "stackd":
         return (str(Path(script).absolute()),)
     return (interpreter, "-P", "-m", "stackd.cli")

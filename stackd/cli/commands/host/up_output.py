@@ -20,11 +20,13 @@ from stackd.cli.wait.verdict import RolloutExpectation, progress_lines, verdicts
 
 
 class DaemonProgressPrinter:
-    """Prints daemon startup and service progress. Implements `stackd.daemon.Observer`."""
+    """Prints the daemon's startup messages and the progress of its services while `stackd up` or `stackd daemon` runs in the
+    foreground. Implements `stackd.daemon.Observer`.
+    """
 
     def __init__(self, connect: Callable[[str], Daemon], *, watches: bool = True, interactive: bool = False) -> None:
-        """Set up the output of `stackd up`. `watches` adds service progress to the daemon's messages; `interactive` adds a note
-        about Ctrl-C.
+        """Set up the output of a daemon that runs in the foreground. With `watches`, a line is also printed whenever a service
+        changes; with `interactive`, the startup message explains what Ctrl-C does.
         """
         self._connect = connect
         self._watches = watches
@@ -33,7 +35,9 @@ class DaemonProgressPrinter:
         self._watcher: threading.Thread | None = None
 
     def ready(self, socket: Path, executor: str) -> None:
-        """Print that the node is up, and start watching its services."""
+        """Print that the daemon is accepting requests on `socket`. For `stackd up`, also start a thread that prints changes to
+        services.
+        """
         address = f"unix://{socket}"
         if not self._watches:
             click.echo(f"stackd {__version__} is running; API on {address}", err=True)

@@ -1,4 +1,6 @@
-"""`stackd image`: manage the node's built-in image store, and images pushed to the cluster."""
+"""`stackd image`: manage the images that this node stores for running containers without Docker, and the images that were
+uploaded to the managers for all nodes to use without a registry.
+"""
 
 from __future__ import annotations
 

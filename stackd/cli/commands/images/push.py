@@ -29,12 +29,14 @@ _TRY_DOCKER_CODES = (
     "api.no_daemon",
     "api.method.unknown",
 )
-"""Error codes from the local daemon after which the image is looked up in Docker Engine instead."""
+"""Error codes which mean that the local stackd daemon can't supply the image to push, so `docker save` is tried instead."""
 
 
 @contextmanager
 def export_image(invocation: Invocation, image: str) -> Iterator[BinaryIO]:
-    """Yield a temporary archive of `image`, exported from this node or else with `docker save`. Raises StackdError."""
+    """Yield a temporary tar archive of `image`, exported from the local stackd daemon's image store or else with `docker save`.
+    Raises StackdError.
+    """
     with tempfile.TemporaryFile() as file:
         if not (invocation.is_local and _try_export_from_daemon(invocation, image, file)):
             _export_from_docker(invocation, image, file)
@@ -82,7 +84,9 @@ def _export_from_docker(invocation: Invocation, image: str, file: BinaryIO) -> N
 
 @contextmanager
 def make_seekable(file: BinaryIO) -> Iterator[BinaryIO]:
-    """Yield a seekable version of `file`. A pipe is copied to a temporary file, because the archive is read twice."""
+    """Yield a seekable version of `file`. A pipe is copied to a temporary file, because an image archive is read twice: once to
+    compute its digest and once to upload it.
+    """
     if file.seekable():
         yield file
         return

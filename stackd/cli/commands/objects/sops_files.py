@@ -40,8 +40,8 @@ def sops_timestamp(invocation: Invocation) -> str:
 
 
 def encryption_policy(invocation: Invocation, path: Path) -> CreationRule:
-    """Return the recipients and rules for `path` from the repository's `.sops.yaml`. By default, encrypt all values for the
-    cluster.
+    """Return the age public keys to encrypt the file `path` for, and the rules for which of its values to encrypt, from the
+    nearest `.sops.yaml`. If no rule there matches, all values are encrypted for the cluster's own key.
     """
     full = Path(os.path.abspath(path))
     for folder in full.parents:
@@ -59,10 +59,11 @@ def encryption_policy(invocation: Invocation, path: Path) -> CreationRule:
 def encrypt_for_recipients(
     invocation: Invocation, content: bytes, path: Path, others: Sequence[str]
 ) -> tuple[bytes, tuple[str, ...]]:
-    """Encrypt `content`, and return the SOPS file and its recipients.
+    """Encrypt `content` in SOPS format, and return the result and its recipients (age public keys): those configured for
+    `path`, plus `others`.
 
-    Content that is already encrypted is re-encrypted for the new recipients. Without a `.sops.yaml`, its existing recipients
-    are kept.
+    Content that is already encrypted is re-encrypted if the recipients have changed. Without a `.sops.yaml`, its existing
+    recipients are kept.
     """
     policy = encryption_policy(invocation, path)
     if not is_encrypted(content):

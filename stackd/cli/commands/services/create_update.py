@@ -254,7 +254,9 @@ def _assignments(entries: tuple[str, ...]) -> tuple[str, ...]:
 def _apply_extra_options(
     spec: dict[str, Any], *, image: str | None, args: str | None, replicas: int | None, force: bool
 ) -> dict[str, Any]:
-    """Apply the `service update` options that `option_table` doesn't define to the service `spec`, and return it."""
+    """Apply the `--image`, `--args`, `--replicas` and `--force` options of `service update` to `spec`, a service spec in
+    Docker's JSON format, and return it.
+    """
     from stackd.spec.shorthand import command
 
     task, mode = spec["TaskTemplate"], spec["Mode"]
@@ -275,8 +277,8 @@ def _apply_extra_options(
 def _update_via_docker_api(
     daemon: Daemon, name: str, edit: Callable[[dict[str, Any]], dict[str, Any]], *, override: bool, as_written: bool
 ) -> ServiceView:
-    """Update a service as Docker clients do: read its spec, edit it and send it back. Settings outside Docker's API are
-    preserved.
+    """Update a service as Docker clients do: read its spec in Docker's JSON format, pass it through `edit` and send it back.
+    stackd-specific settings, which that format can't express, are preserved.
     """
     current = _call_docker_api(daemon, DockerRequest(method="GET", path=("services", name), query={"insertDefaults": "true"}))
     networks = {one["Id"]: one["Name"] for one in _call_docker_api(daemon, DockerRequest(method="GET", path=("networks",)))}

@@ -19,7 +19,7 @@ DEFAULT_LIMIT = 100
 EVENTS_MAX = 1_000
 """Number of events that a cluster retains."""
 AUDIT_EVENTS_MAX = 50_000 + EVENTS_MAX
-"""Number of audit events that a cluster retains."""
+"""Maximum number of audit log events (records of changes made by users and by git syncs) that a cluster retains."""
 
 
 @click.command(

@@ -60,7 +60,9 @@ def logs(
 
 
 def _stream_batches(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLineView]]:
-    """Yield log lines in batches. An older daemon sends single lines, which become batches of one."""
+    """Yield the log lines of a service or task in the batches that the daemon sends. Older daemon versions send single lines,
+    which become batches of one.
+    """
     for block in daemon.stream(LOGS, request):
         yield block if isinstance(block, tuple) else (block,)
 
@@ -109,7 +111,9 @@ class _JsonFormatter:
 
 
 class _TextFormatter:
-    """Formats log lines with a task@node prefix, padded to the widest prefix seen so far. What a task printed stays raw."""
+    """Formats the lines of `stackd service logs` with a task@node prefix, padded to the widest prefix seen so far. Control
+    characters are escaped in the prefix and in warnings, but not in the task's own output.
+    """
 
     def __init__(self, *, timestamps: bool) -> None:
         self._timestamps = timestamps

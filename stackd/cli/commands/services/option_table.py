@@ -26,7 +26,9 @@ _HEALTH = f"{_CONTAINER}.Healthcheck"
 
 @dataclass(frozen=True, slots=True)
 class ServiceOption:
-    """A single-valued service option. `path` is the dotted path of its field in the service spec."""
+    """The definition of a command-line option of `service create` and `service update` that takes one value. `read` parses the
+    value, and `path` is the dotted path of the field that it sets in Docker's service spec JSON.
+    """
 
     name: str
     path: str
@@ -38,8 +40,9 @@ class ServiceOption:
 
 @dataclass(frozen=True, slots=True)
 class ListOption(ServiceOption):
-    """A repeatable service option. `read` parses a value into list entries, and `key` returns the name that `--NAME-rm` uses
-    for an entry. If `unique` is set, a new entry replaces an existing one with the same key.
+    """A repeatable command-line option, such as `--mount`, that adds items to a list in Docker's service spec. `read` parses
+    one value into list items, and `key` returns the name by which `--NAME-rm` removes an item. If `unique` is set, a new item
+    replaces an existing one with the same key.
     """
 
     key: Callable[[Any], str] = str
@@ -53,7 +56,9 @@ class MappingOption(ServiceOption):
 
 @dataclass(frozen=True, slots=True)
 class FlagOption(ServiceOption):
-    """A boolean service option. When the flag is given, its field in the service spec is set to the result of `read("")`."""
+    """A command-line flag, such as `--read-only`, that sets a field of Docker's service spec to a constant: the result of
+    `read("")`.
+    """
 
 
 def _port_key(port: Body) -> str:
@@ -321,8 +326,8 @@ _ADD_ONLY = ("cap-add", "cap-drop", "log-opt")
 """Repeatable options that have no `-add` and `-rm` variants in `docker service update`."""
 
 _RENAMED_IN_CREATE = {"host": "add-host"}
-"""Options that `service create` renames. `--host` selects the daemon, so Docker's `--host` is `--add-host`, as in `docker
-run`.
+"""Maps options of `docker service create` to the different names that they have in `stackd service create`. In stackd, `--host`
+selects the daemon, so Docker's `--host` is `--add-host`, as in `docker run`.
 """
 
 
@@ -363,8 +368,8 @@ def _normalize_flag(arg: str, flags: Mapping[str, click.Option]) -> Iterator[str
 
 
 def create_options(command: Decorated) -> Decorated:
-    """Add all `docker service create` options (SETTINGS) to a command, which receives them as keyword arguments for
-    `apply_options`.
+    """Add the `docker service create` options that configure a service, such as `--env` and `--mount`, to a click command. The
+    command receives their values as keyword arguments.
     """
     for one in reversed(SETTINGS):
         command = _option(

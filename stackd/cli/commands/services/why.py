@@ -15,7 +15,9 @@ from stackd.cli.render.humanize import SHORT_ID, ago, count
 from stackd.cli.render.problems import problem_lines
 
 NODES_SHOWN = 20
-"""Maximum number of nodes in the table, closest fit first. `-o json` includes all nodes."""
+"""Maximum number of nodes that `stackd why` lists as unable to run a pending task. Those closest to qualifying come first. `-o
+json` includes all nodes.
+"""
 
 
 @click.command(epilog=example("stackd why shop_web", "stackd why shop_web.3", "stackd why shop_web -o json"))
@@ -35,7 +37,9 @@ def why(invocation: Invocation, name: str) -> None:
 
 
 def format_why(found: WhyView, now: Instant) -> str:
-    """Format the output of `stackd why`: the problem, the rejected nodes, then the task history."""
+    """Format the output of `stackd why` for a service or task: its current state or problem, the reasons that the scheduler
+    rejected each node for pending tasks, then the history of its tasks.
+    """
     blocks = [problem_lines(found.problem, now) if found.problem is not None else found.sentence]
     printed_reason = found.problem.why if found.problem is not None else ""
     blocks += ["\n".join(_pending_task_lines(one, now, reason_printed=one.why == printed_reason)) for one in found.waiting]
@@ -46,8 +50,8 @@ def format_why(found: WhyView, now: Instant) -> str:
 
 
 def _pending_task_lines(one: WaitingView, now: Instant, *, reason_printed: bool) -> Iterator[str]:
-    """Yield the lines for a pending task and its rejected nodes, closest fit first. Omit the reason if it was already
-    printed.
+    """Yield the lines that explain why a task can't be scheduled, with a table of the nodes that can't run it, closest to
+    qualifying first. With `reason_printed`, omit the overall reason, which the caller has already shown.
     """
     more = f" and {one.more} more" if one.more else ""
     since = f" ({ago(one.since, now)})" if one.since else ""

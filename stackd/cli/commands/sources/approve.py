@@ -49,7 +49,8 @@ def approve(invocation: Invocation, source: str, commit: str, now: bool, detach:
 
 
 def _find_pending_source(daemon: Daemon, name: str, now: bool) -> SourceView:
-    """Return the git source whose commit is waiting for approval or, with `now`, for a deployment window.
+    """Return the git source (a repository that the cluster deploys from) that has a commit waiting for manual approval. With
+    `now`, a commit waiting for the hours in which deployments are allowed also counts. An empty `name` searches all sources.
 
     Raises NotFound if there is none, or Refused if there are several.
     """

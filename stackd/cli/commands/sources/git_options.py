@@ -1,4 +1,6 @@
-"""Options that configure a git source, shared by `source add`, `source update` and `cluster init`."""
+"""Command-line options that configure how the cluster deploys from a git repository, such as the branch and credentials. Shared
+by `source add`, `source update` and `cluster init`.
+"""
 
 from __future__ import annotations
 
@@ -64,8 +66,8 @@ _NAMES = (
 
 
 def repository_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the git source options to a command. It receives those that were set as `source_options`, a dict of PutSourceRequest
-    fields.
+    """Add the options for deploying from a git repository (`--ref`, `--path`, credentials and so on) to a click command. The
+    command receives those that the user set in one argument, `source_options`, a dict of PutSourceRequest fields.
     """
 
     @functools.wraps(command)

@@ -1,4 +1,4 @@
-"""`stackd history`: list deployed revisions with their authors and results."""
+"""`stackd history`: list past deployments of the stacks, with the commit, author and result of each."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
 
 
 def _find_revision(revisions: Sequence[RevisionView], name: str) -> RevisionView:
-    """Return the latest deployed revision whose commit or ID starts with `name`. A commit may have been deployed more than
-    once.
+    """Return the most recent record in the deployment history whose git commit hash, or else whose own ID, starts with `name`.
+    A commit may have been deployed more than once.
     """
     found = next((one for one in revisions if one.commit.startswith(name)), None)
     found = found or next((one for one in revisions if one.id.startswith(name)), None)
@@ -95,8 +95,8 @@ def _duration(revision: RevisionView) -> str:
 
 
 def format_revision(revision: RevisionView, now: Instant, earlier: Sequence[RevisionView] = ()) -> str:
-    """Format a deployed revision with its changes and their stack file lines. `earlier` holds previous deployments of the same
-    commit.
+    """Format one deployment for `stackd history COMMIT`: its author and result, and each change to a service with the stack
+    file line that caused it. `earlier` holds previous deployments of the same commit.
     """
     is_deployed = bool(revision.id)
     lines = {

@@ -81,7 +81,9 @@ def rollback(invocation: Invocation, revision: str, source: str, approve_prune: 
 
 
 def _rollback_message(done: RollbackRevisionResponse) -> str:
-    """Return a message that names the revision that was rolled back to, and says how long syncing from git stays paused."""
+    """Return a message that names the commit that the stacks were rolled back to, and says that syncing from git stays paused
+    until there is a newer commit, if that applies.
+    """
     to, source = done.revision.commit[:_REVISION], done.revision.source
     if not source or done.left == done.revision.commit:
         return f"Rolled back to {to}."

@@ -228,8 +228,8 @@ def notify(ctx: click.Context, invocation: Invocation, name: str) -> None:
 
 
 def _save_source(invocation: Invocation, request: PutSourceRequest, *, detach: bool) -> None:
-    """Save a git source and print the result of its first sync, so that errors such as bad credentials are reported
-    immediately.
+    """Add or update a git repository that the cluster deploys from, and print its status. Unless `detach` is set, sync from it
+    first, so that errors such as bad credentials are reported immediately.
     """
     sync_error: StackdError | None = None
     with invocation.daemon() as daemon:

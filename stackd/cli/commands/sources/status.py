@@ -76,10 +76,11 @@ def sync(invocation: Invocation, source: str, approve_prune: bool, adopt: bool, 
 def wait_for_sources(
     daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
 ) -> None:
-    """Wait until the services deployed from the git or directory source `source` (from all sources if "") converge.
+    """Wait until the services deployed from the git repository or directory registered as `source` (from all of them if "")
+    converge. `earlier` is the state of the services before the sync.
 
-    Raises the same errors as `wait_for`. Also raises RolledBack if the current commit is reverted, or was rolled back earlier
-    and so isn't retried.
+    Raises the same errors as `wait_for` if a rollout fails or times out. Also raises RolledBack if the current commit is
+    reverted, or was rolled back earlier and so isn't retried.
     """
     owned = {stack.name for stack in daemon.call(STATUS, Empty()).stacks if stack.source and source in ("", stack.source)}
     services = [service for service in daemon.call(SERVICES, ListRequest()).items if service.stack in owned]
@@ -161,7 +162,9 @@ def _source_table(sources: tuple[SourceView, ...], now: Instant) -> str:
 
 
 def _name_row(one: NameView, now: Instant) -> tuple[str, ...]:
-    """Return the status table row for a host name. The certificate's expiry date is in UTC, as the CA issued it."""
+    """Return the `stackd status` table row for a host name that the HTTP ingress serves: its backend service and the state of
+    its HTTPS certificate. The expiry date is in UTC, as the CA issued it.
+    """
     is_valid = one.https_until is not None and parse_instant(one.https_until) > now
     https = (
         f"until {one.https_until[:10]}"

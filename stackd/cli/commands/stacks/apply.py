@@ -163,7 +163,8 @@ def _confirm(
     adopt: bool,
     yes: bool,
 ) -> bool:
-    """Ask for confirmation before removing services, adopting stacks or stopping containers. Return True if the user was asked.
+    """Ask for confirmation if `stackd apply` would remove services, take over stacks that are synced from git or a directory,
+    or stop existing Compose or Swarm containers. Return True if the user was asked.
 
     Raises Refused if the user declines, or if confirmation is needed and the CLI isn't interactive.
     """
@@ -187,7 +188,9 @@ def _confirm(
 
 
 def _adopted_stacks(daemon: Daemon, files: tuple[StackFile, ...]) -> tuple[str, ...]:
-    """Describe each stack in `files` that a git or directory source currently manages, as "stack NAME from source SOURCE"."""
+    """Describe each stack that `apply --adopt` would take over from the git repository or directory that it is currently synced
+    from, as "stack NAME from source SOURCE".
+    """
     ours = {file.spec.name for file in files}
     return tuple(
         f"stack {stack.name} from source {stack.source}"
@@ -201,8 +204,8 @@ def _print_summary(response: ApplyResponse, plan: PlanView) -> None:
 
 
 def _print_held_back(daemon: Daemon) -> None:
-    """Print a notice if stack removals are waiting for approval. Errors are ignored, because the deployment itself has already
-    converged.
+    """Print a notice if a sync would remove stacks and is waiting for the user to approve that. Errors are ignored, because the
+    deployment made by `stackd apply` has already converged.
     """
     with contextlib.suppress(StackdError):
         if held_back := daemon.call(STATUS, Empty()).held_back:

@@ -53,7 +53,9 @@ for command in configs.config.commands.values():
 
 
 def _check_folder(path: str) -> None:
-    """Raise StackdError unless the directory path is valid text, because absolute paths appear in the output."""
+    """Raise StackdError if the path of the stack file's directory isn't valid text. `stackd config` has to print that path,
+    because it makes the file's relative paths absolute.
+    """
     if not is_text(path):
         raise StackdError(
             "source.path.bad", f"{path!a} contains characters that cannot be printed", hint="rename the directory"

@@ -24,8 +24,9 @@ from stackd.spec.stack import Mount, MountType, ServiceSpec, StackSpec
 
 
 def as_committed(files: Sequence[StackFile], daemon: Daemon) -> tuple[StackSpec, ...]:
-    """Return the specs of `files`. In stacks deployed from git, convert read-only mounts of repository files to blobs that
-    nodes download.
+    """Return the specs that the local stack files would have once committed, so that `stackd plan` compares like with like. In
+    stacks that the cluster deploys from git, read-only bind mounts of repository files become references to archives that nodes
+    download.
 
     Raises StackdError if mounted files can't be distributed to nodes.
     """
@@ -77,7 +78,9 @@ def _committed(file: StackFile) -> StackSpec:
 
 
 class _DigestOnlyStore:
-    """A blob store for dry runs, which computes digests but stores nothing. Implements `gitops.mounted.Shelf`."""
+    """A stand-in for the cluster's store of archived bind mount files, for `stackd plan`. It computes each archive's digest and
+    size, but stores nothing. Implements `gitops.mounted.Shelf`.
+    """
 
     def has(self, digest: str) -> bool:
         return True

@@ -47,7 +47,9 @@ services:
       #   limits:
       #     memory: 128M
 """
-"""Starter stack file. It runs in a container or as a host process, even without root, and serves no files from either."""
+"""Template of the stack file that `stackd new` writes. Its hello-world web server runs in a container or, without Docker or
+root, as a host process. It returns a fixed text, so that it exposes no files.
+"""
 
 
 @click.command(epilog=example("stackd new shop", "stackd new shop --directory stacks/shop"))

@@ -1,4 +1,6 @@
-"""`stackd plan`: preview an `apply` by simulating it with the cluster's decision engine."""
+"""`stackd plan`: preview what `stackd apply` would do, by having the cluster simulate the deployment with its real scheduling
+and update logic.
+"""
 
 from __future__ import annotations
 

@@ -23,9 +23,10 @@ _DOTENV = ".env"
 
 
 def with_original_compose_file(engine: Engine, stack: ImportedStack, environment: Mapping[str, str]) -> ImportedStack:
-    """Return `stack` with the project's original Compose file instead of a generated one.
+    """Return `stack`, which was imported from a running Compose project, with the project's original Compose file as its stack
+    file instead of one generated from the containers.
 
-    If that file is missing or can't be relocated, return `stack` with a note that gives the reason.
+    If that file is missing or can't be made to work from another directory, return `stack` with a note that gives the reason.
     """
     labels = next(one.config.labels for one in engine.containers if one.project == stack.origin)
     try:

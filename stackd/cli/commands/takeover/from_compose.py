@@ -1,4 +1,6 @@
-"""`--in-place` for Compose: takes over the local Compose containers, and formats the takeover plan for Compose and Swarm."""
+"""Support for `stackd apply --in-place`, which takes over running Docker Compose containers on this host. Also formats the
+preview of what will happen to each existing Compose or Swarm container.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,8 @@ _NEW_TASKS = ("create", "update", "scale")
 
 
 def containers_in_place(daemon: Daemon, files: Iterable[StackFile], plan: PlanView) -> tuple[ContainerView, ...]:
-    """Return the running Compose containers of services that will get new tasks.
+    """Return the running Docker Compose containers that `apply --in-place` would take over: those of the services that `plan`
+    creates, updates or scales.
 
     Raises Refused if there are Compose containers and the cluster has other nodes, where the tasks might be scheduled.
     """
@@ -39,8 +42,8 @@ def containers_in_place(daemon: Daemon, files: Iterable[StackFile], plan: PlanVi
 
 @contextlib.contextmanager
 def offer_containers(daemon: Daemon, files: Sequence[StackFile]) -> Iterator[None]:
-    """Allow tasks created inside the block to adopt the Compose containers of these stacks. Withdraw the offer if the block
-    raises.
+    """Tell the local daemon that tasks created during the `with` block may take over the running Docker Compose containers of
+    these stacks. Revoke that permission if the block raises.
     """
     if not files:
         yield
@@ -59,7 +62,9 @@ def replaced_names(containers: Iterable[ContainerView]) -> list[str]:
 
 
 def in_place_lines(containers: Sequence[ContainerView], now: Instant) -> Iterator[str]:
-    """Yield a plan line for each container, marked = (no interruption), ! (stopped and replaced) or ? (left unmanaged)."""
+    """Yield a line for each existing Compose or Swarm container that says what `apply --in-place` will do with it, marked =
+    (taken over without interruption), ! (stopped and replaced) or ? (left unmanaged).
+    """
     width = max((len(_task(one)) for one in containers), default=0)
     for one in containers:
         where = f" on {one.node}" if one.node else ""

@@ -27,14 +27,18 @@ from stackd.engine.state.values import VolumeLocation
 from stackd.spec.stack import MountType, PublishMode, ServiceMode, ServiceSpec, TaskSpec
 
 DRAIN_SECONDS = 10.0
-"""Time allowed for open connections to the last Swarm tasks to finish."""
+"""Time allowed, during a migration from Docker Swarm to stackd, for open connections to the old Swarm tasks to finish before
+those tasks are stopped.
+"""
 
 SWARM_TIMEOUT_SECONDS = 60.0
 """Maximum time to wait for Swarm to stop or restart its tasks."""
 
 _POLL_INTERVAL_SECONDS = 0.1
 _MIGRATED_MODES = (ServiceMode.REPLICATED, ServiceMode.GLOBAL)
-"""Service modes that are migrated. Jobs are excluded, because they always run again from the start."""
+"""Service modes that are migrated live from Docker Swarm to stackd. Jobs are excluded, because they always run again from the
+start.
+"""
 
 _STATELESS_PATHS = ("/run/", "/var/run/", "/dev/", "/proc", "/sys")
 """Host paths that hold only sockets and kernel interfaces. Mounting them doesn't make a service stateful."""
@@ -65,7 +69,8 @@ class _MigratingService:
 
 
 class SwarmMigration:
-    """Migrates the services of some stack files from Swarm, using the steps in `api.control.swarm_migration`.
+    """Moves the services defined in the given stack files from Docker Swarm to stackd on the same hosts, for `stackd apply
+    --in-place`. Each step is a request to the cluster (see `api.control.swarm_migration`).
 
     The constructor raises Refused if the services can't be migrated.
     """
@@ -102,7 +107,9 @@ class SwarmMigration:
         return not is_stateful(service.task) and (can_redirect or not service.task.ports)
 
     def _check_hosts(self) -> None:
-        """Raise Refused if a Swarm task runs on a host that isn't a stackd node."""
+        """Raise Refused if a Docker Swarm service that is to be migrated has a task on a host that isn't a node of the stackd
+        cluster.
+        """
         ours = {view.swarm_node for view in self._views}
         for one in self._services:
             if set(one.swarm_service.nodes) - ours:
@@ -185,7 +192,9 @@ class SwarmMigration:
                     return
 
     def finish(self) -> None:
-        """Stop the remaining Swarm tasks once the new tasks have the traffic. Raises Refused if clients would lose access."""
+        """Complete a migration from Docker Swarm: stop the remaining Swarm tasks once their stackd replacements are serving the
+        traffic. Raises Refused if that would leave a host-mode port unserved on a node.
+        """
         if self:
             self._stop_swarm_tasks()
         if moved := {name for view in self._views for name in view.beside}.union(self._names(beside=True)):
@@ -241,7 +250,9 @@ class SwarmRelease:
 
     @property
     def services(self) -> tuple[str, ...]:
-        """Return the services to give back to Swarm, including those that an interrupted migration left running there."""
+        """Return the names of the services that `stackd release` moves from stackd back to Docker Swarm, including those that
+        an interrupted migration left running in both.
+        """
         return tuple(sorted(self._stopped.keys() | self._overlapping))
 
     def begin(self) -> None:
@@ -277,8 +288,8 @@ class SwarmRelease:
         return any(task.service in self._restart_first for view in self._run_step("look") for task in view.tasks)
 
     def advance(self) -> tuple[str, ...]:
-        """Restart in Swarm the services whose stackd tasks have stopped. Return the stackd tasks that remain, or () when
-        done.
+        """Continue moving a stack back to Docker Swarm: restart there each service whose stackd tasks have stopped. Return the
+        names of the stackd tasks that remain, or () when the move is complete.
         """
         if not self.services:
             return ()
@@ -306,7 +317,9 @@ def _request_step(
 
 
 def _swarm_manager_id(views: Iterable[SwarmView]) -> str:
-    """Return the ID of a node that is a Swarm manager, and so can change the swarm."""
+    """Return the ID of a stackd node whose host is also a Docker Swarm manager, and so can change Swarm services during a
+    migration.
+    """
     return next(view.node_id for view in views if view.manages)
 
 
@@ -316,7 +329,9 @@ def _tasks(daemon: Daemon, service: str) -> list[TaskView]:
 
 
 def _is_ready(daemon: Daemon, service: str) -> bool:
-    """Return True if all of the service's tasks are running, or are only waiting for the Swarm tasks to stop."""
+    """Return True if the Docker Swarm tasks of a migrating service can be stopped: all of the stackd tasks that replace them
+    are running, or are only waiting for them to stop.
+    """
     tasks = _tasks(daemon, service)
     return bool(tasks) and all(task.state in ("starting", "running") for task in tasks)
 

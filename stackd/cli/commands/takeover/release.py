@@ -1,4 +1,6 @@
-"""`stackd release`: return containers taken over by `apply --in-place` to Compose or Swarm."""
+"""`stackd release`: hand a stack back to Docker Compose or Swarm, undoing the takeover of its containers by `stackd apply
+--in-place`.
+"""
 
 from __future__ import annotations
 

@@ -110,7 +110,9 @@ def _copy_from_task(daemon: Daemon, name: str, path: str, target: str, follow_li
 
 
 def _local_destination(target: str, base_name: str, *, is_directory: bool) -> tuple[str, str]:
-    """Return the local destination directory and file name. The name is "" when a directory's contents are copied into it."""
+    """Return the local directory that `stackd cp` unpacks into, and the name that the copied file or directory gets there. The
+    name is "" when only a directory's contents are copied.
+    """
     if os.path.isdir(target):
         return target, "" if base_name in (".", "/") else base_name
     parent, name = os.path.split(target)

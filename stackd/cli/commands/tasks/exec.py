@@ -77,7 +77,9 @@ def exec_(
 
 
 def _run(daemon: Daemon, request: ExecRequest, *, interactive: bool) -> int:
-    """Run the `stackd exec` command in the task, forward all of its output and return its exit code."""
+    """Run a command in a task's container for `stackd exec`, copy its output to the local stdout and stderr, and return its
+    exit code.
+    """
     with _terminal(raw=request.terminal and interactive):
         for chunk in daemon.stream(EXEC, request):
             if request.detached and chunk.stream == HEAD:
@@ -98,7 +100,9 @@ def _run(daemon: Daemon, request: ExecRequest, *, interactive: bool) -> int:
 
 
 def _start_input(daemon: Daemon, session: str, *, interactive: bool) -> None:
-    """Forward stdin to the exec session from a daemon thread."""
+    """Start a background thread that forwards the local stdin to the command that `stackd exec` runs in a task. Without
+    `interactive`, the thread only closes that command's stdin.
+    """
 
     def forward_stdin() -> None:
         with suppress(StackdError):  # the command has exited

@@ -1,4 +1,6 @@
-"""Client for file and stats requests to a task. They are sent through an exec session (see `api.agent.task_request`)."""
+"""Client for the HTTP-style requests that `stackd cp` and `stackd stats` send to a task on any node. They travel over the same
+streaming RPC as `stackd exec` (see `api.agent.task_request`).
+"""
 
 from __future__ import annotations
 
@@ -22,8 +24,8 @@ _MISSING = 404
 
 @dataclass(slots=True)
 class TaskResponse:
-    """The streaming response to a file copy or stats request. `task` is the responding task; for a service, its first running
-    task.
+    """The streaming response to a `stackd cp` or `stackd stats` request about a task. `task` names that task; if the request
+    named a service, it is the service's first running task.
     """
 
     task: str
@@ -32,7 +34,9 @@ class TaskResponse:
     chunks: ResponseStream[ExecPiece]
 
     def write(self, data: bytes) -> int:
-        """Send part of the request body. Return the number of bytes written, like a file object."""
+        """Send a chunk of the request body, such as the tar archive that `stackd cp` uploads to a task. Return the number of
+        bytes written, like a file object.
+        """
         self.daemon.call(EXEC_INPUT, ExecInputRequest(session=self.session, data=bytes(data)))
         return len(data)
 
@@ -40,8 +44,8 @@ class TaskResponse:
         self.daemon.call(EXEC_INPUT, ExecInputRequest(session=self.session, end=True))
 
     def head(self) -> TaskResponseHead:
-        """Read the response status and headers. Raises NotFound for a missing file, or Refused with the task's message for
-        other errors.
+        """Read the HTTP-style status and headers of the response to a `stackd cp` or `stackd stats` request. Raises NotFound
+        for a missing file, or Refused with the response's message for other errors.
         """
         head = next((read_head(chunk.data) for chunk in self._checked() if chunk.stream == HEAD), None)
         if head is None:

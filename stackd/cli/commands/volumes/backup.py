@@ -93,8 +93,8 @@ def add(
 
 
 def _read_credentials(invocation: Invocation, location: str, credentials: str | None) -> dict[str, str]:
-    """Return the target's credentials as restic environment variables, from a file, from prompts, or from a password on
-    stdin.
+    """Return the credentials for a backup storage location as restic environment variables. They are read from the file
+    `credentials`, from interactive prompts, or as a password on stdin.
     """
     if credentials is not None:
         try:
