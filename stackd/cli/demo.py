@@ -41,7 +41,9 @@ from stackd.daemon.state.identity import load_identity
 from stackd.util.threads import run_detached
 
 EXAMPLE = files("stackd.cli") / "hello.yaml"
-"""A copy of `examples/stacks/hello` that ships in the wheel. A test keeps the two equal."""
+"""The hello-world stack file that the demo deploys: a copy of the one in `examples/stacks/hello` that ships in the wheel. A
+test keeps the two equal.
+"""
 SERVICE = "hello_web"
 EXAMPLE_PORT = 8080
 
@@ -49,7 +51,7 @@ START_SECONDS = 30.0
 """Maximum time to wait for the demo's daemon to start."""
 
 CONVERGE_TIMEOUT = Duration(300 * SECOND)
-"""Maximum time to wait for convergence, including an image pull over a slow connection."""
+"""Maximum time to wait for the demo's service to be up and running, including an image pull over a slow connection."""
 
 RESPONSE_SECONDS = 20.0
 """Maximum time from the demo service's convergence to its first HTTP response, while its Python web server starts and binds its
@@ -57,7 +59,9 @@ port.
 """
 
 REQUEST_SECONDS = 1.0
-"""Timeout of one HTTP request. A request can be lost while the port is being published; the next one succeeds."""
+"""Timeout of one HTTP request to the demo's web service. A request can be lost while the service's port is being published; the
+next one succeeds.
+"""
 
 STOP_SECONDS = 60.0
 
@@ -88,7 +92,9 @@ def demo(once: bool, executor: str, docker_host: str, port: int) -> None:
 
 
 def _run_node(source: Path, data_dir: Path, executor: str, docker_host: str, port: int, *, once: bool) -> None:
-    """Run a node with the hello stack until the service responds or, without `once`, until interrupted."""
+    """Run a temporary stackd daemon with the demo's hello-world stack, until its web service responds or, without `once`, until
+    interrupted.
+    """
     engine = ("--executor", executor, *(("--docker-host", docker_host) if docker_host else ()))
     with _running_node(source, data_dir, engine) as node:
         _report_response(data_dir, node, f"http://127.0.0.1:{port}/")
@@ -118,7 +124,9 @@ def _check_port(port: int) -> None:
 
 @contextmanager
 def _temporary_workspace(port: int) -> Iterator[tuple[Path, Path]]:
-    """Yield a copy of the example that publishes `port`, and a parent for data directories. Both are removed afterwards."""
+    """Yield a directory with the demo's stack file, edited to publish `port`, and a temporary directory for the demo daemon's
+    state. Both are removed afterwards.
+    """
     workspace = Path(tempfile.mkdtemp(prefix="stackd-demo-"))
     try:
         source = workspace / "hello"
@@ -182,7 +190,8 @@ def _down(data_dir: Path, engine: Sequence[str]) -> None:
 
 
 def _report_response(data_dir: Path, node: subprocess.Popen[bytes], url: str) -> None:
-    """Print the service's first response, and return once the service has converged. The node prints the progress.
+    """Print the first HTTP response from the demo's web service at `url`, and return once the service has converged. Rollout
+    progress isn't printed here, because the `stackd up` process `node` prints it.
 
     Raises StackdError if the service fails to respond or to converge.
     """
@@ -214,8 +223,8 @@ def _wait_for_daemon(data_dir: Path, node: subprocess.Popen[bytes]) -> None:
 
 
 def _wait_for_response(url: str, converged: Future[None]) -> str:
-    """Return the first line of the service's HTTP response. Raises StackdError if the service doesn't converge or doesn't
-    respond.
+    """Poll the demo's web service at `url` until it responds, and return the first line of the body. `converged` completes when
+    the service's rollout ends. Raises StackdError if the rollout fails or the service doesn't respond.
     """
     line: bytes | None = None
     reason: object = None

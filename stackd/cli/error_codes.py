@@ -16,7 +16,9 @@ _LINK = re.compile(r"\[([^]]*)\]\([^)]*\)")
 
 
 class ErrorCode(msgspec.Struct, frozen=True):
-    """A documented error code. `action` is the remedy, or "" if the message gives it or stackd recovers automatically."""
+    """An error code as `stackd explain` describes it. `when` is the cause. `action` is the remedy, or "" if the error message
+    already gives it or stackd recovers automatically.
+    """
 
     code: str
     when: str

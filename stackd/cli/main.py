@@ -1,4 +1,6 @@
-"""The `stackd` console script: builds the invocation, runs one command and converts its result to an exit code."""
+"""Entry point of the `stackd` console script: defines the top-level commands, runs the requested one and converts its result to
+an exit code.
+"""
 
 from __future__ import annotations
 

@@ -58,7 +58,7 @@ class StackLoadResult:
 
 
 def read_merged_document(selection: StackSelection, environment: Mapping[str, str]) -> LoadedDocument:
-    """Merge the selected files in order into one document. Warnings are printed to stderr.
+    """Merge the stack files given with `-f`, in order, into one Compose document. Warnings are printed to stderr.
 
     Raises SpecErrors if a file is malformed, and the same errors as `check_stacks`.
     """
@@ -166,7 +166,9 @@ def _candidates(selection: StackSelection) -> tuple[list[_Candidate], list[Probl
 
 
 def _load_context(candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str]) -> LoadContext:
-    """Return the context for loading a stack. Paths are relative to `--project-directory`, or else to the file's directory."""
+    """Return the settings for loading one stack file: its default stack name, variables, Compose profiles and base directory.
+    Paths in the file are relative to `--project-directory`, or else to the file's own directory.
+    """
     folder = selection.project_directory
     return LoadContext(
         candidate.display_path,
@@ -191,7 +193,8 @@ def _variable_file(path: str) -> bytes:
 
 
 def _merged(selection: StackSelection, candidates: Sequence[_Candidate]) -> _Candidate:
-    """Combine all files into one stack, with paths relative to the first file.
+    """Combine the stack files given with `-f` into one stack, in which later files override the first and paths are relative to
+    the first.
 
     Files in a directory are separate stacks, so a directory with more than one stack file raises click.UsageError.
     """
@@ -203,8 +206,8 @@ def _merged(selection: StackSelection, candidates: Sequence[_Candidate]) -> _Can
 
 
 def _overrides(candidate: _Candidate, selection: StackSelection) -> tuple[FileText, ...]:
-    """Return the override files of a stack. `-p` becomes a last override that sets only the name, so it is validated like any
-    file.
+    """Return the contents of the Compose override files to merge over a stack file. A stack name given with `--project-name` is
+    added as a last override that sets only the name, so it is validated like any file.
     """
     texts = [FileText(other.files.text(other.file), other.display_path) for other in candidate.overrides]
     if selection.project_name is not None:
@@ -215,7 +218,9 @@ def _overrides(candidate: _Candidate, selection: StackSelection) -> tuple[FileTe
 
 
 def _unused_name(selection: StackSelection, name: str, position: Position | None) -> tuple[Problem, ...]:
-    """Return a warning if `-n` is ignored because the files set a different stack name."""
+    """Return a warning if the default stack name given with `--name` is ignored, because the stack files set a different
+    `name`.
+    """
     wanted = selection.name
     if wanted is None or selection.project_name is not None or name in ("", wanted):
         return ()
@@ -249,7 +254,7 @@ def _display_path(path: str | Path) -> str:
 
 
 def _explicit_file(path: Path, project_directory: str | None) -> _Candidate:
-    """Treat an explicitly given file as a stack file, whatever its name.
+    """Prepare a file that the user named with `-f` for loading as a stack file, whatever it is called.
 
     A file with a standard name, such as stack.yaml, takes its default stack name from the project directory.
     """
@@ -278,8 +283,8 @@ def _load(
 
 
 def _explain_override(candidate: _Candidate, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
-    """Adjust the errors of a file that looks like a Compose override file. If the user named it explicitly, suggest merging
-    with `-n`.
+    """Adjust the load errors of a file that seems to be a Compose override file rather than a complete stack. If the user named
+    the file with `-f`, add a hint that `-n NAME` merges the given files into one stack.
     """
     if not candidate.was_named:
         return filter_load_problems(candidate.display_path, problems)

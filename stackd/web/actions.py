@@ -27,7 +27,9 @@ from stackd.engine.state.values import Availability
 
 
 class ActionParams(msgspec.Struct, frozen=True, kw_only=True):
-    """Parameters of a dashboard action: the target service, git source, commit or node, and a numeric value."""
+    """The arguments that the browser sends with a web dashboard action, such as scaling a service or draining a node: the
+    service, git source, commit or node to act on, and in `value` the replica count for scaling.
+    """
 
     service: str = ""
     source: str = ""

@@ -13,7 +13,9 @@ from stackd.api.transport.client import ResponseStream
 from stackd.base.errors import StackdError
 
 MAX_BUFFERED_ITEMS = 50
-"""Maximum number of buffered stream items. A slow consumer applies backpressure, so no items are dropped."""
+"""Maximum number of messages from a streaming RPC that are buffered for the web dashboard. When the buffer is full, reading
+pauses, so no messages are dropped.
+"""
 
 
 class ClusterClient(Protocol):
@@ -37,7 +39,9 @@ Connect = Callable[[], AbstractContextManager[Daemon]]
 
 
 class ThreadedClusterClient:
-    """Adapts the CLI's blocking client to the async Cluster interface, by running each call in a thread."""
+    """Adapts the CLI's blocking RPC client to the async `ClusterClient` interface that the web dashboard uses, by running each
+    call in a thread.
+    """
 
     def __init__(self, connect: Connect) -> None:
         self._connect = connect

@@ -12,8 +12,8 @@ from dataclasses import replace
 from stackd.http.messages import RequestHead, Response
 
 LEVEL = 7
-"""Gzip level. For 1,000 tasks, the output is 5% smaller than at the default level in about the same time; level 8 takes twice
-as long.
+"""Gzip compression level for web dashboard responses. For the state of a cluster with 1,000 tasks, the output is 5% smaller
+than at the default level in about the same time; level 8 takes twice as long.
 """
 
 MIN_COMPRESS_BYTES = 512

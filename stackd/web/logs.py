@@ -27,7 +27,9 @@ async def follow_logs(cluster: ClusterClient, services: Sequence[str]) -> AsyncG
     queue: asyncio.Queue[LogBatch | None] = asyncio.Queue(1)
 
     async def read(name: str) -> None:
-        """Queue the log lines of one service until its stream ends. Reopening the log view retries."""
+        """Put the log lines of one service on the queue that feeds the browser, until its log stream ends. A failed stream is
+        retried only when the user reopens the dashboard's log view.
+        """
         try:
             async with aclosing(cluster.stream(LOGS, LogsRequest(name=name, follow=True, tail=TAIL, blocks=True))) as blocks:
                 async for lines in blocks:

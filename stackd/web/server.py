@@ -36,8 +36,8 @@ HEADERS = {
     "Cross-Origin-Resource-Policy": "same-origin",
     "Cache-Control": "no-store",
 }
-"""Security headers for every response. The dashboard never parses HTML, so the CSP forbids it: a log line can't inject
-markup.
+"""Security headers for every response of the web dashboard. Its scripts never turn strings into HTML, so the Content Security
+Policy forbids doing so: a log line can't inject markup.
 """
 
 BODY_BYTES = 4096
@@ -45,7 +45,9 @@ SERVICES_MAX = 20
 """Maximum number of services in one log stream."""
 
 LIFETIME_SECONDS = 12 * 3600.0
-"""Lifetime of a local dashboard, so that a forgotten one doesn't stay open indefinitely."""
+"""Time after which the web dashboard that `stackd ui` serves on localhost shuts down, so that a forgotten one doesn't stay open
+indefinitely.
+"""
 
 
 _RETRY = b"retry: 500\n"
@@ -149,7 +151,9 @@ async def _current_user(session: BrowserSession) -> dict[str, str]:
 
 
 async def _call_as_json(session: BrowserSession, method: Unary[Any, Any], request: object) -> Response:
-    """Call the cluster as the session's user. Return the JSON response, or the error with status 409."""
+    """Make an RPC to the cluster as the user who is signed in to the web dashboard. Return the result as a JSON HTTP response,
+    or the error as JSON with status 409.
+    """
     try:
         return _response(msgspec.json.encode(await session.cluster.call(method, request)), "application/json")
     except StackdError as error:
@@ -159,7 +163,8 @@ async def _call_as_json(session: BrowserSession, method: Unary[Any, Any], reques
 
 @asynccontextmanager
 async def serve_dashboard(connect: Connect, port: int = 0, stay_seconds: float = LIFETIME_SECONDS) -> AsyncIterator[str]:
-    """Serve the dashboard on localhost inside the block, and yield its sign-in link. Requests use the credentials of `connect`.
+    """Serve the web dashboard on localhost during the `async with` block, and yield a one-time sign-in link. The dashboard
+    calls the cluster through the clients that `connect` creates, and so has their permissions.
 
     Raises Refused("api.listen.failed").
     """

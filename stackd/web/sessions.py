@@ -46,7 +46,9 @@ class DashboardAddress:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrowserSession:
-    """A browser session, or an unused sign-in link. `seconds` is the session's lifetime."""
+    """A user's session in the web dashboard, or a sign-in link that hasn't been used yet. `cluster` makes RPCs as that user.
+    `seconds` is the session's lifetime, and `until` is the time at which the session or link expires.
+    """
 
     cluster: ClusterClient
     seconds: float
@@ -55,7 +57,9 @@ class BrowserSession:
 
 
 class SessionStore:
-    """The in-memory sessions and sign-in links of one dashboard listener. `seconds` is the clock function."""
+    """The in-memory browser sessions and unused one-time sign-in links of a web dashboard server. `seconds` returns the current
+    time.
+    """
 
     def __init__(self, address: DashboardAddress, seconds: Callable[[], float]) -> None:
         self.base_path = address.base_path or _secret()
@@ -65,7 +69,9 @@ class SessionStore:
         self._sessions: dict[str, BrowserSession] = {}
 
     def invite(self, cluster: ClusterClient, stay_seconds: float, code_seconds: float = CODE_SECONDS) -> str:
-        """Return a one-time dashboard sign-in link. The resulting session makes its calls through the client `cluster`."""
+        """Create and return a one-time sign-in link for the web dashboard, valid for `code_seconds`. Opening it starts a
+        browser session that lasts `stay_seconds` and makes its RPCs through the client `cluster`.
+        """
         code = _secret()
         self._store(
             self._invitations, code, BrowserSession(cluster=cluster, seconds=stay_seconds, until=self._seconds() + code_seconds)

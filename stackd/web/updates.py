@@ -39,9 +39,10 @@ POLL_INTERVAL_SECONDS = 2.0
 
 
 async def follow_updates(cluster: ClusterClient) -> AsyncGenerator[bytes]:
-    """Yield dashboard updates as JSON, in the format of `api.control.dashboard`, until the user loses access.
+    """Yield JSON messages that keep the web dashboard up to date, until the user loses access: the full cluster state, then
+    changes to it (see `api.control.dashboard`).
 
-    A message with a "lost" field gives the reason why the cluster is unreachable.
+    If the connection to the cluster fails, a message gives the reason in its "lost" field.
     """
     while True:
         try:
@@ -72,7 +73,9 @@ async def _stream_updates(cluster: ClusterClient) -> AsyncGenerator[bytes]:
 
 
 async def _poll_updates(cluster: ClusterClient) -> AsyncGenerator[bytes]:
-    """Yield dashboard updates by polling, for an older manager that doesn't have the `Control.DashboardSnapshot` call."""
+    """Poll the cluster state and yield the changes as JSON for the web dashboard. This is a fallback for managers of an older
+    version, which can't stream these updates.
+    """
     seen: DashboardSnapshot = {}
     while True:
         status = await cluster.call(STATUS, Empty())

@@ -30,11 +30,15 @@ KIND = "Context"
 
 TOKEN_PREFIX = "STKU-1-"
 TOKEN_MAX_BYTES = 64 * 1024
-"""Maximum size of a decoded user token, in bytes. Certificates and keys take a few KiB."""
+"""Maximum decompressed size, in bytes, of a user token: the one-line form of a user's client certificate and key for remote
+access. Certificates and keys take a few KiB.
+"""
 
 
 class Context(msgspec.Struct, frozen=True, kw_only=True):
-    """Addresses and credentials for remote access. `managers` are `HOST:PORT`; `certificate`, `key` and `roots` are PEM."""
+    """The settings that the CLI needs to reach a cluster remotely as one user, like a kubeconfig. `managers` are `HOST:PORT`
+    addresses; the client `certificate`, its `key` and the CA certificates in `roots` are PEM.
+    """
 
     api_version: str = msgspec.field(name="apiVersion", default=API_VERSION)
     kind: str = KIND
@@ -70,14 +74,18 @@ def encode_token(context: Context) -> str:
 
 
 def is_token(name: str) -> bool:
-    """Return True if the `--context` value is a user token rather than a name or path."""
+    """Return True if the `--context` value is a token that contains the manager addresses and credentials itself, rather than
+    the name or path of a file with them.
+    """
     return name.startswith(TOKEN_PREFIX)
 
 
 def load_context(name: str, environment: Mapping[str, str]) -> Context:
-    """Load a context from a name, path or user token.
+    """Load the manager addresses and client credentials that `--context` selects. `name` is the name of a file in the user's
+    config directory, a file path, or a one-line token that encodes them.
 
-    Raises NotFound("cli.context.unknown"), or StackdError with "cli.context.open" or "cli.context.damaged".
+    Raises NotFound("cli.context.unknown"), or StackdError with "cli.context.open" (other users can access the file) or
+    "cli.context.damaged".
     """
     return _decode_token(name) if is_token(name) else read_context(context_path(name, environment))
 
@@ -131,7 +139,9 @@ def lifetime(certificate: bytes) -> Duration:
 
 
 def context_path(name: str, environment: Mapping[str, str]) -> Path:
-    """Return the file path of the CLI context called `name`. A name that contains a slash is treated as a path."""
+    """Return the path of the file that holds the manager addresses and credentials for `--context NAME`. A name that contains a
+    slash is treated as a path.
+    """
     if "/" in name:
         return Path(name)
     base = environment.get("XDG_CONFIG_HOME") or os.path.join(environment.get("HOME") or os.path.expanduser("~"), ".config")

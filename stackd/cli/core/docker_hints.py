@@ -63,7 +63,9 @@ _FILE_OPTIONS = ("-f", "--file", "-c", "--compose-file")
 
 
 def find_docker_hint(command: Sequence[str], arguments: Sequence[str]) -> DockerHint | None:
-    """Return the hint for a Docker `command` such as ("volume", "create"), with names filled in from `arguments`, or None."""
+    """Return advice for a user who typed a Docker command that stackd lacks, such as ("volume", "create"), or None if there is
+    none. The suggested stackd command uses the names from the user's `arguments`.
+    """
     found = _HINTS.get(" ".join(command))
     if found is None:
         return None

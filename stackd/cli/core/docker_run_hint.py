@@ -57,7 +57,9 @@ a list.
 
 
 def stack_file_hint(arguments: Sequence[str]) -> str:
-    """Return a hint with the equivalent stack file and the command to deploy it, or else a pointer to `stackd new`."""
+    """Return advice for a user who typed `stackd run` with `docker run` arguments: the equivalent stack file and the command to
+    deploy it. If the arguments can't be converted, suggest `stackd new` instead.
+    """
     try:
         name, text = _stack_file(arguments)
     except (LookupError, ValueError):
@@ -113,7 +115,9 @@ def _put(service: dict[str, Any], key: str, value: Any) -> None:
 
 
 def _top_level_sections(service: dict[str, Any]) -> dict[str, Any]:
-    """Return the top-level `networks` and `volumes` sections for a service. Networks are external; volumes are created."""
+    """Return the top-level `networks` and `volumes` sections that a Compose file needs for this service definition. Networks
+    are declared as external; named volumes are created with the stack.
+    """
     volumes = [entry.partition(":")[0] for entry in service.get("volumes", ()) if ":" in entry and entry[0] not in "./~"]
     networks = service.get("networks", ())
     return ({"networks": {one: {"external": True} for one in networks}} if networks else {}) | (

@@ -51,7 +51,7 @@ def run_and_exit(work: Callable[[], int]) -> NoReturn:
 
 
 def _end(code: int) -> NoReturn:
-    """Flush output and logs, then exit with `os._exit`. Callers must have stopped their stream readers.
+    """Flush output and logs, then exit with `os._exit`. Callers must have stopped any threads that read gRPC streams.
 
     Normal interpreter shutdown can hang: it joins pool threads, which may be blocked on an unresponsive Docker Engine, and
     gRPC's finalizers wait for locks held by threads that were already stopped.

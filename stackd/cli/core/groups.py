@@ -15,7 +15,9 @@ import click
 from stackd.cli.core.errors import NoSuchCommand
 
 _DEFAULT_ALIASES = {"list": "ls", "remove": "rm"}
-"""Docker's command aliases, which apply to every group that has the target command."""
+"""Docker's alternative subcommand names, such as `list` for `ls`. They work in every command group that has the subcommand they
+stand for.
+"""
 
 
 class Group(click.Group):
@@ -75,8 +77,8 @@ class LazyGroup(Group):
 
 
 class CommandEntry(NamedTuple):
-    """A top-level command in the `stackd --help` listing. `location` is `module:attribute`, relative to the command group's
-    package.
+    """A top-level command in the `stackd --help` listing. `location` says where to import it from on first use, as
+    `module:attribute` relative to `stackd.cli.commands`.
     """
 
     name: str

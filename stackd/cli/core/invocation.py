@@ -35,8 +35,8 @@ class Daemon(Protocol):
 
 
 class Connect(Protocol):
-    """A factory for a client of the first reachable address in `hosts`. `material` holds the mTLS credentials for remote
-    managers.
+    """A function that creates an RPC client for the first reachable daemon address in `hosts`. `material` holds the client
+    certificate, key and CA certificates for connecting to a remote manager.
     """
 
     def __call__(self, *hosts: str, material: TlsMaterial | None = None) -> Daemon: ...
@@ -70,8 +70,8 @@ class Invocation:
 
     @contextmanager
     def daemon(self) -> Iterator[Daemon]:
-        """Yield a daemon client and close it afterwards. Raises Unavailable if the daemon is unreachable, or StackdError for a
-        bad context.
+        """Yield an RPC client for the daemon that `--host` or `--context` selects, and close it afterwards. Raises Unavailable
+        if the daemon is unreachable, or StackdError if the remote access credentials are missing or invalid.
         """
         client = self._client()
         try:
@@ -97,15 +97,21 @@ class Invocation:
 
     @property
     def selected_context(self) -> str:
-        """Return the name, path or token of the selected context, or "" if the local daemon is used."""
+        """Return the value of `--context` or $STACKD_CONTEXT, which selects the credentials for a remote cluster by name, by
+        file path or as a token. Return "" if the local daemon is used.
+        """
         return self._destination()[1]
 
     def use_token(self, token: str) -> None:
-        """Authenticate later connections to the cluster with this user token instead of the selected `--context`."""
+        """Use `token`, a one-line encoding of manager addresses and client credentials, for later connections to the cluster
+        instead of the credentials that `--context` selected.
+        """
         self.host, self.context = self._destination()[0], token
 
     def context_file(self) -> Path | None:
-        """Return the path of the selected context file, or None if a token or the local daemon is used."""
+        """Return the path of the remote access credentials file that `--context` or $STACKD_CONTEXT selects. Return None if the
+        credentials were given as a token, or if the local daemon is used.
+        """
         context = self.selected_context
         if not context:
             return None
@@ -126,9 +132,9 @@ class Invocation:
         return self.connect(*hosts, material=found.material(self.now()))
 
     def _destination(self) -> tuple[str, str]:
-        """Return the daemon address and the context; either may be "".
+        """Return the daemon address (`--host`) and the selected remote access credentials (`--context`); either may be "".
 
-        Command line options take precedence over environment variables, and a Unix socket needs no context.
+        Command line options take precedence over $STACKD_HOST and $STACKD_CONTEXT, and a Unix socket needs no credentials.
         """
         host, context = self.host, self.context
         if not host and not context:

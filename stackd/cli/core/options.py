@@ -47,7 +47,9 @@ def example(*commands: str) -> str:
 
 
 def normalize_host_paths(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    """Normalize the host paths given with `--allow` (a click callback)."""
+    """Validate and normalize the values of `--allow`, which lists the host paths that stacks from a git repository may use,
+    such as for bind mounts. This is a click callback.
+    """
     from stackd.engine.state.host_policy import normalize_entry  # lazy import: the spec types would slow down `stackd version`
 
     try:
@@ -71,8 +73,8 @@ def _remember_context(ctx: click.Context, param: click.Parameter, value: str | N
 
 
 def output_option(*formats: str) -> Callable[[Decorated], Decorated]:
-    """Return an `-o` option with the given formats, the first being the default. It is parsed first, so that errors use the
-    format too.
+    """Return a decorator that adds an `-o` output format option to a command; the first of `formats` is the default. The option
+    is parsed before all others, so that errors in those are printed in the chosen format too.
     """
     return click.option(
         "-o",
@@ -215,7 +217,9 @@ def file_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def override_option(command: Decorated) -> Decorated:
-    """Add `--override`, which allows manual changes to objects that are deployed from a git or directory source."""
+    """Add the `--override` flag, which lets a command change an object by hand even though it is kept in sync with a git
+    repository or directory.
+    """
     return click.option(
         "--override",
         is_flag=True,

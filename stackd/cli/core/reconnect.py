@@ -20,8 +20,8 @@ def stream_with_reconnect(
 ) -> Generator[T]:
     """Yield the items of the stream that `connect` opens, reconnecting whenever the connection is lost.
 
-    Raises Unavailable after RECONNECT_TIMEOUT_SECONDS without a connection, or after `deadline` (time.monotonic). If `known` is
-    False, a failure before the first item is raised immediately.
+    Raises Unavailable after RECONNECT_TIMEOUT_SECONDS without a connection, or after `deadline` (time.monotonic). `known` says
+    that the daemon has already been reached; if it is False, a failure before the first item is raised immediately.
     """
     lost: float | None = None
     while True:

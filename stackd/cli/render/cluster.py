@@ -112,7 +112,9 @@ def format_join_instructions(role: str, response: JoinTokenResponse) -> str:
 
 
 def format_host_access_notice(allowed: tuple[str, ...]) -> str:
-    """Format a notice about the host access that a new cluster allows to deployers and git sources."""
+    """Format the notice that `stackd cluster init` prints about which host paths and privileges a stack may use if it is
+    deployed from git or by a non-admin user.
+    """
     return "\n".join(
         (
             f"Host access for stacks from deployers and git sources: {format_allowlist(allowed)}. "
@@ -123,8 +125,8 @@ def format_host_access_notice(allowed: tuple[str, ...]) -> str:
 
 
 def join_address(response: JoinTokenResponse) -> str:
-    """Return the manager address to show in `stackd cluster join`, with the first of its three ports, or "" if no manager is
-    listening yet.
+    """Return the manager address to show in the `stackd cluster join` instructions, or "" if no manager is listening yet. A
+    manager listens on three consecutive ports, and users give the first.
     """
     if not response.addresses:
         return ""

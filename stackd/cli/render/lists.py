@@ -137,7 +137,9 @@ def _quoted(error: str, no_trunc: bool) -> str:
 
 
 def _host_ports(task: TaskView, service: ServiceView | None) -> str:
-    """Format a running task's own ports: host-mode ports, as Docker shows them, and ports assigned to the task."""
+    """Format the ports that a running task publishes on its own node, for the PORTS column of a task table: its service's
+    host-mode ports, as Docker shows them, and ports assigned to this task alone.
+    """
     if service is None or task.state != "running":
         return ""
     given = {(port.protocol, port.target) for port in task.ports}

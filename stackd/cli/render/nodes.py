@@ -15,7 +15,9 @@ _MORE_COLUMNS = ("TASKS", "ADDRESS", "EXECUTORS", "CPUS", "MEMORY", "OS", "STACK
 
 
 def node_table(nodes: Sequence[NodeView], *, wide: bool) -> str:
-    """Format the node table. An asterisk marks the connected node. Node problems are a column if `wide`, else listed below."""
+    """Format the table of `stackd node ls`. An asterisk marks the node that the CLI is connected to. Messages about node
+    problems get a column if `wide` is set, and are otherwise listed below the table.
+    """
     if not wide:
         problems = [f"{one.hostname}: {one.message}" for one in nodes if one.message]
         return "\n".join((table(_COLUMNS, map(_row, nodes)), *([""] if problems else []), *problems))

@@ -1,4 +1,5 @@
-"""Text and Markdown output for plans: changed fields with their source lines, rollout steps and minimum availability. No I/O.
+"""Text and Markdown output of `stackd plan`, a deployment dry run: the changed fields with their stack file lines, the rollout
+steps and the minimum number of running tasks. No I/O.
 
 Every service starts with `+`, `~` or `-`, so the output doesn't depend on colour.
 """
@@ -20,15 +21,17 @@ from stackd.spec.changes import file_key, format_change
 from stackd.spec.problems import in_file_order
 
 STEPS_SHOWN = 12
-"""Maximum number of rollout steps shown per service. `-o wide` shows all steps."""
+"""Maximum number of predicted rollout steps, such as a task starting or stopping, that `stackd plan` shows per service. `-o
+wide` shows all steps.
+"""
 
 _VALUE_WIDTH = 60
 _SIGNS = {"create": "+", "update": "~", "scale": "~", "remove": "-"}
 
 
 def annotate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
-    """Return the deployment `plan` with fields named as in the stack file, and with the file position of each change and policy
-    violation.
+    """Return `plan`, the result of a deployment dry run, with changed fields renamed to their stack file keys. Each change, and
+    each setting that the cluster's security policy forbids, also gets its file and line.
     """
     by_stack = {file.spec.name: file for file in files}
     services = tuple(
@@ -50,8 +53,8 @@ def _annotated_violation(violation: ViolationView, file: StackFile | None) -> Vi
 
 
 def refusal_error(plan: PlanView, files: Iterable[StackFile], code: str) -> Refused | None:
-    """Return the error for a planned deployment that the cluster would reject, or None. `code` is used for errors that have no
-    file position.
+    """Return the error to raise if the dry run `plan` shows that the cluster would reject the deployment, or None. Security
+    policy violations keep their own error codes and get positions in `files`; any other rejection gets `code`.
     """
     by_stack = {file.spec.name: file for file in files}
     if plan.violations:
@@ -130,7 +133,9 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
 
 
 def _change_lines(changes: tuple[ChangeView, ...]) -> list[str]:
-    """Format each change as a line with aligned columns: key, old and new value, and file position."""
+    """Format each changed field of a service for `stackd plan`, as a line with aligned columns: stack file key, old and new
+    value, and file position.
+    """
     rows = [
         (
             change.field,

@@ -44,8 +44,8 @@ def sentence(problem: ProblemView) -> str:
 
 
 def _derive_problems(status: StatusView) -> Sequence[ProblemView]:
-    """Derive the cluster's problems from other status fields, for a manager of an older version that doesn't send
-    `problems`.
+    """Build the list of problems for `stackd status` from the status of nodes, git sources and stacks. This is a fallback for
+    managers of an older version, which don't send that list.
     """
     from stackd.manager.views.problems import source_problems, stack_problems
 

@@ -67,7 +67,9 @@ def format_source(one: SourceView, now: Instant) -> str:
 
 
 def _waits(one: SourceView, now: Instant) -> Iterator[str]:
-    """Yield a line for each part of the latest git commit that still awaits approval or a deployment window, and since when."""
+    """Yield a line for each git commit or changed stack that hasn't been deployed yet because it is waiting for manual
+    approval, or for the hours in which deployments are allowed. The line says since when, if known.
+    """
     if one.awaits and not any(wait.reason == "approval" for wait in one.waits):  # an older manager sets only `awaits`
         yield f"{one.awaits} for `stackd approve {one.name}`"
     for wait in one.waits:

@@ -1,7 +1,7 @@
-"""Polling loops for the CLI. Ctrl-C or a timeout ends the wait, but not the operation being waited for.
+"""Polling loops for CLI commands that wait for an operation. Ctrl-C or a timeout ends the wait, but not the operation.
 
-Rollouts are pushed by the daemon instead (see `progress.py`). Node changes are polled because they are rare, and the responding
-manager may change during the wait.
+Service rollouts aren't polled, because the daemon streams their progress (see `progress.py`). Node changes are polled because
+they are rare, and the responding manager may change during the wait.
 """
 
 from __future__ import annotations

@@ -31,7 +31,9 @@ milliseconds.
 """
 
 MAX_BLOCK_SECONDS = 0.5
-"""Maximum duration of one blocking wait. A Ctrl-C that arrives just before a wait is only handled after the wait ends."""
+"""Maximum time that the CLI blocks at once while waiting for the next rollout update. It is short because a Ctrl-C that arrives
+just before a blocking call is only handled after that call returns.
+"""
 
 AUDIT_EVENT_LIMIT = 1000
 """Number of recent audit events to search to find out who changed a service while the CLI was waiting for its rollout."""
@@ -153,8 +155,8 @@ def _describe_superseding_changes(client: Daemon, superseded: list[Verdict]) -> 
 
 
 def _format_reason(verdict: Verdict) -> str:
-    """Return the reason for a rollout's result, prefixed with the service name unless it already starts with one of its task
-    names.
+    """Return the text that explains a service's rollout result, prefixed with the service name. The prefix is omitted if the
+    text already starts with a task name such as `shop_web.1`.
     """
     return verdict.reason if verdict.reason.startswith(f"{verdict.name}.") else f"{verdict.name}: {verdict.reason}".rstrip(": ")
 
@@ -165,15 +167,18 @@ def _next_step(verdict: Verdict) -> str:
 
 
 def _last_log_line(verdict: Verdict) -> str:
-    """Format the last log line of the failed task, or return "" if there is none."""
+    """Format the last log line of the task that made a rollout fail, as a suffix for the error message. Return "" if there is
+    no log.
+    """
     lines = verdict.problem.evidence if verdict.problem else ()
     return f' (its log ends with "{lines[-1]}")' if lines else ""
 
 
 def _snapshots(client: Daemon, names: tuple[str, ...], timeout: Duration) -> Generator[Services]:
-    """Stream snapshots of the named services until the timeout, reconnecting as needed.
+    """Stream the status of the named services as it changes, until the timeout, reconnecting to the daemon as needed.
 
-    A rollout survives daemon restarts and leader changes, and each snapshot is complete, so a reconnect loses nothing.
+    A rollout survives daemon restarts and leader changes, and each message has the full status of all these services, so a
+    reconnect loses nothing.
     """
     deadline = time.monotonic() + timeout / SECOND if timeout else None
     return stream_with_reconnect(lambda: _watch_once(client, names, deadline), deadline=deadline)

@@ -17,15 +17,17 @@ _COMMIT = 12
 
 
 def raise_if_reverted(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> None:
-    """Raise RolledBack if the latest deployment that matches `is_ours` is reverted within REVERT_SECONDS. Call this after a
-    failed rollout.
+    """After a failed rollout, raise RolledBack if the cluster automatically reverts the deployment within REVERT_SECONDS.
+    `is_ours` picks out the caller's deployment in the deployment history; the latest match is used.
     """
     if error := poll_until(lambda: _find_revert(daemon, is_ours), REVERT_SECONDS, POLL_INTERVAL_SECONDS):
         raise error
 
 
 def _find_revert(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> RolledBack | None:
-    """Return the error to report if the latest deployment that matches `is_ours` has been reverted, else None."""
+    """Return the error to report if the deployment history shows that the caller's deployment, the latest record that matches
+    `is_ours`, has been reverted to an earlier version. Otherwise return None.
+    """
     revisions = daemon.call(HISTORY, HistoryRequest()).items
     position = next((index for index, one in enumerate(revisions) if is_ours(one) and not one.back_from), None)
     if position is None:

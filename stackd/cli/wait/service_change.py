@@ -24,8 +24,8 @@ def change_services(
     is_rollback: bool = False,
     quiet: bool = False,
 ) -> None:
-    """Call `change` for the named services and, unless `detach` is set, wait for them to converge. `quiet` suppresses progress
-    output.
+    """Call `change` to modify the services named in `requested`, such as by scaling them, then wait for their rollouts to
+    finish unless `detach` is set. `quiet` suppresses progress output.
     """
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest(names=requested)).items

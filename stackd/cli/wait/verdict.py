@@ -26,8 +26,8 @@ class RolloutResult(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class RolloutExpectation:
-    """The outcome that a command waits for: `services` must converge and `gone` must be removed. Both hold scoped service
-    names.
+    """The outcome that a CLI command waits for after changing services: `services` must converge and `gone` must be removed.
+    Both hold full names, as in STACK_SERVICE.
 
     `earlier_rollouts` has the start time of each service's rollout before the command, so that an old rollback isn't mistaken
     for the result of the new change. `earlier_refusals` does the same for tasks that a node rejected. `rollback` is True if the
@@ -54,12 +54,16 @@ class Verdict:
 
 
 def rollouts_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
-    """Return the start time of each service's current rollout, for `RolloutExpectation.earlier_rollouts`."""
+    """Return the start time of each service's latest rollout, by service name. Commands record this before a change, so that an
+    earlier rollback isn't mistaken for the result of that change.
+    """
     return {service.name: service.rollout.started_at for service in services if service.rollout}
 
 
 def refusals_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
-    """Return the time of each service's last rejected task, for `RolloutExpectation.earlier_refusals`."""
+    """Return the time at which a node last rejected a task of each service, by service name. Commands record this before a
+    change, so that an earlier rejection isn't blamed on that change.
+    """
     return {service.name: service.refused.at for service in services if service.refused}
 
 
@@ -126,8 +130,9 @@ def _evaluate_service(name: str, service: ServiceView | None, expectation: Rollo
 
 
 def _evaluate_rollout(service: ServiceView, expectation: RolloutExpectation) -> Verdict | None:
-    """Return a service's result if its rollout is paused or was rolled back; None if it is running, succeeded or predates the
-    awaited change.
+    """Return a failure result if the service's rolling update is paused, or if it was rolled back unexpectedly. Return None if
+    the update is still running or succeeded, or if the rollback was requested or predates the change that the CLI is waiting
+    for.
     """
     rollout = service.rollout
     if rollout is None:
