@@ -128,7 +128,7 @@ def interrupted(*arguments: str, wait_for_text: str, stream: str) -> tuple[int, 
         (a_service(rollout=a_rollout("rollback_completed")), 6),
     ],
 )
-def test_apply_exits_with_the_rollout_result_while_the_watch_stream_stays_open(
+def test_apply_exits_when_the_rollout_ends_even_if_the_daemon_keeps_streaming_updates(
     host: str, handler: Handler, shop: str, service: ServiceView, code: int
 ) -> None:
     handler.pushed = service

@@ -32,7 +32,7 @@ def test_demo_uses_the_docker_executor_when_the_image_is_available() -> None:
         assert engine.docker("ps", "--all", "--quiet") == ""
 
 
-def test_demo_falls_back_to_processes_when_no_registry_is_reachable() -> None:
+def test_demo_runs_its_tasks_without_docker_when_no_registry_is_reachable() -> None:
     with private_dockerd(isolated=True) as engine:
         ended = demo(engine.url)
     assert ended.returncode == 0, ended.stdout + ended.stderr

@@ -60,7 +60,7 @@ def test_second_daemon_refuses_a_data_directory_that_is_in_use(process_node: Run
     assert process_node.cli("status").code == 0
 
 
-def test_daemon_exits_with_a_clear_error_if_the_source_url_contains_a_password() -> None:
+def test_daemon_exits_with_a_clear_error_if_the_git_url_contains_a_password() -> None:
     with running_node("process", uid=None if os.geteuid() else NOBODY, started=False) as node:
         node.follows = ("--git", "https://ann:hunter2@git.example.org/ops.git")
         assert node.launch().wait(WAIT_SECONDS) == 1

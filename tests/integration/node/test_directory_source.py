@@ -6,7 +6,7 @@ from tests.support.builders.stack_files import web, workers
 from tests.support.hosts.node import RunningNode, free_port, http
 
 
-def test_directory_source_deploys_a_new_file_and_rolls_out_an_edit(node: RunningNode) -> None:
+def test_node_synced_with_a_directory_deploys_a_new_stack_file_and_rolls_out_an_edit(node: RunningNode) -> None:
     port = free_port()
     node.write("hello.yaml", web(port, "good morning"))
     node.converged("hello_web")

@@ -62,7 +62,7 @@ def fenced_node(clock: Clock) -> Iterator[RunningNode]:
         yield node
 
 
-def test_fenced_task_survives_a_quick_daemon_restart_but_stops_if_its_node_lease_expired(
+def test_at_most_once_task_survives_a_quick_daemon_restart_but_stops_after_a_long_one(
     fenced_node: RunningNode,
 ) -> None:
     (before,) = fenced_node.tasks("db_one")

@@ -54,7 +54,7 @@ def test_task_is_replaced_after_its_container_is_removed_manually(docker_node: R
     assert ended.error
 
 
-def test_task_is_replaced_after_its_monitor_process_is_killed(process_node: RunningNode) -> None:
+def test_task_is_replaced_after_the_process_that_supervises_it_is_killed(process_node: RunningNode) -> None:
     first, second = _deployed(process_node)
     monitor = process_node.data / "process" / "tasks" / first.id / "monitor"
     os.kill(int(monitor.read_text().split()[0]), signal.SIGKILL)

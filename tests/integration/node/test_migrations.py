@@ -25,7 +25,7 @@ volumes:
 """Stack file in which `web` exits immediately if its data is older than its release."""
 
 
-def test_release_waits_for_its_migration_job_and_a_failed_job_keeps_the_old_release(process_node: RunningNode) -> None:
+def test_app_update_waits_for_its_migration_job_and_a_failed_job_keeps_the_old_version(process_node: RunningNode) -> None:
     node = process_node
     file = node.home / "shop.yaml"
 

@@ -18,7 +18,7 @@ def _lose_data(node: RunningNode) -> None:
     node.converged("work_job")
 
 
-def test_orphaned_processes_of_a_lost_data_directory_are_stopped(process_node: RunningNode) -> None:
+def test_task_processes_left_running_after_the_daemon_lost_its_state_are_stopped(process_node: RunningNode) -> None:
     node = process_node
     node.write("work.yaml", workers(replicas=2))
     node.converged("work_job")

@@ -147,7 +147,9 @@ def test_name_option_warns_if_the_file_sets_another_name(stackd: CliRunner, file
         assert "cli.name.unused" not in stackd(*command, "-f", "shop.yaml", *same).err
 
 
-def test_override_file_gives_a_warning_in_a_directory_and_a_merge_hint_when_named(stackd: CliRunner, files: Path) -> None:
+def test_compose_override_file_warns_if_found_in_a_directory_and_suggests_merging_if_named(
+    stackd: CliRunner, files: Path
+) -> None:
     write(files, {"compose.yaml": WEB, "compose.override.yaml": "services: {web: {user: u}}\n"})
     found = stackd("validate", "-f", ".")
     assert found.code == 0

@@ -87,7 +87,7 @@ def test_dashboard_session_expires_after_its_lifetime(signin: SessionStore, cloc
         signin.authenticate(request_head(cookie=cookie), signin.base_path)
 
 
-def test_dashboard_rejects_a_missing_cookie_or_a_wrong_base_path(signin: SessionStore) -> None:
+def test_dashboard_rejects_a_missing_cookie_or_a_wrong_secret_url_prefix(signin: SessionStore) -> None:
     cookie = cookie_of(signin)
     for head, home in (
         (request_head(), signin.base_path),

@@ -66,7 +66,7 @@ def test_cli_connects_to_the_local_daemon_by_default(stackd: CliRunner, home: Pa
 
 
 @pytest.mark.parametrize("by", ["name", "path", "environment", "token"])
-def test_cli_connects_to_the_managers_of_a_context_with_its_certificate(
+def test_cli_connects_to_the_managers_in_a_credentials_file_with_its_client_certificate(
     stackd: CliRunner, home: Path, ann: Context, by: str
 ) -> None:
     managers = ["tcp://10.0.0.1:2377", "tcp://10.0.0.2:2377"]
@@ -87,18 +87,18 @@ def test_host_and_context_options_override_the_environment(stackd: CliRunner, ho
     assert hosts(stackd, "--host", SOCKET, STACKD_CONTEXT="shop") == [SOCKET]
 
 
-def test_tcp_host_uses_the_certificate_of_the_context(stackd: CliRunner, home: Path) -> None:
+def test_cli_connects_to_a_tcp_host_with_the_certificate_from_the_selected_credentials(stackd: CliRunner, home: Path) -> None:
     assert hosts(stackd, "--host", "tcp://10.0.0.9", "--context", "shop") == ["tcp://10.0.0.9"]
     assert stackd.control.material is not None
     assert hosts(stackd, "--host", "tcp://10.0.0.8", STACKD_CONTEXT="shop") == ["tcp://10.0.0.8"]
     assert hosts(stackd, STACKD_HOST="tcp://10.0.0.7", STACKD_CONTEXT="shop") == ["tcp://10.0.0.7"]
 
 
-def test_context_with_a_unix_socket_is_a_usage_error(stackd: CliRunner, home: Path) -> None:
+def test_remote_access_credentials_combined_with_a_unix_socket_are_a_usage_error(stackd: CliRunner, home: Path) -> None:
     assert stackd("service", "ls", "--host", SOCKET, "--context", "shop").code == 64
 
 
-def test_expired_context_is_rejected_before_connecting(stackd: CliRunner, home: Path, ann: Context) -> None:
+def test_expired_client_certificate_is_rejected_before_the_cli_connects(stackd: CliRunner, home: Path, ann: Context) -> None:
     with pytest.raises(StackdError) as expired:
         ann.material(Instant(NOW + 2 * HOUR))
     assert expired.value.code == "cli.context.expired"
@@ -126,7 +126,7 @@ def test_load_context_rejects_a_truncated_or_corrupt_user_token(ann: Context) ->
         assert token not in str(damaged.value)
 
 
-def test_ca_user_token_decodes_to_a_context_with_a_private_key(stackd: CliRunner, ann: Context) -> None:
+def test_token_issued_for_a_user_decodes_to_credentials_with_a_private_key(stackd: CliRunner, ann: Context) -> None:
     stackd.control.issued = IssuedUser(certificate=ann.certificate.encode(), roots=b"roots", managers=("10.0.0.3:2377",))
     ended = stackd("cluster", "ca", "user", "ci", "--role", "deployer", "--token")
     context = load_context(ended.out, {})
@@ -141,7 +141,7 @@ def test_context_file_readable_by_other_users_is_rejected(stackd: CliRunner, hom
     assert "error[cli.context.open]" in ended.err
 
 
-def test_remote_ca_rotate_replaces_the_context_file_of_the_caller(stackd: CliRunner, home: Path) -> None:
+def test_ca_rotation_by_a_remote_user_replaces_the_credentials_file_of_that_user(stackd: CliRunner, home: Path) -> None:
     path = context_path("shop", stackd.environment)
     former = read_context(path)
     stackd.control.user_list = [UserView(name="ann", role="viewer", created_at=None)]

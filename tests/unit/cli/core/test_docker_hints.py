@@ -54,13 +54,13 @@ def test_unknown_command_suggests_the_matching_subcommand_with_its_arguments(sta
     assert ended.err == "error: No such command 'scale'.\n  hint: did you mean `stackd service scale shop_web=3`?\n"
 
 
-def test_docker_hint_shell_quotes_arguments() -> None:
+def test_command_suggested_in_place_of_a_docker_command_has_shell_quoted_arguments() -> None:
     found = find_docker_hint(("restart",), ["-t", "x; rm -rf /"])
     assert found is not None
     assert "--force 'x; rm -rf /'`" in found.hint
 
 
-def test_every_command_in_a_docker_hint_exists() -> None:
+def test_every_stackd_command_suggested_in_place_of_a_docker_command_exists() -> None:
     named = [words for one in _HINTS.values() for words in re.findall(r"`stackd ([^`]*)`", one.hint)]
     assert len(named) > 10
     for words in named:
@@ -92,7 +92,7 @@ def test_docker_run_hint_suggests_stackd_new_for_unsupported_arguments(typed: st
 
 
 @pytest.mark.parametrize("option", [("-d",), ("-f", "compose.yaml")])
-def test_up_with_compose_options_suggests_apply(stackd: CliRunner, option: tuple[str, ...]) -> None:
+def test_stackd_up_with_docker_compose_up_options_suggests_stackd_apply(stackd: CliRunner, option: tuple[str, ...]) -> None:
     ended = stackd("up", *option)
     assert ended.code == 64
     assert "`stackd apply -f FILE`" in ended.err

@@ -157,7 +157,7 @@ def test_up_rejects_invalid_or_conflicting_options(stackd: CliRunner, arguments:
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_completion_script_sets_the_completion_variable(stackd: CliRunner, shell: str) -> None:
+def test_shell_completion_script_sets_the_environment_variable_that_requests_completions(stackd: CliRunner, shell: str) -> None:
     ended = stackd("completion", shell)
     assert ended.code == 0
     assert "_STACKD_COMPLETE" in ended.out

@@ -46,14 +46,14 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(poll, "POLL_INTERVAL_SECONDS", 0.0)
 
 
-def test_cluster_init_prints_the_join_command_with_the_base_port(stackd: CliRunner) -> None:
+def test_cluster_init_prints_the_join_command_with_the_first_of_the_manager_ports(stackd: CliRunner) -> None:
     ended = stackd("cluster", "init", "--advertise-addr", "10.0.0.1")
     assert "Cluster initialized: this node (n0de5m1q0x8c2z7b4n6a9s1d3) is now a manager.\n" in ended.out
     assert f"    {JOIN}\n" in ended.out
     assert stackd.control.requests[0] == InitRequest(advertise="10.0.0.1")
 
 
-def test_cluster_init_explains_host_access_restrictions(stackd: CliRunner) -> None:
+def test_cluster_init_explains_that_stacks_have_limited_access_to_host_paths(stackd: CliRunner) -> None:
     assert "deployers" not in stackd("cluster", "init").out
     bound = msgspec.structs.replace(stackd.control.info.cluster, allowed=("/mnt", "/srv"))
     stackd.control.info = msgspec.structs.replace(stackd.control.info, cluster=bound)
@@ -218,7 +218,7 @@ def test_ca_rotate_lists_the_nodes_that_it_is_waiting_for(stackd: CliRunner) -> 
     assert RotateRootRequest() in stackd.control.requests
 
 
-def test_ca_rotate_lists_the_users_whose_contexts_must_be_reissued(stackd: CliRunner) -> None:
+def test_ca_rotate_lists_the_users_whose_client_certificates_must_be_reissued(stackd: CliRunner) -> None:
     stackd.control.user_list = [
         UserView(name=name, role=role, created_at=None) for name, role in (("ann", "admin"), ("bob", "viewer"))
     ]
@@ -246,7 +246,7 @@ def test_ca_user_generates_the_key_locally_and_sends_only_a_csr(stackd: CliRunne
     assert context["key"].startswith("-----BEGIN PRIVATE KEY-----")
 
 
-def test_ca_user_writes_the_context_with_mode_0600_and_never_overwrites(stackd: CliRunner, tmp_path: Path) -> None:
+def test_ca_user_writes_the_credentials_file_with_mode_0600_and_never_overwrites(stackd: CliRunner, tmp_path: Path) -> None:
     path = tmp_path / "new" / "ann.json"
     asked = ("cluster", "ca", "user", "ann", "--role", "viewer", "--out", str(path))
     assert stackd(*asked).out == f"{path}\n"

@@ -153,7 +153,7 @@ def test_service_unit_dry_run_prints_the_unit_and_changes_nothing(stackd: CliRun
     assert host.calls() == []
 
 
-def test_service_unit_install_with_root_enables_the_unit_without_starting_it(
+def test_service_unit_install_into_a_root_directory_enables_the_unit_without_starting_it(
     stackd: CliRunner, host: Host, tmp_path: Path
 ) -> None:
     root = tmp_path / "image"

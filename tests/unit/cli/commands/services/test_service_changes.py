@@ -16,7 +16,7 @@ def shop(stackd: CliRunner) -> CliRunner:
     return stackd
 
 
-def test_service_scale_sends_each_target_and_waits(shop: CliRunner) -> None:
+def test_service_scale_sends_each_replica_count_and_waits_for_convergence(shop: CliRunner) -> None:
     ended = shop("service", "scale", "shop_web=5", "shop_db=1", "--override")
     assert (ended.code, ended.out) == (0, "shop_web converged\nshop_db converged\n")
     concerned = ListRequest(names=("shop_web", "shop_db"))
@@ -29,7 +29,7 @@ def test_service_scale_sends_each_target_and_waits(shop: CliRunner) -> None:
 
 
 @pytest.mark.parametrize("target", ["shop_web", "shop_web=", "=3", "shop_web=many", "shop_web=-1"])
-def test_service_scale_with_a_malformed_target_is_a_usage_error(shop: CliRunner, target: str) -> None:
+def test_service_scale_with_a_malformed_name_and_count_argument_is_a_usage_error(shop: CliRunner, target: str) -> None:
     assert shop("service", "scale", "--", target).code == 64
     assert shop.control.requests == []
 

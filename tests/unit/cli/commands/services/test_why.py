@@ -50,7 +50,7 @@ FOUND = WhyView(
 )
 
 
-def test_why_shows_rejected_nodes_with_fixes_and_the_task_history(stackd: CliRunner) -> None:
+def test_why_command_shows_why_each_node_cannot_run_a_task_with_fixes_and_task_history(stackd: CliRunner) -> None:
     stackd.control.handlers[WHY] = lambda asked: FOUND if asked.name == "shop_web" else None
     assert stackd("why", "shop_web").out == (
         "problem: shop_web.1 failed 3 times: task: non-zero exit (1) (about a minute ago)\n"
@@ -68,7 +68,7 @@ def test_why_shows_rejected_nodes_with_fixes_and_the_task_history(stackd: CliRun
     )
 
 
-def test_why_json_includes_all_rejection_reasons(stackd: CliRunner) -> None:
+def test_why_command_json_includes_all_reasons_that_nodes_cannot_run_a_task(stackd: CliRunner) -> None:
     stackd.control.handlers[WHY] = lambda _: FOUND
     document = json.loads(stackd("why", "shop_web", "-o", "json").out)
     assert document["kind"] == "Why"

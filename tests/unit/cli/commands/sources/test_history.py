@@ -10,7 +10,7 @@ from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_revision
 
 
-def test_history_lists_revisions_with_their_results(stackd: CliRunner) -> None:
+def test_history_lists_past_deployments_with_their_results(stackd: CliRunner) -> None:
     rolling = a_revision(result="rolling", finished_at=None, duration_seconds=None, commit="1ce9ea75932b5a95e19d")
     stackd.control.revision_list = (rolling, a_revision(result="rolled_back"))
     assert stackd("history", "--source", "main", "--limit", "2").out == (
@@ -44,7 +44,7 @@ def test_history_wide_shows_the_approver(stackd: CliRunner) -> None:
     assert row.split()[-2:] == ["local-user:ben", "shop"]
 
 
-def test_history_of_one_revision_shows_its_changes_with_line_numbers(stackd: CliRunner) -> None:
+def test_history_of_one_deployment_shows_its_changes_with_stack_file_line_numbers(stackd: CliRunner) -> None:
     stackd.control.revision_list = (a_revision(), a_revision(commit="8c0d", subject="an earlier one"))
     out = stackd("history", "8c0d2e").out
     assert "Subject:" in out
@@ -53,7 +53,7 @@ def test_history_of_one_revision_shows_its_changes_with_line_numbers(stackd: Cli
     assert json.loads(stackd("history", "8c0d2e", "-o", "json").out)["changes"][0]["line"] == 6
 
 
-def test_history_of_a_failed_revision_shows_the_last_log_lines(stackd: CliRunner) -> None:
+def test_history_of_a_failed_deployment_shows_the_last_log_lines_of_the_failed_task(stackd: CliRunner) -> None:
     failed = EvidenceView(
         task="shop_web.1",
         node="host1",
@@ -68,7 +68,7 @@ def test_history_of_a_failed_revision_shows_the_last_log_lines(stackd: CliRunner
     )
 
 
-def test_history_finds_a_revision_by_the_id_prefix_that_apply_prints(stackd: CliRunner) -> None:
+def test_history_finds_a_deployment_by_the_id_prefix_that_apply_prints(stackd: CliRunner) -> None:
     stackd.control.revision_list = (a_revision(), a_revision(id="n15ipl8t1nlk3x7yq0w2c9d4e", subject="by hand"))
     assert "by hand" in stackd("history", "n15ipl8t1nlk").out
 

@@ -117,7 +117,7 @@ def test_source_commands_reject_missing_or_conflicting_options(stackd: CliRunner
     assert stackd.control.requests == []
 
 
-def test_cluster_init_with_git_is_refused_if_a_source_named_main_exists(stackd: CliRunner) -> None:
+def test_cluster_init_with_git_is_refused_if_a_gitops_source_named_main_already_exists(stackd: CliRunner) -> None:
     with_sources(stackd, a_source())
     stackd.control.local_node = a_local_node("alone")
     done = stackd("cluster", "init", "--git", "https://git.example.org/other.git")
@@ -138,7 +138,7 @@ def test_cluster_init_with_git_adds_the_repository_as_the_source_named_main(stac
     assert msgspec.json.decode(stackd("source", "inspect", "main", "-o", "json").out)["items"][0]["name"] == "main"
 
 
-def test_sync_wait_waits_for_the_services_of_the_source_and_reports_failures(stackd: CliRunner) -> None:
+def test_sync_with_wait_waits_for_the_services_deployed_from_git_and_reports_failures(stackd: CliRunner) -> None:
     running, other = a_service(spec_version=7), a_service("blog_web", stack="blog", converged=False)
     stackd.control.service_list = (running, other)
     stackd.control.pushed = [(msgspec.structs.replace(running, converged=False),), (running,)]
@@ -160,7 +160,7 @@ def test_sync_wait_waits_for_the_services_of_the_source_and_reports_failures(sta
     assert (done.code, "source main: blog is waiting to be deployed" in done.err) == (3, True)
 
 
-def test_approve_sends_the_exact_pending_commit(stackd: CliRunner) -> None:
+def test_approve_command_sends_the_hash_of_the_commit_that_awaits_approval(stackd: CliRunner) -> None:
     with_sources(stackd, a_source(awaits="3f2a91c0aa7b4c5d", standing="awaiting-approval"), a_source(name="other"))
     stackd.control.handlers[APPROVE_SOURCE] = lambda _: a_source()
     assert stackd("approve", "main", "8c0d").code == 3
@@ -174,7 +174,7 @@ def test_approve_sends_the_exact_pending_commit(stackd: CliRunner) -> None:
     ]
 
 
-def test_source_inspect_shows_why_and_since_when_stacks_are_waiting(stackd: CliRunner) -> None:
+def test_git_source_inspect_shows_why_and_since_when_stacks_are_waiting_to_be_deployed(stackd: CliRunner) -> None:
     waits = (
         WaitView(stack="shop", reason="approval", since="2026-01-01T00:00:00.000Z", until=None),
         WaitView(stack="blog", reason="window", since="2026-01-01T00:00:00.000Z", until="2026-01-01T22:00:00.000Z"),
@@ -185,7 +185,7 @@ def test_source_inspect_shows_why_and_since_when_stacks_are_waiting(stackd: CliR
     assert "blog for its window at 2026-01-01T22:00:00.000Z (since " in page
 
 
-def test_approve_bypasses_a_deployment_window_only_with_now(stackd: CliRunner) -> None:
+def test_approve_deploys_outside_the_allowed_hours_only_with_the_now_flag(stackd: CliRunner) -> None:
     wait = WaitView(stack="blog", reason="window", since=None, until=None)
     with_sources(stackd, a_source(standing="waiting", waits=(wait,), seen="3f2a91c0aa7b4c5d"))
     stackd.control.handlers[APPROVE_SOURCE] = lambda _: a_source()
@@ -195,7 +195,9 @@ def test_approve_bypasses_a_deployment_window_only_with_now(stackd: CliRunner) -
     assert ApproveSourceRequest(name="main", commit="3f2a91c0aa7b4c5d", at_once=True) in stackd.control.requests
 
 
-def test_source_update_reads_signers_from_a_file_and_rejects_an_empty_one(stackd: CliRunner, tmp_path: Path) -> None:
+def test_git_source_update_reads_trusted_signing_keys_from_a_file_and_rejects_an_empty_one(
+    stackd: CliRunner, tmp_path: Path
+) -> None:
     with_sources(stackd, a_source())
     stackd.control.handlers[PUT_SOURCE] = lambda _: a_source(needs_signature=True)
     signers = tmp_path / "signers"
@@ -215,7 +217,7 @@ def test_git_source_setting_to_revert_failed_deployments_can_be_set_and_is_shown
     assert stackd.control.requests[-1] == PutSourceRequest(name="main", reverts=True)
 
 
-def test_source_notify_exits_with_1_if_a_notification_fails(stackd: CliRunner) -> None:
+def test_sending_test_notifications_for_a_git_source_exits_with_1_if_one_fails(stackd: CliRunner) -> None:
     broken = NotificationResultView(name="pager", error='there is no secret "pager"', error_code="news.secret", hint="make one")
     stackd.control.handlers[SEND_TEST_NOTIFICATION] = lambda _: NotificationTestView(
         items=(NotificationResultView(name="chat"), broken)

@@ -104,7 +104,7 @@ def test_status_shows_stack_removals_awaiting_approval_in_the_summary_and_the_so
     assert note.startswith("problem: source main points to a new location, which lacks blog: the removal is held back")
 
 
-def test_sync_requests_one_source_and_prints_the_status(stackd: CliRunner) -> None:
+def test_sync_command_syncs_only_the_named_git_source_and_prints_the_status(stackd: CliRunner) -> None:
     ended = stackd("sync", "main", "--approve-prune")
     assert ended.code == 0
     assert stackd.control.requests == [SyncRequest(source="main", approve_prune=True)]

@@ -81,7 +81,7 @@ def test_apply_exits_with_6_if_the_rollout_is_rolled_back(stackd: CliRunner, sho
     assert stackd("apply", "-f", shop).code == 6
 
 
-def test_superseded_apply_exits_with_7_and_names_the_other_user(stackd: CliRunner, shop: str) -> None:
+def test_apply_exits_with_7_and_names_the_user_whose_change_superseded_it(stackd: CliRunner, shop: str) -> None:
     stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service(spec_version=5, converged=False)], [a_service(spec_version=6, revision="r3")])
     change = an_event(
@@ -109,7 +109,7 @@ def test_apply_timeout_exits_with_4_and_says_that_the_rollout_continues(stackd: 
     assert "the rollout continues" in ended.err
 
 
-def test_apply_fails_if_the_daemon_closes_the_watch(stackd: CliRunner, shop: str) -> None:
+def test_apply_fails_if_the_daemon_closes_the_stream_of_rollout_updates(stackd: CliRunner, shop: str) -> None:
     stackd.control.pushed = ([a_service(converged=False)],)
     ended = stackd("apply", "-f", shop)
     assert ended.code == 1
@@ -182,7 +182,7 @@ def test_confirmed_apply_sends_the_state_version_that_the_confirmed_plan_was_bas
     assert applied(stackd)[0].base_version == 42
 
 
-def test_apply_asks_for_confirmation_before_taking_over_a_stack_from_a_source(stackd: CliRunner, shop: str) -> None:
+def test_apply_asks_for_confirmation_before_taking_over_a_gitops_managed_stack(stackd: CliRunner, shop: str) -> None:
     stackd.control.stack_list = (a_stack(),)
     ended = stackd("apply", "-f", shop, "--adopt")
     assert ended.code == 3
@@ -191,7 +191,7 @@ def test_apply_asks_for_confirmation_before_taking_over_a_stack_from_a_source(st
     assert applied(stackd)[0].adopt
 
 
-def test_apply_is_not_sent_if_its_plan_is_refused(stackd: CliRunner, shop: str) -> None:
+def test_apply_deploys_nothing_if_the_cluster_rejects_its_dry_run(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_plan(refused="stack shop belongs to source main", refused_hint="edit shop/stack.yaml")
     ended = stackd("apply", "-f", shop)
     assert ended.code == 3

@@ -108,7 +108,7 @@ def test_swarm_migration_is_undone_if_the_deployment_is_refused() -> None:
     assert [step for step, _ in nodes.steps] == ["take", "forget"]
 
 
-def test_release_returns_a_stack_to_swarm_after_an_interrupted_migration() -> None:
+def test_release_command_returns_a_stack_to_docker_swarm_after_an_interrupted_migration() -> None:
     nodes = Nodes()
     assert SwarmRelease(nodes.daemon, "shop").services == ()
     nodes.views[1] = replace(nodes.views[1], beside=("shop_web",))
@@ -119,7 +119,7 @@ def test_release_returns_a_stack_to_swarm_after_an_interrupted_migration() -> No
     assert nodes.steps == [("forget", ())]
 
 
-def test_release_restarts_a_swarm_service_after_its_last_stackd_task_stops() -> None:
+def test_moving_back_to_swarm_restarts_a_service_there_after_its_last_stackd_task_stops() -> None:
     nodes = Nodes()
     silent = tuple(a_service(name, "s1", silent=True) for name in ("shop_db", "shop_web"))
     nodes.views = [SwarmView(node="w1", node_id="n1", swarm_node="s1", manages=True, services=silent)]

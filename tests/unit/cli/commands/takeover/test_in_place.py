@@ -22,7 +22,7 @@ def a_container(
     )
 
 
-def test_in_place_plan_describes_the_outcome_for_each_container() -> None:
+def test_takeover_preview_says_what_will_happen_to_each_existing_container() -> None:
     containers = [
         a_container("adopted"),
         a_container("replaced", "shop_db", differences=("privileged", "user")),

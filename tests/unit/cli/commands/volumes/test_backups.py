@@ -92,7 +92,7 @@ def test_backup_target_ls_lists_targets_and_rm_removes_one(stackd: CliRunner) ->
     assert stackd.control.requests[-1] == TargetRequest(name="nas")
 
 
-def test_volume_backup_prints_the_snapshot_and_the_pause_duration(stackd: CliRunner) -> None:
+def test_volume_backup_prints_the_snapshot_id_and_how_long_the_service_was_paused(stackd: CliRunner) -> None:
     done = stackd("volume", "backup", "shop_data", "--to", "nas", "--stop")
     assert done.out == "shop_data: snapshot 5f3a2b1c in nas (384MiB, 6MiB new, paused for 1.8s)\n"
     assert stackd.control.requests == [BackupRequest(volume="shop_data", to="nas", stops=True)]

@@ -15,7 +15,7 @@ def a_copy(node: str = "east", **fields: object) -> VolumeView:
     return VolumeView(node=node, node_id=node * 5, **given)
 
 
-def test_volume_ls_shows_each_copy_with_its_node_and_tasks(stackd: CliRunner) -> None:
+def test_volume_ls_shows_each_per_node_copy_of_a_volume_and_the_tasks_that_use_it(stackd: CliRunner) -> None:
     stackd.control.volume_list = (a_copy(node_state="down"), a_copy("west", state="stale", used_by=()))
     assert stackd("volume", "ls").out == (
         "NAME        NODE          STATE     USED BY     WRITTEN SINCE   LAST BACKUP\n"
