@@ -62,7 +62,7 @@ def fenced_node(clock: Clock) -> Iterator[RunningNode]:
         yield node
 
 
-def test_at_most_once_task_survives_a_quick_daemon_restart_but_stops_after_a_long_one(
+def test_strictly_single_instance_task_survives_a_brief_daemon_outage_but_not_a_long_one(
     fenced_node: RunningNode,
 ) -> None:
     (before,) = fenced_node.tasks("db_one")
