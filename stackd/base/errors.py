@@ -92,7 +92,9 @@ class Refused(StackdError):
 
 
 class Forbidden(SpecErrors, Refused):
-    """The stack files are valid, but request something that policy forbids for their author."""
+    """The stack files are valid, but ask for something that the cluster's security policy does not allow their author to
+    use.
+    """
 
 
 class NotFound(StackdError):
@@ -107,4 +109,6 @@ class Unavailable(StackdError):
 
 
 class TaskFault(StackdError):
-    """A task executor failed at one lifecycle step, such as a pull or start. With Retry.LATER, the agent repeats the step."""
+    """A failure at one step of running a Swarm task on a node, such as pulling its image or starting its container. With
+    Retry.LATER, the node's agent repeats the step.
+    """

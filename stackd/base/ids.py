@@ -1,6 +1,6 @@
 """Object IDs in SwarmKit's format: 25 base-36 characters.
 
-The caller passes the random source as an `Entropy`, so engine decisions are reproducible from a seed.
+The caller passes in the random number generator, so that an orchestrator run can be reproduced from a seed, including its IDs.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ class Entropy(Protocol):
 
 
 def new_id(entropy: Entropy) -> str:
-    """Return a new ID: 17 random bytes with the top bit set, as 27 base-36 digits with the first and last dropped."""
+    """Return a random object ID in SwarmKit's format of 25 base-36 characters.
+
+    It is made of 17 random bytes with the top bit set, written as 27 digits, of which the first and last are dropped.
+    """
     upper, lower = divmod((entropy.getrandbits(136) | (1 << 135)) // 36, _LOWER)  # two smaller numbers divide faster
     digits = ""
     for number, pairs in ((lower, 6), (upper, 7)):

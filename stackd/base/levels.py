@@ -28,7 +28,9 @@ import msgspec
 from stackd.base.records import Record
 
 FEATURE_LEVEL = 6
-"""Highest feature level that this version can read. The first release has level 1."""
+"""Highest feature level (version number of the data that managers replicate) that this release can read. The first release has
+level 1.
+"""
 
 R = TypeVar("R", bound=Record)
 
@@ -36,7 +38,9 @@ _KEY = "level"
 
 
 def since(level: int) -> msgspec.Meta:
-    """Return `Annotated` metadata that marks a record field as introduced at feature level `level`."""
+    """Return `Annotated` metadata that marks a field of a stored record as added in data format version `level`, so that it is
+    not written while older managers are in the cluster.
+    """
     return msgspec.Meta(extra={_KEY: level})
 
 
@@ -44,19 +48,25 @@ _MEMBER_LEVELS: dict[enum.Enum, int] = {}
 
 
 def members_since(level: int, *members: enum.Enum) -> None:
-    """Register enum members as introduced at cluster feature level `level`, so that older managers never receive them."""
+    """Register enum members as added in data format version `level`, so that managers running an older stackd never receive
+    them.
+    """
     _MEMBER_LEVELS.update(dict.fromkeys(members, level))
 
 
 class LevelRequirement(NamedTuple):
-    """The feature level that a record requires, and the field or enum member that requires it ("" if none does)."""
+    """The data format version that a manager must support to read a stored record, and the field or enum member that makes it
+    necessary ("" if none does).
+    """
 
     level: int
     field: str = ""
 
 
 def required_level(record: Record) -> LevelRequirement:
-    """Return the feature level required to read `record`, including its nested values."""
+    """Return the lowest data format version (feature level) that a manager must support to read `record` and all values nested
+    in it.
+    """
     highest = LevelRequirement(record.needs_level)
     for field in _newer_fields(type(record)):
         value = getattr(record, field.name)
@@ -73,7 +83,9 @@ def required_level(record: Record) -> LevelRequirement:
 
 
 def downgrade(record: R, level: int) -> R:
-    """Return `record` with every field that is newer than feature level `level` reset to its default."""
+    """Return `record` with every field added after data format version `level` reset to its default, so that older managers can
+    read it.
+    """
     changes: dict[str, Any] = {}
     for field in _newer_fields(type(record)):
         value = getattr(record, field.name)
@@ -84,7 +96,9 @@ def downgrade(record: R, level: int) -> R:
 
 
 class _VersionedField(NamedTuple):
-    """A record field that was added after feature level 1, or whose type can contain newer values."""
+    """A field of a stored record that older managers may not understand: it was added after the first release, or its type can
+    contain values that were.
+    """
 
     name: str
     level: int

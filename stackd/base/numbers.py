@@ -8,10 +8,10 @@ from __future__ import annotations
 
 INT64_MAX = 2**63 - 1
 UINT64_MAX = 2**64 - 1
-"""The largest integer that a record can store."""
+"""The largest integer that MessagePack, the encoding of stored records, can represent."""
 
 _DIGITS_MAX = 640
-"""Longest text that `int()` converts under every setting of the interpreter."""
+"""Longest string of digits that `int()` converts however low Python's `int_max_str_digits` limit is set."""
 
 
 def whole_number(text: str, least: int = 0, most: int = INT64_MAX) -> int | None:

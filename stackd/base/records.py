@@ -24,9 +24,10 @@ class _RecordMeta(msgspec.StructMeta):
 
 
 class Record(msgspec.Struct, metaclass=_RecordMeta):
-    """Base class of stored records.
+    """Base class of the immutable structs that are stored on disk or sent between nodes as MessagePack.
 
-    Members of a union are distinguished by `tag=`. `needs_level` is the lowest feature level that can read the record type.
+    Members of a union are distinguished by `tag=`. `needs_level` is the lowest data format version (feature level) that a
+    manager must support to read the type.
     """
 
     needs_level: ClassVar[int] = 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NewType, Protocol
 
 Instant = NewType("Instant", int)
-"""Nanoseconds since the Unix epoch, in cluster time."""
+"""A point in time, in nanoseconds since the Unix epoch by the cluster's clock."""
 
 Duration = NewType("Duration", int)
 """A duration in nanoseconds."""
@@ -18,7 +18,9 @@ DAY = Duration(24 * HOUR)
 
 
 class Clock(Protocol):
-    """A source of the current time for code that does I/O. The decision engine takes an Instant as an argument instead."""
+    """A source of the current time for code that does I/O. The orchestration logic never reads a clock; it is given the time as
+    an argument.
+    """
 
     def now(self) -> Instant: ...
 
@@ -28,7 +30,9 @@ class SteadyClock(Clock, Protocol):
 
     @property
     def boot(self) -> str:
-        """Return the ID of the current boot, or "" if it is unknown. `elapsed` restarts with each boot."""
+        """Return an ID of the machine's current boot, or "" if it is unknown. Monotonic times are comparable only within one
+        boot.
+        """
         ...
 
     def elapsed(self) -> Duration:

@@ -23,7 +23,9 @@ _FILE_MODE, _EXECUTABLE_MODE, _DIRECTORY_MODE = 0o644, 0o755, 0o755
 
 
 def pack(files: Iterable[PackedFile], into: IO[bytes]) -> None:
-    """Write `files`, which must be sorted by path, as a tar archive. A single file with an empty path becomes `root` itself."""
+    """Write `files`, which must be sorted by path, as a reproducible tar archive under a top-level directory named `root`. A
+    single file with an empty path is stored as a file named `root` instead.
+    """
     written_directories: set[str] = set()
     with tarfile.open(fileobj=into, mode="w|", format=tarfile.PAX_FORMAT) as archive:
         for file in files:

@@ -16,17 +16,21 @@ log = logging.getLogger(__name__)
 
 
 class ContentChunk(NamedTuple):
-    """A chunk of a file that is being downloaded into the content store, with the file's total size."""
+    """A chunk of a file that is being downloaded from another node, with the file's total size."""
 
     data: bytes
     size_bytes: int
 
 
 MAX_CONCURRENT_DOWNLOADS = 8
-"""Maximum concurrent downloads per node. Each uses a connection, and a first commit can reference hundreds of files."""
+"""Maximum concurrent downloads per node. Each uses a connection, and the first git commit that is deployed can reference
+hundreds of files.
+"""
 
 Fetch = Callable[[str, int], AsyncGenerator[ContentChunk]]
-"""A function that streams content by digest from an offset. Raises StackdError if no reachable node has the content."""
+"""A function that streams the file with a given SHA-256 digest from another node, starting at a byte offset. Raises StackdError
+if no reachable node has the file.
+"""
 
 
 class ContentFetcher:
@@ -39,9 +43,10 @@ class ContentFetcher:
         self._download_slots = asyncio.Semaphore(MAX_CONCURRENT_DOWNLOADS)
 
     async def ensure_local(self, digest: str) -> Path:
-        """Download the content if it is missing, and return its path.
+        """Return the local path of the file with this SHA-256 digest, first downloading it from another node if it is missing.
 
-        Cancelling the caller does not cancel the download. Propagates errors from `Fetch` and `ContentStore.append`.
+        Cancelling the caller does not cancel the download. Errors from downloading (`Fetch`) and from storing
+        (`ContentStore.append`) propagate.
         """
         if not await asyncio.to_thread(self.store.has, digest):
             task = self._downloads.get(digest)
@@ -63,7 +68,9 @@ class ContentFetcher:
             await self._download_with_resume(digest)
 
     async def _download_with_resume(self, digest: str) -> None:
-        """Download the content, resuming after each interruption as long as the last attempt made progress."""
+        """Download the file with this SHA-256 digest, resuming after each interruption as long as the last attempt made
+        progress.
+        """
         received = self.store.received_bytes(digest)
         while True:
             before = received

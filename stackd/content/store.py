@@ -27,14 +27,14 @@ from stackd.base.errors import NotFound, Refused, Retry, StackdError
 from stackd.base.formatting import format_binary_size
 
 RESERVED_DISK_DIVISOR = 20
-"""New content must leave 1/20 of the disk free, because the Raft log is on the same disk."""
+"""A download must leave 1/20 of the disk free, because the Raft log is on the same disk."""
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _PART = ".part"
 
 
 class StoredContent(NamedTuple):
-    """The digest and size of an item in the content store."""
+    """The SHA-256 digest and size of a file in the node's content-addressed store."""
 
     digest: str
     size_bytes: int
@@ -65,8 +65,10 @@ class ContentStore:
         return self._complete_path(digest)
 
     def add(self, write: Callable[[IO[bytes]], object]) -> StoredContent:
-        """Store the bytes that `write` produces. Propagates errors from `write`; raises Refused("content.room") on a full
-        disk.
+        """Store the bytes that the callback `write` produces as a file named by their SHA-256 digest, and return the digest and
+        size.
+
+        Propagates errors from `write`; raises Refused("content.room") on a full disk.
         """
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.NamedTemporaryFile(dir=self._directory, prefix="new-", suffix=_PART, delete=False) as file:
@@ -123,8 +125,8 @@ class ContentStore:
         self._complete_path(digest).unlink(missing_ok=True)
 
     def sweep(self, needed: Container[str], unused_seconds: float) -> list[str]:
-        """Delete files, including partial downloads, that are not in `needed` and unused for `unused_seconds`. Return their
-        names.
+        """Garbage-collect stored files and partial downloads that are not in `needed` and have been unused for
+        `unused_seconds`. Return the names of the deleted files.
         """
         cutoff = time.time() - unused_seconds
         removed: list[str] = []

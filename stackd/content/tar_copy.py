@@ -32,7 +32,9 @@ class InvalidArchive(Exception):
 
 
 def archive_base_name(path: str) -> str:
-    """Return the top-level archive name for `path`: its last component, or "." for `dir/.` (the directory's contents)."""
+    """Return the top-level name that `path` gets in a `docker cp` tar archive: its last component, or "." for `dir/.`, which
+    copies only the directory's contents.
+    """
     if path.endswith("/.") or path == ".":
         return "."
     return os.path.basename(path.rstrip("/")) or "/"
@@ -153,7 +155,9 @@ def unpack(
 
 
 def _split_entry_path(name: str, renamed: tuple[str, str] | None) -> list[str]:
-    """Split an archive path into components and apply `renamed`. Raises InvalidArchive if the path escapes the directory."""
+    """Split a tar entry's path into components, renaming the top-level one if `renamed` gives an (old, new) pair. Raises
+    InvalidArchive if the path escapes the target directory.
+    """
     parts = [part for part in name.split("/") if part not in ("", ".")]
     if ".." in parts or "\0" in name:
         raise InvalidArchive(f"archive entry {name} escapes the target directory")

@@ -42,8 +42,8 @@ class HttpConnection:
 
     @property
     def _http(self) -> h11.Connection:
-        """Return the h11 connection of the current request. Create one if needed, so that malformed input can get a
-        response.
+        """Return the h11 parser of the current HTTP request. Create one if needed, so that an error response can be sent even
+        if no request could be parsed.
         """
         if self._current is None:
             self._current = h11.Connection(h11.SERVER)
@@ -100,7 +100,7 @@ class HttpConnection:
         return data
 
     def begin(self, response: Response, *, is_last: bool = False) -> bytes:
-        """Serialize a response, or only its head if the body is a generator.
+        """Serialize an HTTP response to bytes. If the body is a generator, serialize only the status line and headers.
 
         Adds `Connection: close` if `is_last` is set or the request was not fully read. Raises ValueError for invalid headers;
         the caller can then send a different response.

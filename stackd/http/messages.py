@@ -86,10 +86,10 @@ class Response:
 
 @dataclass(frozen=True, slots=True)
 class Hijack:
-    """Handler result that hijacks the connection until `run` returns.
+    """A result that an HTTP handler returns instead of a response to take over the raw connection, as `docker attach` needs.
 
-    `run` writes raw bytes, including its own response head. It continues reading where the handler stopped: after the request
-    head, or after the body if the handler read it.
+    `run` has the connection until it returns, and writes raw bytes, including its own status line and headers. It continues
+    reading where the handler stopped: after the request headers, or after the body if the handler read it.
     """
 
     run: Callable[[Stream], Awaitable[None]]

@@ -20,7 +20,9 @@ class Route:
     handler: Callable[..., Awaitable[Response | Hijack]]
 
     def match(self, parts: list[str]) -> dict[str, str] | None:
-        """Return the handler's arguments from the given path segments, or None if the path doesn't match."""
+        """Match the segments of a request path against this route's pattern. Return the values of placeholders such as
+        `{name}`, or None if the path doesn't match.
+        """
         pattern = self.path.split("/")
         if len(pattern) != len(parts):
             return None

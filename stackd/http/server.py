@@ -202,7 +202,7 @@ class _Listener:
         return head
 
     async def _respond(self, stream: Stream, connection: HttpConnection, head: RequestHead) -> Response | Hijack:
-        """Call the handler and return its response, or an error response if it raises."""
+        """Pass an HTTP request to the listener's handler and return the handler's result, or an error response if it raises."""
 
         async def read() -> bytes:
             while (chunk := connection.body()) is None:

@@ -20,13 +20,15 @@ _PIPE_BYTES = 1 << 20
 """Requested size of the pipe between the two sockets. The kernel may grant less."""
 
 _THREAD_THRESHOLD_BYTES = 4 << 20
-"""Number of bytes after which a connection is moved to a thread."""
+"""Number of bytes copied after which a connection counts as busy and moves from the event loop to a thread, where copying costs
+less CPU.
+"""
 
 _THREADS = 8
 """Maximum number of splice threads. Further connections stay in the event loop."""
 
 _IDLE_MS = 50
-"""Idle time after which a connection releases its thread."""
+"""Idle time after which a connection gives up its copying thread and returns to the event loop."""
 
 _SMALL_TRANSFER_BYTES, _BATCH_DELAY_SECONDS = 128 << 10, 0.0002
 """After a transfer smaller than this size, the thread sleeps briefly to batch data. Waking the thread and the client for every
@@ -95,7 +97,8 @@ async def _wait_ready(descriptor: int, *, is_source: bool) -> None:
 
 
 async def _splice_in_thread(source: int, target: int) -> bool:
-    """Copy in a thread. Return True at EOF, or False when the source goes idle. Raises OSError.
+    """Copy from socket `source` to socket `target` with splice(2) in a worker thread. Return True at EOF, or False when
+    `source` goes idle. Raises OSError.
 
     Cancellation returns immediately: the thread has duplicates of the descriptors and exits shortly afterwards.
     """

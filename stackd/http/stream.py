@@ -29,7 +29,9 @@ the client has gone or is still reading.
 
 
 class Stream(asyncio.Protocol):
-    """A client connection. `serve` is called with the stream and owns it until it returns."""
+    """An accepted client connection as a plain or TLS byte stream. The coroutine `serve` is started with the stream on connect,
+    and is cancelled if the client disconnects.
+    """
 
     def __init__(self, serve: Callable[[Stream], Coroutine[Any, Any, None]], context: ssl.SSLContext | None) -> None:
         self.address = ""
@@ -103,7 +105,9 @@ class Stream(asyncio.Protocol):
             self._transport.write(self._tls.take_outgoing())
 
     def disable_half_close_timeout(self) -> None:
-        """Disable the half-close timeout, so that a client can keep reading indefinitely after sending EOF."""
+        """Disable the timeout that drops a silent connection after the client has closed its sending side, so that the client
+        can keep reading indefinitely.
+        """
         self._half_close_timeout = None
         self._reset_half_close_timer()
 
@@ -180,7 +184,9 @@ class Stream(asyncio.Protocol):
         self._wake()
 
     def _reset_half_close_timer(self) -> None:
-        """Restart the half-close timer. The timer doesn't run while a write is waiting for the client to read."""
+        """Restart the timer that drops a silent connection after the client has closed its sending side. The timer doesn't run
+        while a write is waiting for the client to read.
+        """
         if self._half_close_timer is not None:
             self._half_close_timer.cancel()
             self._half_close_timer = None

@@ -43,7 +43,9 @@ class TlsSession:
         return b"".join(pieces), True
 
     def send(self, data: bytes) -> None:
-        """Encrypt `data`; `take_outgoing` returns the result."""
+        """Encrypt `data` and buffer the TLS records, which the caller collects with `take_outgoing` and writes to the
+        socket.
+        """
         self._tls.write(data)
 
     def end(self) -> None:

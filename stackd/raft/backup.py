@@ -41,7 +41,9 @@ _ENTRIES = (Kind.ENTRY, Kind.MEMBERS)
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """The contents of a backup: the snapshot `chunks` and the `membership` at `position`, then the later `entries`."""
+    """The data in a cluster backup: a Raft snapshot in `chunks`, the Raft membership at the snapshot's log `position`, and the
+    log `entries` after it.
+    """
 
     identity: RaftIdentity
     position: EntryPosition
@@ -51,7 +53,7 @@ class Content:
 
 
 def content_of(path: Path, keys: Keyring, initial: Membership) -> Content:
-    """Read backup contents from the Raft directory of a stopped member, without modifying the directory.
+    """Read the snapshot, membership and log entries for a backup from a stopped manager's Raft directory, without modifying it.
 
     Entries not known to be committed are included, because they may have been acknowledged. `initial` is the membership to use
     if the directory has none. Raises the same StackdErrors as opening the directory.
@@ -64,7 +66,11 @@ def content_of(path: Path, keys: Keyring, initial: Membership) -> Content:
 
 
 def write_backup(path: Path, content: Content, sealer: Sealer, key_file: bytes) -> None:
-    """Write a backup of `content` durably to `path`, embedding `key_file` unchanged. Raises the errors of `store_backup`."""
+    """Write the Raft data in `content` durably to a backup file, encrypted with `sealer`. `key_file`, the manager's file of
+    encryption keys, is embedded unchanged so that the backup can be decrypted elsewhere.
+
+    Raises StackdError("raft.backup.exists") or ("raft.backup.not_written").
+    """
     store_backup(path, encode_backup(content, sealer, key_file))
 
 
@@ -94,7 +100,8 @@ def store_backup(path: Path, backup: Iterable[bytes]) -> None:
 
 
 def read_embedded_key_file(path: Path) -> bytes:
-    """Return the copy of the key file embedded in the backup at `path`.
+    """Return the copy of the manager's encryption key file that is embedded in the backup at `path` and is needed to decrypt
+    it.
 
     Raises StackdError with raft.backup.unreadable, .foreign or .damaged, or raft.file.newer_version.
     """
@@ -104,7 +111,9 @@ def read_embedded_key_file(path: Path) -> bytes:
 
 
 class BackupReader:
-    """A sequential reader of a backup file. Call `chunks` and then `entries`, once each."""
+    """A sequential reader of a cluster backup file. Read the Raft snapshot with `chunks` and then the later log entries with
+    `entries`, once each.
+    """
 
     def __init__(self, path: Path, file: BinaryIO, sealer: Sealer) -> None:
         """Read the backup file's header and Raft membership.
@@ -193,7 +202,9 @@ def open_backup(path: Path, sealer: Sealer) -> Iterator[BackupReader]:
 
 
 def encode_backup(content: Content, sealer: Sealer, key_file: bytes) -> Iterator[bytes]:
-    """Yield the bytes of a backup file for `content`, embedding `key_file` unchanged."""
+    """Yield the bytes of a backup file that holds the Raft data in `content`, encrypted with `sealer`. `key_file`, the
+    manager's file of encryption keys, is embedded unchanged so that the backup can be decrypted elsewhere.
+    """
     header = FileHeader(BACKUP_MAGIC, content.position.index, content.position.term, content.identity, sealer.key_id)
     codec = RecordCodec(header, sealer)
     head = header.encode() + len(key_file).to_bytes(_LENGTH_BYTES) + key_file

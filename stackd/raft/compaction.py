@@ -26,8 +26,8 @@ class Compaction:
         self._retry_at = 0
 
     def is_due(self, published: int) -> bool:
-        """Return True if the Raft log has grown enough for a new snapshot. `published` is the last index given to the
-        application.
+        """Return True if the Raft log has grown enough for a new snapshot. `published` is the index of the last committed entry
+        delivered to the state machine.
         """
         if published < self._retry_at:
             return False
@@ -35,15 +35,17 @@ class Compaction:
         return entries >= self._settings.snapshot_entries or self._journal.bytes_since_snapshot >= self._settings.snapshot_bytes
 
     def begin(self, index: int, published: int) -> SnapshotJob | None:
-        """Return a job that writes a snapshot at `index`, or None if an equally recent snapshot exists."""
+        """Return a job that writes a Raft snapshot at log `index`. Return None if an equally recent snapshot exists, or if
+        `index` is past `published`, the last entry delivered to the state machine.
+        """
         term = self._journal.term_at(index)
         if term is None or not self._journal.snapshot.index < index <= published:
             return None
         return SnapshotJob(self._snapshots, EntryPosition(index, term), encode(self._journal.membership_at(index)))
 
     def backup_content(self, identity: RaftIdentity, view: SnapshotView) -> Content | None:
-        """Return the data for a backup of the state `view`, or None if a snapshot from the leader has replaced its log
-        entry.
+        """Combine a point-in-time copy of the state machine (`view`) with the Raft term and membership at its log index, for a
+        backup. Return None if a snapshot from the leader has since replaced that log entry.
         """
         term = self._journal.term_at(view.index)
         if term is None:
@@ -51,8 +53,8 @@ class Compaction:
         return Content(identity, EntryPosition(view.index, term), self._journal.membership_at(view.index), view.chunks())
 
     def finish(self, job: SnapshotJob) -> None:
-        """Discard the log prefix and older snapshots once the job's snapshot is durable. Raises StorageFailed or
-        LogUnusable.
+        """Discard the Raft log prefix and the older snapshots that are obsolete now that `job` has durably written a new
+        snapshot. Raises StorageFailed or LogUnusable.
         """
         if job.position.index > self._journal.snapshot.index:
             # Remove the old snapshot first: on a full disk, the log record may need its space.
@@ -62,5 +64,7 @@ class Compaction:
             self._snapshots.remove_before(self._journal.snapshot.index)
 
     def on_failure(self, published: int) -> None:
-        """Postpone the next snapshot attempt after a failure."""
+        """Postpone the next Raft snapshot after a failed one, until a configured number of entries after index `published` have
+        been committed.
+        """
         self._retry_at = published + self._settings.snapshot_retry_entries

@@ -1,8 +1,8 @@
-"""Tracks connected Raft peers and ignores those that are too old for the cluster's feature level.
+"""Tracks connected Raft peers and ignores those whose stackd version is too old to read the cluster's data.
 
-Entries, files and messages may require the feature level recorded in the membership. No messages are exchanged with a peer
-below that level, even if the level rises while the peer is connected. The leader raises the level only when every member
-supports it, so this affects only members that were downgraded.
+The Raft membership records a feature level: the data format version that entries, files and messages may require. No messages
+are exchanged with a peer below that level, even if the level rises while the peer is connected. The leader raises the level
+only when every member supports it, so this affects only members that were downgraded.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ log = logging.getLogger(__name__)
 
 
 class ConnectedPeers:
-    """The usable connections of one Raft node. `levels` maps each connected peer to its feature level."""
+    """The connected peers that one Raft node may exchange messages with. `levels` maps each to the highest data format version
+    (feature level) that it supports.
+    """
 
     def __init__(self, raft: HardenedSyncObj, journal: Journal, replication: Replication) -> None:
         self.levels: dict[str, int] = {}
@@ -40,7 +42,9 @@ class ConnectedPeers:
         self._replication.disconnected(peer)
 
     def drop_outdated(self) -> None:
-        """Stop talking to peers that are below the feature level of the new membership."""
+        """Stop exchanging Raft messages with peers whose stackd is too old for the data format version that the cluster now
+        requires.
+        """
         needed = self._journal.membership.feature_level
         for peer, level in list(self.levels.items()):
             if level < needed:

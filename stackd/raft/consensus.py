@@ -1,6 +1,7 @@
-"""The consensus interface: async methods on opaque bytes, with no callbacks into the decision engine.
+"""The interface to the replicated log: async methods on opaque bytes, with no callbacks into the orchestrator.
 
-All implementations (`member.py`, and the models used by tests and the simulator) pass the same contract tests.
+The real Raft implementation (`member.py`) and the in-memory models used by tests and the simulator pass the same contract
+tests.
 """
 
 from __future__ import annotations
@@ -47,7 +48,9 @@ class Leadership:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotView:
-    """An immutable view of the applied state at `index`. `chunks` encodes it incrementally, in a background thread."""
+    """A point-in-time copy of the state machine at Raft log `index`, from which a snapshot or backup is written. `chunks`
+    serializes it piece by piece, and is called in a background thread.
+    """
 
     index: int
     chunks: Callable[[], Iterable[bytes]]
@@ -72,11 +75,12 @@ class Consensus(Protocol):
     """A totally ordered log of opaque entries, each of which is durable before it is acknowledged."""
 
     async def start(self) -> bytes | None:
-        """Open the log and return the latest snapshot's content, or None. `committed()` yields the entries after it.
+        """Open the Raft log and return the latest snapshot's bytes, or None if there is none. `committed()` yields the entries
+        after it.
 
-        A member that cannot write still starts: it yields the entries known to be committed, rejects requests with
-        StorageFailed, and becomes leader once it can write. Raises StackdError, without changing anything, if the directory is
-        foreign, corrupt, locked or from a newer version.
+        A member that cannot write to its disk still starts: it yields the entries known to be committed, rejects requests with
+        StorageFailed, and becomes leader once it can write. Raises StackdError, without changing anything, if the Raft
+        directory is not this member's, or is corrupt, locked or from a newer version.
         """
         ...
 
@@ -88,9 +92,10 @@ class Consensus(Protocol):
         ...
 
     async def read_barrier(self) -> int:
-        """Return the index that a reader must apply to see every write acknowledged before this call.
+        """Return the Raft log index that a reader must have applied to see every write acknowledged before this call (a
+        linearizable read).
 
-        Raises NotLeader, or StorageFailed if there is no leader because this member cannot write.
+        Raises NotLeader, or StorageFailed if there is no leader because this member cannot write to its disk.
         """
         ...
 
@@ -107,7 +112,9 @@ class Consensus(Protocol):
         ...
 
     async def take_snapshot(self, view: SnapshotView) -> None:
-        """Write `view` as a durable snapshot in the background, and discard the log up to its index."""
+        """Write `view`, a point-in-time copy of the state machine, as a durable Raft snapshot in the background, and discard
+        the log entries that it covers.
+        """
         ...
 
     async def close(self) -> None: ...
@@ -136,7 +143,9 @@ class Cluster(Consensus, Protocol):
         ...
 
     def feature_level(self) -> int:
-        """Return the cluster's feature level. Entries that require a higher level must not be proposed."""
+        """Return the data format version that all managers are known to support. Log entries that need a newer format must not
+        be proposed.
+        """
         ...
 
     async def members(self) -> tuple[Member, ...]:
@@ -169,7 +178,7 @@ class Cluster(Consensus, Protocol):
         ...
 
     async def content(self, view: SnapshotView) -> Content:
-        """Return the data for a backup of the applied state `view`. Raises Unavailable("raft.backup.moved") if it was
-        compacted.
+        """Combine a point-in-time copy of the state machine (`view`) with the Raft term and membership at its log index, for a
+        backup. Raises Unavailable("raft.backup.moved") if that log entry has been compacted away.
         """
         ...

@@ -66,7 +66,7 @@ class DirectoryLock:
 
 @dataclass(frozen=True, slots=True)
 class RaftDirectory:
-    """An opened Raft directory and the identity of the member that owns it."""
+    """An opened directory that holds a Raft member's log and snapshots, with the cluster ID and node ID recorded in it."""
 
     disk: SystemDisk
     identity: RaftIdentity
@@ -138,7 +138,9 @@ def _write_identity(disk: SystemDisk, identity: RaftIdentity) -> None:
 
 
 def _remove_unfinished(path: Path) -> None:
-    """Remove the temporary directory of a failed `create_directory`. It never contains acknowledged data."""
+    """Remove the temporary directory left by a failed attempt to create a Raft directory. It never contains acknowledged
+    data.
+    """
     if path.exists():
         for file in path.iterdir():
             file.unlink()

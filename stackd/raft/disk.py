@@ -94,7 +94,7 @@ def remove_temporary(disk: Disk) -> None:
 
 
 class SystemFile:
-    """A `DiskFile` backed by a file descriptor."""
+    """An append-only file on the real file system, accessed through a file descriptor. Tests substitute an in-memory one."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -121,7 +121,7 @@ class SystemFile:
 
 
 class SystemDisk:
-    """A `Disk` backed by a real directory. Files are created with mode 0600."""
+    """A directory on the real file system that holds Raft log and snapshot files. Files are created with mode 0600."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

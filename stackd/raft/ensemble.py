@@ -37,7 +37,9 @@ class EnsembleTiming:
 
 @dataclass(slots=True)
 class MemberDisk:
-    """Durable state of a model member: its snapshot and the log up to `position`. If `full` is set, every write fails."""
+    """The simulated disk of a Raft member in the in-memory cluster model: a snapshot, and the log up to index `position`. If
+    `full` is set, every write fails.
+    """
 
     snapshot_index: int = 0
     snapshot: bytes | None = None
@@ -47,7 +49,9 @@ class MemberDisk:
 
 @dataclass(slots=True)
 class _Proposal:
-    """An uncommitted entry. With `may_survive`, it may have reached other members without the proposer knowing."""
+    """An uncommitted entry in the simulated Raft cluster. If `may_survive` is set, it may have reached other members, so the
+    next leader may commit it.
+    """
 
     by: EnsembleMember
     term: int
@@ -93,7 +97,9 @@ class Ensemble:
         self.advance()
 
     def heal_partition(self, name: str) -> None:
-        """Heal a member's partition. If it is a deposed leader, it steps down immediately."""
+        """Reconnect a simulated Raft member that was cut off from the others. If it was the leader and has been replaced, it
+        steps down immediately.
+        """
         self._partitioned.discard(name)
         if (member := self._running_member(name)) and member.leads and member.term < self.term:
             member.step_down()
@@ -103,7 +109,7 @@ class Ensemble:
         return name in self._partitioned
 
     def leader_of(self, name: str) -> str:
-        """Return the leader that the member can reach, or "" if there is none."""
+        """Return the name of the Raft leader that the simulated member `name` can reach, or "" if there is none."""
         leader = self._running_member(self.leader)
         is_reachable = leader is not None and leader.leads and not {name, self.leader} & self._partitioned
         return self.leader if is_reachable else ""
@@ -186,7 +192,9 @@ class Ensemble:
         self.advance()
 
     def _resolve_pending(self) -> None:
-        """Commit a random prefix of the previous leaders' unacknowledged proposals, and drop the rest."""
+        """Simulate what a leader change does to uncommitted Raft entries: commit a random prefix of those that may have been
+        replicated, and drop the rest.
+        """
         candidates = [one for one in self._pending if one.may_survive]
         for proposal in candidates[: self.rng.randint(0, len(candidates))]:
             self._append(proposal.term, proposal.data)
@@ -206,7 +214,9 @@ class Ensemble:
         return proposal.outcome
 
     def _commit_due(self, now: float) -> None:
-        """Commit the proposals that are due at `now`. Timers pass their deadline, since the event loop may fire them early."""
+        """Commit the simulated Raft proposals whose replication delay has passed at `now`. Timers pass their own deadline as
+        `now`, since the event loop may fire them early.
+        """
         while self._pending and self._pending[0].due <= now:
             proposal = self._pending[0]
             if proposal.term != self.term or not proposal.by.leads or not self.has_quorum(proposal.by.name):

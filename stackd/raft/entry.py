@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from stackd.base.errors import Retry, StackdError
 
 MAX_ENTRY_BYTES = 1024 * 1024
-"""Maximum size of a proposal, chosen to stay far below pysyncobj's batch size."""
+"""Maximum size of one Raft log entry, chosen to stay far below the size of the pysyncobj library's replication batches."""
 
 
 @dataclass(frozen=True, slots=True)

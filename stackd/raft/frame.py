@@ -35,9 +35,10 @@ FORMAT_VERSION = 1
 """Version of the header and record layout. Files with a higher version are rejected."""
 
 FILE_LEVEL = 1
-"""Feature level required to read a file, raised for each new record kind.
+"""Version of the set of record types that Raft log and snapshot files may contain, raised for each new type. Files with a
+higher one are rejected.
 
-The level required by the entries inside the file is separate, and is recorded in the membership.
+The format version of the data inside Raft entries is separate, and is recorded in the Raft membership.
 """
 
 MAX_BODY_BYTES = MAX_ENTRY_BYTES + 1024
@@ -52,7 +53,9 @@ _RECORD = struct.Struct("<4sIIBQQQ")
 _CRC_FIELDS = struct.Struct("<IBQQQ")
 _ASSOCIATED_DATA = struct.Struct("<QBQQQ")
 _CRC_OFFSET = _RECORD.size - _CRC_FIELDS.size
-"""Offset in a record at which the CRC starts. It covers everything except the marker and the CRC itself."""
+"""Offset in an on-disk record of the first byte that its CRC covers. Only the leading magic bytes and the CRC itself come
+before it.
+"""
 
 _MARKER = b"\xf5SRD"
 """Magic bytes at the start of every record, used to find valid records after an invalid one."""
@@ -61,7 +64,7 @@ HEADER_BYTES = _HEADER.size
 
 
 class Kind(enum.IntEnum):
-    """The type of an on-disk record. The values are part of the file format."""
+    """The type of a record in a Raft log, snapshot or backup file. The values are part of the file format."""
 
     START = 1
     """First record of a write-ahead log segment, with the index and term of the preceding Raft entry."""
@@ -95,7 +98,9 @@ class FileRecord(msgspec.Struct, frozen=True):
 
 
 class DecodedRecord(NamedTuple):
-    """A record decoded from a file, with the offset of the next record."""
+    """A record decoded from a Raft file. `synced` is the file size that was known to be durable when it was written, and `end`
+    is the offset of the next record.
+    """
 
     record: FileRecord
     synced: int
@@ -104,7 +109,9 @@ class DecodedRecord(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RaftIdentity:
-    """The cluster ID and node ID that own a set of Raft files. Each is at most 32 ASCII characters."""
+    """The cluster ID and node ID that are written into every Raft file, to detect files copied from another cluster or node.
+    Each is at most 32 ASCII characters.
+    """
 
     cluster: str
     member: str
@@ -112,7 +119,9 @@ class RaftIdentity:
 
 @dataclass(frozen=True, slots=True)
 class FileHeader:
-    """The header of a Raft file. `number` is the segment number or the snapshot index."""
+    """The unencrypted header of a Raft log segment, snapshot or backup file. `number` is the segment's sequence number, or the
+    last log index that the snapshot covers.
+    """
 
     magic: bytes
     number: int
@@ -161,7 +170,8 @@ def read_header(path: str, data: bytes, magic: bytes) -> FileHeader:
 
 
 def check_owner(path: str, header: FileHeader, identity: RaftIdentity, keys: Keyring) -> Sealer:
-    """Check that a file belongs to this cluster and member, and return the sealer that decrypts it.
+    """Check that a Raft file's header names this cluster and this node, and return the cipher from `keys` that decrypts the
+    file.
 
     Raises StackdError with raft.file.other_cluster, .other_member or .other_key.
     """
@@ -185,14 +195,16 @@ def check_owner(path: str, header: FileHeader, identity: RaftIdentity, keys: Key
 
 
 class RecordCodec:
-    """Encodes and decodes the encrypted records of one file."""
+    """Encodes and decodes the encrypted, checksummed records of one Raft log segment, snapshot or backup file."""
 
     def __init__(self, header: FileHeader, sealer: Sealer) -> None:
         self._sealer = sealer
         self._file = hashlib.sha256(header.encode()).digest()[:16]
 
     def encode(self, record: FileRecord, offset: int, synced: int) -> bytes:
-        """Encrypt and encode `record` for writing at `offset` in the file."""
+        """Encrypt and encode `record` for writing at `offset` in a Raft file. `synced`, the file size known to be durable, is
+        stored with it so that recovery can tell a torn write from corruption.
+        """
         associated = _ASSOCIATED_DATA.pack(offset, record.kind, synced, record.index, record.term)
         sealed = self._sealer.seal(record.body, self._file + associated)
         fields = _CRC_FIELDS.pack(len(sealed), record.kind, synced, record.index, record.term)
@@ -222,9 +234,10 @@ class RecordCodec:
         return DecodedRecord(FileRecord(_KINDS[kind], index, term, body), synced, end)
 
     def was_synced(self, data: bytes, offset: int) -> bool:
-        """Return True if a later valid record shows that `offset` had been synced.
+        """Return True if a later valid record in the log file `data` shows that the bytes at `offset` had already been fsynced.
 
-        An invalid record at such an offset is corruption, not a torn write.
+        Each record stores the file size that was durable when it was written. An invalid record below that size is corruption,
+        not a torn write.
         """
         at = data.find(_MARKER, offset + 1)
         while at >= 0:

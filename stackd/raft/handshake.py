@@ -20,7 +20,8 @@ _decode_hello = decoder(Hello).decode
 def verify_peer_certificate(
     certificate: Mapping[str, Any], credentials: PeerCredentials, own_id: str, dialled: str | None
 ) -> str:
-    """Return the node ID in the peer's certificate. For an outbound connection, `dialled` is the expected ID.
+    """Return the node ID in a Raft peer's TLS certificate, after checking that the peer is another manager and, on an outbound
+    connection, the node that was `dialled`.
 
     Raises StreamBroken with raft.peer.untrusted or .wrong_node.
     """
@@ -36,7 +37,8 @@ def verify_peer_certificate(
 
 
 def verify_hello(frame: bytes, ours: Hello, name: str) -> Hello:
-    """Decode and validate the Hello message from node `name`.
+    """Decode the first message on a Raft connection. Check that its protocol version and cluster ID match `ours`, and that its
+    node ID is `name`, the one in the peer's certificate.
 
     Raises StreamBroken with raft.peer.garbage, .protocol, .other_cluster or .wrong_node.
     """

@@ -43,19 +43,25 @@ _IMMEDIATELY = -math.inf
 
 
 class HardenedSyncObj(SyncObj):  # type: ignore[misc]
-    """The Raft core of one member. It has no state machine: committed entries are passed to `RaftContext.apply`."""
+    """The pysyncobj library's Raft implementation, subclassed to fix its defects. It has no state machine of its own: committed
+    entries are passed to a callback.
+    """
 
     _SyncObj__raftLeader: Any
     _SyncObj__raftElectionDeadline: Any
 
     def __init__(self, context: RaftContext, *, applied: int) -> None:
-        """Initialize from the journal. `applied` is the last index that has already been applied."""
+        """Initialize the Raft state from the log in `context`. `applied` is the last log index that has already been applied to
+        the state machine.
+        """
         self._context = context
         self._journal = context.journal
         self.restart(applied)
 
     def restart(self, applied: int) -> None:
-        """Reset all volatile Raft state and reload it from the journal."""
+        """Reset all volatile Raft state as a process restart would, and reload the term, vote and membership from the log.
+        `applied` is the last index already applied to the state machine.
+        """
         self._pre_votes: set[str] | None = None
         self._may_campaign = False
         self._forced = False
@@ -90,7 +96,9 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         )
 
     def drive(self) -> None:
-        """Make pysyncobj use this Raft node's clock. Call this first whenever another node may have run in this thread."""
+        """Make the pysyncobj library use this Raft node's clock in the current thread. Call this first whenever another node
+        may have run in the thread, as happens in simulations.
+        """
         set_thread_clock(self._context.clock)
 
     # -- Queries
@@ -120,7 +128,7 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         return self._context.me in self._journal.membership.voter_ids
 
     def due_at(self) -> float:
-        """Return the time of the next heartbeat or election timeout, at which `advance` must be called."""
+        """Return the time of the next Raft heartbeat or election timeout, or infinity if neither is scheduled."""
         if self.is_leading():
             return float(self._SyncObj__newAppendEntriesTime) if self.followers() else math.inf
         return float(self._SyncObj__raftElectionDeadline) if self.is_voter() else math.inf
@@ -146,7 +154,9 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         return int(self._SyncObj__raftMatchIndex.get(LibraryNodeId.of(peer), 0))
 
     def record_response(self, peer: str) -> None:
-        """Record a follower's response that pysyncobj does not see, such as a snapshot acknowledgement."""
+        """Record that a follower has just responded, so that the leader counts it as reachable. This is for responses that
+        bypass the pysyncobj library, such as snapshot acknowledgements.
+        """
         self._SyncObj__lastResponseTime[LibraryNodeId.of(peer)] = self._context.clock()
 
     # -- Commands
@@ -158,7 +168,8 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         return entry
 
     def apply_membership(self, departing: Collection[str] = ()) -> None:
-        """Load the membership from the log into the library. Members in `departing` are replicated to like learners.
+        """Load the Raft membership from the log into the pysyncobj library. Members in `departing`, which are being removed,
+        still receive entries as learners do, so that they learn of their removal.
 
         This replaces the library's membership changes, which allow a second change while the first is uncommitted, replay old
         changes at every start, count a new member's vote immediately, and are decoded with pickle.
@@ -284,7 +295,8 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         self._SyncObj__onMessageReceived(LibraryNodeId.of(peer), message)
 
     def send_library_message(self, peer: str, message: dict[str, Any]) -> None:
-        """Convert an outgoing library message to stackd's format and send it.
+        """Convert an outgoing Raft message from the pysyncobj library's dict format to stackd's wire format, and send it to
+        `peer`.
 
         Every message gets the sender's term. The library's acknowledgements have none, so a stale one could be counted in a
         later term.
@@ -367,7 +379,8 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         )
 
     def _handle_append_response(self, peer: str, message: AppendEntriesResponse) -> None:
-        """Pass an AppendEntries response to the library, which does not validate it.
+        """Validate a follower's AppendEntries response and pass it to the pysyncobj Raft library, which does no validation
+        itself.
 
         Responses from another term, from non-members, or about nonexistent entries are dropped.
         """
@@ -392,7 +405,7 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
     # -- Elections
 
     def _onTick(self, timeToWait: float = 0.0) -> None:
-        """Run the library's tick with a PreVote phase before each election.
+        """Run one round of the pysyncobj Raft library's periodic work, adding a PreVote phase before each election.
 
         Without PreVote, a partitioned member keeps incrementing its term and deposes the leader when it reconnects.
         """
@@ -459,20 +472,23 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
     # -- Overrides of library internals
 
     def _SyncObj__generateRaftTimeout(self) -> float:
-        """Return a random election timeout from the node's own generator instead of the global one."""
+        """Return a random Raft election timeout. Unlike pysyncobj, use this node's own random generator, so that simulations
+        are reproducible from a seed.
+        """
         return self._context.random.uniform(
             self._context.settings.election_min_seconds, self._context.settings.election_max_seconds
         )
 
     def _SyncObj__doApplyCommand(self, data: bytes) -> None:
-        """Pass the next committed entry to the node. This cannot fail.
+        """Pass the next committed Raft entry to stackd's callback, which cannot fail.
 
-        The library would unpickle and execute a call. If that raised, it would retry on every tick and stop sending heartbeats.
+        The overridden pysyncobj method would unpickle the entry and execute it as a call. If that raised, the library would
+        retry on every tick and stop sending heartbeats.
         """
         self._context.apply(self._journal.entry(self.applied_index() + 1))
 
     def _SyncObj__sendAppendEntries(self) -> None:
-        """Delegate sending entries to `replication.py`.
+        """Send Raft entries and heartbeats to followers with stackd's own replication code instead of pysyncobj's.
 
         The library's version floods a follower that is waiting for a snapshot, splits large entries (using pickle) in a way
         that the receiver cannot always reassemble, copies the rest of the log for each batch, and has no flow control.
@@ -481,15 +497,19 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         self._context.replicate(True)
 
     def _checkCommandsToApply(self) -> None:
-        """Do nothing: Raft entries are added through `append`, not through pysyncobj's command queue."""
+        """Do nothing, to disable the pysyncobj library's queue of proposed commands. stackd appends entries to the Raft log
+        directly.
+        """
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """Do nothing: the Raft node writes snapshots in the background. pysyncobj would fork, or pickle the state in its
-        tick.
+        """Do nothing, to disable the pysyncobj library's log compaction, which would fork the process or block the Raft thread
+        to pickle the state. stackd writes its own snapshots in the background.
         """
 
     def _SyncObj__setState(self, state: int) -> None:
-        """Change the Raft role, and reset a former leader's election deadline, which dates from before its term."""
+        """Change this member's Raft role. A leader that steps down gets a new election timeout, because the old one was set
+        before it was elected and would expire at once.
+        """
         if self.is_leading() and state != _LEADER:
             self._SyncObj__raftElectionDeadline = self._context.clock() + self._SyncObj__generateRaftTimeout()
         super()._SyncObj__setState(state)

@@ -22,28 +22,32 @@ from stackd.raft.state import EntryPosition
 from stackd.raft.wal import WriteAheadLog
 
 KEPT_BYTES = 8 * 1024 * 1024
-"""Maximum size of the entries kept in memory below a snapshot, for slightly lagging followers."""
+"""Maximum total size of the Raft entries that stay in memory although a snapshot covers them, so that slightly lagging
+followers can catch up without a snapshot.
+"""
 
 
 COMMIT_EVERY = 64
-"""Number of entries between COMMIT records in the WAL.
+"""Number of committed Raft entries after which the commit index is saved to the write-ahead log again.
 
-The leader supplies the exact commit index after a restart, and a record per entry would add a quarter to the cost of a small
-write.
+The saved index may lag, because the leader supplies the exact one after a restart. Saving it for every entry would add a
+quarter to the cost of a small write.
 """
 
 
 class Journal:
-    """The in-memory Raft log after the compacted prefix (`anchor`), with the term and vote. Used only from the node's
-    thread.
+    """The in-memory copy of the Raft log's uncompacted entries, with the current term and vote, backed by the write-ahead log.
+    Used only from the Raft thread.
     """
 
     def __init__(
         self, log: WriteAheadLog, snapshot: EntryPosition, entries: list[LogEntry], membership: Membership, initial: Membership
     ) -> None:
-        """Initialize the journal with the `entries` that follow `snapshot`, and the `membership` at the snapshot.
+        """Initialize the in-memory Raft log with the `entries` that follow `snapshot`, and the Raft `membership` as of that
+        snapshot.
 
-        `initial` is the membership received on joining, which applies until the log catches up with it.
+        `initial` is the membership that this node received when it joined the cluster. It applies until the log contains a
+        newer one.
         """
         self.snapshot = snapshot
         self.bytes_since_snapshot = sum(len(entry.data) for entry in entries)
@@ -57,7 +61,9 @@ class Journal:
         self._records: list[FileRecord] = []
         self._unwritten_from = len(self._entries)
         self._truncated: list[LogEntry] = []
-        """Entries truncated since the last write, starting at `_unwritten_from`. They are restored if the write fails."""
+        """Raft entries that are on disk but have been truncated in memory since the last write. They are put back if writing
+        the truncation fails.
+        """
 
     # -- The pysyncobj Journal interface
 
@@ -100,7 +106,9 @@ class Journal:
         return len(self._entries)
 
     def setRaftCommitIndex(self, index: int) -> None:
-        """Advance the commit index in memory. A later write persists it (see COMMIT_EVERY)."""
+        """Advance the Raft commit index in memory. It is saved to disk only every COMMIT_EVERY entries, along with another
+        write.
+        """
         self._commit = max(self._commit, index)
 
     def getRaftCommitIndex(self) -> int:
@@ -152,7 +160,9 @@ class Journal:
         return index
 
     def batch(self, index: int, size: int) -> list[LogEntry]:
-        """Return about `size` bytes of written entries starting at `index`, and at least one entry if any exists."""
+        """Return about `size` bytes of Raft entries starting at `index`, for one AppendEntries message. Only entries already
+        written to the WAL are included, and at least one if any exists.
+        """
         start = index - self._entries[0].index
         end = start
         while end < self._unwritten_from and size > 0:
@@ -168,7 +178,9 @@ class Journal:
         return len(self._records)
 
     def write(self) -> None:
-        """Write pending records to the WAL. Raises StorageFailed (the caller must then call `roll_back`) or LogUnusable."""
+        """Write the in-memory changes to the Raft log to the WAL, without syncing it. Raises StorageFailed, after which the
+        caller must undo the changes with `roll_back`, or LogUnusable.
+        """
         if not self._records:
             return
         records = self._records
@@ -238,7 +250,9 @@ class Journal:
         self._unwritten_from, self._truncated = len(self._entries), []
 
     def _drop_through(self, index: int) -> None:
-        """Drop the in-memory Raft entries up to `index`, which becomes the placeholder (anchor) before the first kept entry."""
+        """Drop the in-memory Raft entries up to and including `index`. That entry's index and term are kept, for the
+        AppendEntries consistency check.
+        """
         offset = index - self._entries[0].index
         dropped = self._entries[offset]
         self._entries[: offset + 1] = [LogEntry(b"", dropped.index, dropped.term)]

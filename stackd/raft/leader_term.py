@@ -14,7 +14,9 @@ from stackd.raft.ticket import Ticket
 
 
 class LeaderTerm:
-    """The leadership state and pending requests of one Raft node, reused from term to term."""
+    """Tracks whether one Raft node may act as leader, and the proposals and reads that are waiting for a result in its term.
+    One instance serves all terms.
+    """
 
     def __init__(self) -> None:
         self.reads = ReadIndexQueue()
@@ -31,7 +33,7 @@ class LeaderTerm:
 
     @property
     def is_announced(self) -> bool:
-        """Return True if leadership has been announced to the application."""
+        """Return True if the rest of the daemon has been told that this node is the Raft leader and can accept writes."""
         return self._announced > 0
 
     @property
@@ -44,7 +46,9 @@ class LeaderTerm:
         self.resume()
 
     def suspend(self) -> None:
-        """Withdraw the leadership announcement while a leadership transfer is in progress."""
+        """Report that this node is no longer the Raft leader while a leadership transfer is in progress, so that it takes no
+        new requests. Pending requests are kept.
+        """
         self._announce(0)
 
     def resume(self) -> None:
@@ -62,7 +66,9 @@ class LeaderTerm:
             self.reject(ticket, NotLeader(leader))
 
     def track(self, index: int) -> Ticket:
-        """Return a request handle (ticket) for the proposed Raft entry at `index`, which is appended but not yet written."""
+        """Start tracking the proposed Raft entry at `index`, which is not yet on disk. Return a handle that later receives the
+        index once the entry is applied, or an error.
+        """
         self._waiting[index] = ticket = Ticket()
         self._unwritten.append(index)
         return ticket

@@ -9,7 +9,9 @@ from stackd.raft.stream import Stream
 
 @dataclass(slots=True)
 class PeerLink:
-    """The connection and redial state of one peer. A link without an address is inbound only and is never dialled."""
+    """The connection to one Raft peer, and the state of attempts to reconnect. A peer without an `address` is never dialled,
+    but may connect to this node.
+    """
 
     address: str | None
     stream: Stream | None = None
@@ -31,7 +33,9 @@ class PeerLink:
 
 @dataclass(slots=True)
 class PendingConnection:
-    """A connection whose handshake is incomplete. `dialled` is the expected peer (None if inbound); `until` is the deadline."""
+    """A Raft connection whose handshake is incomplete. `dialled` is the expected peer's node ID (None if inbound); `until` is
+    the handshake's deadline.
+    """
 
     stream: Stream
     dialled: str | None

@@ -41,7 +41,9 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class _Request:
-    """A request to run in the node's thread. `abandon` fails the request if it will never run."""
+    """A request from the asyncio event loop that is queued to `run` in the Raft thread. If the member shuts down first,
+    `abandon` is called instead to fail the waiting caller.
+    """
 
     run: Callable[[], None]
     abandon: Callable[[], None]
@@ -59,7 +61,9 @@ class LogPosition:
 
 
 class ClusterMember:
-    """The production implementation of `consensus.Consensus`. The caller must hold the data directory lock."""
+    """A manager's Raft member: an asyncio interface to a Raft node that runs in its own thread. The caller must hold the file
+    lock on the daemon's data directory.
+    """
 
     def __init__(
         self,
@@ -71,9 +75,10 @@ class ClusterMember:
         initial: Membership | None = None,
         settings: Settings = DEFAULT_SETTINGS,
     ) -> None:
-        """Initialize the member. Without `peers`, it has no network connections.
+        """Initialize the Raft member. Without `peers`, it has no network connections.
 
-        `initial` is the membership to use until the directory contains one. The default bootstraps a single-member cluster.
+        `initial` is the Raft membership to use until the log or a snapshot on `disk` contains one. The default bootstraps a
+        single-member cluster.
         """
         self._me = identity.member
         self._peers = peers or NoPeers()
@@ -102,9 +107,10 @@ class ClusterMember:
         self._failed = asyncio.Event()
 
     async def start(self) -> bytes | None:
-        """Open the Raft log and start the member. A sole voter is the leader on return, unless `storage_error` is set.
+        """Open the Raft log, start the Raft thread, and return the latest snapshot's bytes, or None if there is none.
 
-        Raises the errors of `Node.open`.
+        If this member is the only voter, it is the leader on return, unless it cannot write to its disk. Raises StackdError if
+        the stored files cannot be loaded.
         """
         self._loop = asyncio.get_running_loop()
         try:
@@ -118,10 +124,10 @@ class ClusterMember:
         return content
 
     async def propose(self, data: bytes, term: int) -> int:
-        """Commit an entry to the Raft log and return its index (see `Consensus.propose`).
+        """Commit `data` to the Raft log if this member is still the leader of `term`, and return its index once it is durable.
 
-        Also raises Unavailable with raft.closed or raft.overloaded, or the error that stopped the node, such as LogUnusable or
-        raft.member.removed.
+        Raises NotLeader, StorageFailed, OutcomeUnknown, StackdError("raft.entry.too_large"), Unavailable with raft.closed or
+        raft.overloaded, or the error that stopped the node, such as LogUnusable or raft.member.removed.
         """
         check_entry_size(data)
         self._check_running()
@@ -216,7 +222,9 @@ class ClusterMember:
         return not self._snapshotting and self._node.snapshot_due()
 
     async def take_snapshot(self, view: SnapshotView) -> None:
-        """Write a snapshot of `view`, unless one is already being written or an equally recent one exists."""
+        """Write `view`, a point-in-time copy of the state machine, as a Raft snapshot and compact the log. Do nothing if a
+        snapshot is already being written or an equally recent one exists.
+        """
         self._check_running()
         if self._snapshotting:
             return
@@ -232,8 +240,8 @@ class ClusterMember:
             self._snapshotting = False
 
     async def content(self, view: SnapshotView) -> Content:
-        """Return the data for a backup of the applied state `view`. Raises Unavailable("raft.backup.moved") if it was
-        compacted.
+        """Combine a point-in-time copy of the state machine (`view`) with the Raft term and membership at its log index, for a
+        backup. Raises Unavailable("raft.backup.moved") if that log entry has been compacted away.
         """
         self._check_running()
         content = await self._call(lambda: self._node.content(view))
@@ -269,7 +277,9 @@ class ClusterMember:
     # -- Runs in the node's thread
 
     def _open(self) -> bytes | None:
-        """Open the Raft directory and return the snapshot's content. A sole voter elects itself immediately."""
+        """Load the Raft log from disk and return the latest snapshot's bytes, if any. If this member is the only voter, it
+        elects itself immediately.
+        """
         content = self._node.open()
         if self._node.is_sole_voter:
             self._node.tick()
@@ -286,10 +296,10 @@ class ClusterMember:
         self._forward_output()
 
     def _wait_seconds(self) -> float | None:
-        """Return how long the next tick may wait for peer messages.
+        """Return how long the next iteration of the Raft loop may block waiting for peer messages, or None for no limit.
 
-        An idle leader sleeps here instead, and handles all heartbeat responses when the next heartbeat is due. This cuts its
-        wakeups to a third.
+        An idle leader instead sleeps in this call, and handles all heartbeat responses together when the next heartbeat is due.
+        This cuts its wakeups to a third.
         """
         if self._requests:
             return 0.0

@@ -25,8 +25,8 @@ class Membership(Record):
     """The voters and non-voting learners of a Raft cluster, each mapping a node ID to "host:port".
 
     `epoch` counts recoveries from quorum loss. Messages from another epoch are ignored, because their senders may hold, and
-    vote for, a log that the recovery abandoned. `feature_level` is the level that every member supports; entries and files that
-    need a higher level are not written until it is raised.
+    vote for, a log that the recovery abandoned. `feature_level` is the data format version that every member supports; entries
+    and files in a newer format are not written until it is raised.
     """
 
     epoch: int
@@ -109,7 +109,9 @@ def decode_membership(data: bytes) -> Membership:
 
 
 def check_level(membership: Membership, supported_level: int) -> None:
-    """Raise StackdError("raft.feature_level.newer") if the cluster's feature level is higher than this member supports."""
+    """Raise StackdError("raft.feature_level.newer") if the cluster uses a newer data format version than `supported_level`, the
+    highest that this stackd can read.
+    """
     if membership.feature_level > supported_level:
         message = (
             f"the cluster is at feature level {membership.feature_level}, but this stackd supports only level {supported_level}"

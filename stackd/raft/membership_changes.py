@@ -55,9 +55,11 @@ class MembershipChanges:
         return self._depart_at
 
     def apply_if_changed(self) -> None:
-        """Apply the log's latest membership if it has changed.
+        """Switch this node to the latest Raft membership in its log, if that has changed, and connect to or disconnect from
+        peers accordingly.
 
-        Raises StackdError("raft.feature_level.newer") if the cluster is moving to a feature level that this member cannot read.
+        Raises StackdError("raft.feature_level.newer") if the cluster is moving to a data format version that this stackd cannot
+        read.
         """
         if self._journal.membership is not self._applied:
             self.apply_membership()
@@ -82,9 +84,10 @@ class MembershipChanges:
         return self._append(self._journal.membership.with_member(member, address))
 
     def remove(self, member: str) -> Ticket:
-        """Propose removing a member.
+        """Propose removing a member from the Raft cluster, and return a handle for the result.
 
-        Raises the errors of `add`, NotFound("raft.member.unknown"), or Refused with raft.member.leads, .last or .quorum.
+        Raises Unavailable("raft.member.change_pending"), NotFound("raft.member.unknown"), or Refused with raft.member.leads (it
+        is the leader), .last (it is the only voter) or .quorum (too few reachable voters would remain).
         """
         self._check_no_pending_change()
         if member == self._me:
@@ -107,7 +110,8 @@ class MembershipChanges:
     # -- Automatic changes
 
     def advance(self) -> None:
-        """Disconnect removed members, and promote learners or raise the feature level when possible.
+        """Make the automatic Raft membership changes that are due: disconnect removed members, promote learners that have
+        caught up, and raise the cluster's data format version once all members support a newer one.
 
         Raises StackdError("raft.member.removed") once this node's own removal is committed.
         """
@@ -128,7 +132,9 @@ class MembershipChanges:
             self._raft.send_heartbeats()
 
     def _promote_or_raise_level(self) -> None:
-        """Promote one caught-up learner to voter, or else raise the feature level if every member supports a higher one."""
+        """Promote one caught-up Raft learner to voter. If there is none, raise the cluster's data format version (feature
+        level) if every member supports a newer one.
+        """
         membership = self._journal.membership
         if membership.learners and len(membership.voters) < MAX_VOTERS:
             active = sorted(membership.learner_ids & self._raft.recently_active())
@@ -155,7 +161,9 @@ class MembershipChanges:
         return match_index >= target_index
 
     def _common_level(self) -> int:
-        """Return the highest feature level that every member supports, or 0 if any member is disconnected."""
+        """Return the highest data format version (feature level) that every Raft member's stackd supports, or 0 if any member
+        is disconnected.
+        """
         others = self._journal.membership.addresses.keys() - {self._me}
         return min([self._settings.feature_level, *(self._connected_peers.levels.get(member, 0) for member in others)])
 

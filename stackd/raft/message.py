@@ -52,7 +52,9 @@ class PreVoteResponse(Message, tag=2):
 
 
 class VoteRequest(Message, tag=3):
-    """Requests a vote in the sender's term. `forced` marks a leadership transfer, which bypasses leader stickiness."""
+    """Requests a Raft vote in the sender's term. `forced` marks a leadership transfer: the receiver may then vote even though
+    it still hears from the current leader.
+    """
 
     last_index: _Count
     last_term: _Count
@@ -64,9 +66,10 @@ class VoteResponse(Message, tag=4):
 
 
 class AppendEntries(Message, tag=5):
-    """The leader's entries after `previous_index`, or a heartbeat if there are none.
+    """Raft's AppendEntries message: the leader's entries after `previous_index`, or a heartbeat if there are none.
 
-    The response echoes `round`, which confirms that the sender was still the leader when that ReadIndex round began.
+    `round` is a counter that the leader increments for each batch of linearizable reads (ReadIndex). A response echoes it,
+    which confirms that the sender was still the leader when those reads arrived.
     """
 
     previous_index: _Count
@@ -90,7 +93,9 @@ class AppendEntriesResponse(Message, tag=6):
 
 
 class InstallSnapshot(Message, tag=7):
-    """Chunk `number` of the leader's snapshot, whose last included entry has `index` and `snapshot_term`."""
+    """Raft's InstallSnapshot message, carrying one chunk of the leader's snapshot. `number` is the chunk's sequence number;
+    `index` and `snapshot_term` identify the last log entry that the snapshot covers.
+    """
 
     index: _Count
     snapshot_term: _Count

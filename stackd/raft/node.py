@@ -61,7 +61,9 @@ _DEADLINE_MARGIN_SECONDS = 0.001
 
 
 class Node:
-    """A single-threaded Raft node. No method waits except `tick`, which waits up to its timeout."""
+    """A single-threaded Raft node that its caller drives by calling `tick` in a loop. Only `tick` blocks, waiting up to its
+    timeout for network events.
+    """
 
     def __init__(
         self,
@@ -75,9 +77,8 @@ class Node:
         random: Random,
         settings: Settings = DEFAULT_SETTINGS,
     ) -> None:
-        """Initialize the node. `initial` is the membership to use until the log or a snapshot contains one.
-
-        It is a single-member cluster when bootstrapping, and the membership received from the leader when joining.
+        """Initialize the Raft node. `initial` is the membership to use until the log or a snapshot contains one: only this node
+        when bootstrapping a cluster, or the membership received from the leader when joining.
         """
         self.failure: StackdError | None = None
         """The error that stopped this node, or None while it is running."""
@@ -97,14 +98,16 @@ class Node:
         """Outgoing messages held until the next WAL sync."""
         self._leader_term = LeaderTerm()
         self._staged: list[Entry | InstalledSnapshot] = []
-        """Entries that are applied but may not be durable yet."""
+        """Committed entries and installed snapshots that are held back from the state machine until the WAL has been synced."""
         self._published: list[Entry | InstalledSnapshot] = []
         self._published_index = 0
         self._synced_term = 0
         self._led_term = 0
 
     def open(self) -> bytes | None:
-        """Load the Raft directory and return the snapshot's content, if any. Raises the errors of `open_storage`."""
+        """Load the Raft log from disk and return the latest snapshot's bytes, if any. Raises StackdError if the stored files
+        cannot be loaded (see `open_storage`).
+        """
         opened = open_storage(self._disk, self._keys, self._identity, self._initial, self._settings)
         self._journal: Journal = opened.journal
         self._snapshots = opened.snapshots
@@ -171,7 +174,7 @@ class Node:
 
     @property
     def applied_index(self) -> int:
-        """Return the index of the last entry published to the application."""
+        """Return the index of the last committed Raft entry that has been released to the state machine."""
         return self._published_index
 
     @property
@@ -194,9 +197,10 @@ class Node:
     # -- Driving the node
 
     def tick(self, timeout: float | None = 0.0, submit_requests: Callable[[], None] | None = None) -> None:
-        """Wait up to `timeout` seconds (None for no limit) for peer events, then do all pending work. Never raises.
+        """Run one iteration of the Raft loop: wait up to `timeout` seconds (None for no limit) for network events, then handle
+        messages, timers and disk writes. Never raises.
 
-        `submit_requests` is called after the wait, and its requests are processed in the same tick.
+        `submit_requests` is called after the wait; the proposals and reads that it submits are processed in the same iteration.
         """
         try:
             events = self._peers.poll(timeout)
@@ -257,10 +261,10 @@ class Node:
     # -- Requests
 
     def propose(self, data: bytes, term: int) -> Ticket:
-        """Propose `data` as an entry of `term`.
+        """Propose `data` as a Raft entry of `term`, and return a handle for the result.
 
-        The ticket gets the entry's index once it is durable on a majority and published. Otherwise it gets NotLeader,
-        StorageFailed, OutcomeUnknown or raft.entry.too_large.
+        The handle receives the entry's index once the entry is durable on a majority and released to the state machine.
+        Otherwise it receives NotLeader, StorageFailed, OutcomeUnknown or raft.entry.too_large.
         """
 
         def append() -> Ticket:
@@ -272,33 +276,35 @@ class Node:
         return self._if_leading(append)
 
     def read(self) -> Ticket:
-        """Start a linearizable read (ReadIndex).
+        """Start a linearizable read (Raft's ReadIndex), and return a handle for the result.
 
-        The ticket gets a published index that covers every entry acknowledged before this call. It gets NotLeader if this
-        member is not the leader, or later turns out to have been deposed.
+        The handle receives a committed log index that covers every entry acknowledged before this call. It receives NotLeader
+        if this member is not the leader, or later turns out to have been deposed.
         """
         return self._if_leading(self._leader_term.reads.enqueue)
 
     def add(self, member: str, address: str) -> Ticket:
-        """Add `member` as a learner, or change its address. A learner is promoted to voter once it has caught up.
+        """Add `member` to the Raft cluster as a learner, or change its address. A learner is promoted to voter once it has
+        caught up.
 
-        The ticket can get the errors of `propose`, or raft.member.change_pending.
+        Return a handle for the result, which may be NotLeader, StorageFailed, OutcomeUnknown or raft.member.change_pending.
         """
         return self._if_leading(lambda: self._changes.add(member, address))
 
     def remove(self, member: str) -> Ticket:
-        """Remove `member` from the cluster.
+        """Remove `member` from the Raft cluster, and return a handle for the result.
 
-        The ticket can get the errors of `add`, raft.member.unknown, raft.member.leads (it is the leader), raft.member.last, or
-        raft.member.quorum (the remaining members could not form a quorum).
+        The result may be NotLeader, StorageFailed, OutcomeUnknown, raft.member.change_pending, raft.member.unknown,
+        raft.member.leads (it is the leader), raft.member.last, or raft.member.quorum (the remaining members could not form a
+        quorum).
         """
         return self._if_leading(lambda: self._changes.remove(member))
 
     def transfer_leadership(self, to: str = "") -> Ticket:
-        """Transfer leadership to `to`, or to the most up-to-date voter.
+        """Transfer Raft leadership to `to`, or to the most up-to-date voter, and return a handle for the result.
 
-        The ticket gets the last log index once this member has stepped down. It can get NotLeader, or raft.transfer.impossible
-        or raft.transfer.failed, in which case this member remains the leader.
+        The handle receives the last log index once this member has stepped down. It can instead receive NotLeader, or
+        raft.transfer.impossible or raft.transfer.failed, in which case this member remains the leader.
         """
         return self._if_leading(lambda: self._transfer.begin(to, self._connected_peers.levels.keys()))
 
@@ -327,7 +333,9 @@ class Node:
         return None if self.failure is not None else self._compaction.begin(index, self._published_index)
 
     def content(self, view: SnapshotView) -> Content | None:
-        """Return the data for a backup of the applied state `view`, or None if its Raft log entry has been compacted."""
+        """Combine a point-in-time copy of the state machine (`view`) with the Raft term and membership at its log index, for a
+        backup. Return None if that log entry has been compacted away.
+        """
         return self._compaction.backup_content(self._identity, view)
 
     def finish_snapshot(self, job: SnapshotJob) -> None:
@@ -401,8 +409,8 @@ class Node:
         self._held.append((peer, message))
 
     def _replicate(self, heartbeat: bool) -> None:
-        """Send entries to the followers, unless the current term is not durable yet; `_flush` then sends them after the
-        sync.
+        """Send followers the Raft entries that they lack, and with `heartbeat` also message those that lack none. Do nothing
+        unless this node is the leader and its current term has been synced to disk.
         """
         if not self._raft.is_leading() or self._synced_term != self.term:
             return
@@ -412,7 +420,9 @@ class Node:
         self._replication.send(heartbeat=heartbeat)
 
     def _flush(self) -> None:
-        """Write and sync the pending log changes, then send the messages that depend on them."""
+        """Write and fsync pending changes to the Raft log, then send the votes and acknowledgements that were held back until
+        those changes were durable.
+        """
         has_changed = self._journal.pending_records > 0
         try:
             self._journal.write()
@@ -459,7 +469,9 @@ class Node:
         self._staged.append(Entry(entry.index, entry.term, entry.data if entry.kind == Kind.ENTRY else b""))
 
     def _publish(self) -> None:
-        """Publish the applied entries, which are now durable, with the resulting leadership changes and completed requests."""
+        """Release committed Raft entries to the state machine now that they are durable, and report the resulting leadership
+        changes and completed proposals and reads.
+        """
         leader_term, is_leading = self._leader_term, self._raft.is_leading()
         # End the term first, so that another leader's entry at the same index cannot complete one of our proposals.
         if leader_term.term and not (is_leading and leader_term.term == self.term):

@@ -17,7 +17,9 @@ from typing import Protocol
 import msgspec
 
 PROTOCOL_VERSION = 1
-"""Version of the Raft wire protocol. Peers must have the same version; compatible additions use feature levels."""
+"""Version of the Raft wire protocol, which must be equal on both peers. Backward-compatible additions do not change it; they
+are enabled once every manager supports them.
+"""
 
 MAX_MESSAGE_BYTES = 4 * 1024 * 1024
 """Maximum size of a Raft message. A larger length prefix is a protocol error and is never allocated.
@@ -40,7 +42,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True, array_like=True):
     cluster: str
     protocol: int = PROTOCOL_VERSION
     feature_level: int = 1
-    """Highest feature level that the sender's stackd version can read."""
+    """Highest version of the replicated data format that the sender's stackd can read."""
 
 
 class Connected(msgspec.Struct, frozen=True):
@@ -94,7 +96,8 @@ class Peers(Protocol):
         ...
 
     def idle(self, timeout: float | None) -> bool:
-        """Sleep until `timeout` or `wake`, leaving incoming messages for the next `poll`.
+        """Sleep until `timeout` seconds pass or another thread calls `wake`, without reading incoming Raft messages, so that an
+        idle leader wakes less often.
 
         Return False immediately if the transport has pending work, such as a handshake.
         """
@@ -110,7 +113,7 @@ class Peers(Protocol):
 
 
 class NoPeers:
-    """The `Peers` implementation for a single-member cluster. It has no connections and uses no CPU while idle."""
+    """A Raft transport with no connections, for a single-member cluster. It uses no CPU while idle."""
 
     def __init__(self) -> None:
         self._asleep = threading.Lock()  # held except between a wake() and the poll() that it wakes

@@ -22,7 +22,7 @@ class _Round:
 
 
 class ReadIndexQueue:
-    """The pending ReadIndex requests of a leader's term."""
+    """The linearizable reads (ReadIndex) that are waiting for a majority to confirm that this node is still the Raft leader."""
 
     def __init__(self) -> None:
         self._new: list[Ticket] = []
@@ -39,7 +39,9 @@ class ReadIndexQueue:
         return bool(self._new or self._rounds)
 
     def begin_round(self, number: int, commit_index: int) -> bool:
-        """Start heartbeat round `number` for the newly queued reads. Return False if there are none."""
+        """Assign the newly queued linearizable reads to heartbeat round `number`. Once a majority answers that round, they can
+        be served at `commit_index`. Return False if there are no new reads.
+        """
         if not self._new:
             return False
         self._rounds.append(_Round(number, commit_index, self._new))
@@ -50,7 +52,9 @@ class ReadIndexQueue:
         self._acknowledged_rounds[peer] = max(number, self._acknowledged_rounds.get(peer, 0))
 
     def take_confirmed(self, me: str, membership: Membership) -> list[tuple[int, Ticket]]:
-        """Remove and return the reads that a majority has confirmed, each with its read index."""
+        """Remove and return the linearizable reads for which a majority has confirmed this node's leadership, each with the log
+        index that it must wait for.
+        """
         confirmed = []
         while self._rounds:
             first = self._rounds[0]

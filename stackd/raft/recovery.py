@@ -44,7 +44,7 @@ class Segment:
         return f"log-{self.number:016d}"
 
     def track(self, record: FileRecord) -> None:
-        """Update `last_index` for a record stored in this segment."""
+        """Update the highest Raft entry index known to be in this WAL segment, given a `record` stored in it."""
         if record.kind in (Kind.ENTRY, Kind.MEMBERS) and record.index > self.last_index:
             self.last_index = record.index
 
@@ -95,7 +95,9 @@ def read_log(disk: Disk, keys: Keyring, identity: RaftIdentity) -> RecoveredLog:
 
 
 def _first_contiguous_segment(numbers: list[int]) -> int:
-    """Return the first number of the last run of consecutive segment numbers."""
+    """Return the first number of the last gapless run in the sorted WAL segment `numbers`. Segments before a gap are left over
+    from an interrupted deletion.
+    """
     first = numbers[-1]
     for number in reversed(numbers[:-1]):
         if number != first - 1:
@@ -145,7 +147,9 @@ class _Recovery:
         self.valid_bytes = offset
 
     def check_reaches_snapshot(self) -> None:
-        """Check that there is no gap between the snapshot (or index 0) and the first segment."""
+        """Check that no Raft entries are missing between the snapshot (or index 0) and the first WAL segment. Raises
+        StackdError("raft.log.missing_segment").
+        """
         if self._first_start > self.state.snapshot.index:
             missing = Segment(self.segments[0].number - 1)
             detail = f"log segment {self._disk.path_of(missing.name)} is missing, and no snapshot covers its entries"

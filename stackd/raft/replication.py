@@ -40,7 +40,7 @@ STALLED_SECONDS = 2.0
 
 @dataclass(slots=True)
 class _SnapshotTransfer:
-    """A snapshot transfer in progress to one follower."""
+    """The progress of sending a Raft snapshot, chunk by chunk, to one follower."""
 
     reader: SnapshotReader
     chunks: Iterator[bytes]
@@ -95,7 +95,9 @@ class Replication:
         send: Callable[[str, bytes], None],
     ) -> None:
         self.round = 0
-        """The current ReadIndex round. Every message carries it, so a response shows which reads it confirms."""
+        """A counter that increases with each batch of linearizable reads (ReadIndex). Followers echo it, so the leader knows
+        for which reads a response confirms its leadership.
+        """
         self._raft = raft
         self._journal = journal
         self._snapshots = snapshots
@@ -118,8 +120,8 @@ class Replication:
         self._followers = {peer: _FollowerProgress() for peer in self._followers}
 
     def send(self, *, heartbeat: bool) -> None:
-        """Send each follower the entries that it lacks, as its window allows. With `heartbeat`, send every follower a
-        message.
+        """Send each follower the Raft entries that it lacks, up to its limit of unacknowledged data. With `heartbeat`, send
+        every follower a message even if it has no entries.
         """
         self._encoded.clear()
         for peer in self._raft.followers():
@@ -165,7 +167,9 @@ class Replication:
             self._append(peer, next_index, 0)
 
     def _send_entries(self, peer: str, follower: _FollowerProgress, next_index: int) -> bool:
-        """Send batches of entries until none remain or the window is full. Return True if any was sent."""
+        """Send a follower batches of Raft entries from `next_index` until none remain or too much data is unacknowledged.
+        Return True if any was sent.
+        """
         first = next_index
         while next_index <= self._journal.written_index and follower.window_bytes < WINDOW_BYTES:
             message = self._append(peer, next_index, BATCH_BYTES)
@@ -197,7 +201,9 @@ class Replication:
         return encoded
 
     def _send_snapshot(self, peer: str, follower: _FollowerProgress) -> None:
-        """Send as many chunks of the latest snapshot as the follower's window allows."""
+        """Send a follower the next chunks of the latest Raft snapshot, up to the limit of unacknowledged chunks. A stalled
+        transfer restarts from the beginning.
+        """
         transfer = follower.snapshot_transfer
         if transfer is None or self._clock() - transfer.acknowledged_at > STALLED_SECONDS:
             transfer = follower.snapshot_transfer = self._start_snapshot_transfer()

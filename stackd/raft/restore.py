@@ -25,10 +25,12 @@ from stackd.raft.wal import WriteAheadLog
 
 
 def restore(backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member: str, address: str = "") -> RaftIdentity:
-    """Create the Raft directory `path` from a backup, with `member` as the only member, and return its identity.
+    """Create the Raft directory `path` from a backup file, with `member` as the cluster's only member, and return the cluster
+    ID and node ID.
 
-    `sealer` decrypts the backup. Raises StackdError("raft.restore.not_empty") if `path` is not empty, the errors of
-    `open_backup`, or StorageFailed. A failed restore leaves nothing behind.
+    `sealer` decrypts the backup, and `keys` encrypt the new files. Raises StackdError("raft.restore.not_empty") if `path` is
+    not empty, StackdError if the backup cannot be read (see `open_backup`), or StorageFailed. A failed restore leaves nothing
+    behind.
     """
     if is_created(path):
         message = f"cannot restore into {path}: the directory is not empty"
@@ -42,7 +44,8 @@ def restore(backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member
 
 
 def recover(path: Path, keys: Keyring, initial: Membership, address: str = "") -> Membership:
-    """Make the owner of the Raft directory `path` the only member, keeping its whole log, and return the new membership.
+    """Recover from quorum loss by making the node whose Raft directory is `path` the only member, keeping its whole log. Return
+    the new membership.
 
     The caller must have exclusive use of the directory. `initial` is the membership to use if the directory has none. Without
     `address`, the member keeps its current address. The change is a single write, so it is atomic across a crash. Raises the

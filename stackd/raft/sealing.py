@@ -6,7 +6,9 @@ from typing import Protocol
 
 
 class Sealer(Protocol):
-    """Authenticated encryption of on-disk data. `key_id` identifies the key in file headers."""
+    """A cipher for authenticated encryption of Raft files at rest. `key_id` is stored in each file's header to identify the
+    key.
+    """
 
     @property
     def key_id(self) -> str: ...
@@ -19,7 +21,9 @@ class Sealer(Protocol):
 
 
 class Keyring(Protocol):
-    """The encryption keys of a member's files. New files use the current key; existing files name their key by ID."""
+    """The keys that encrypt a manager's Raft log and snapshots. New files use the current key; an existing file's header gives
+    the ID of its key.
+    """
 
     @property
     def current(self) -> Sealer: ...

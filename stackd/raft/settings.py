@@ -28,14 +28,16 @@ class Settings:
     snapshot_retry_entries: int = 1_000
     """Number of entries to wait after a failed snapshot, so that a full disk is not retried on every entry."""
     kept_entries: int = 5_000
-    """Number of entries kept in memory below a snapshot, so that a briefly disconnected follower needs no snapshot."""
+    """Number of Raft entries that stay in memory although a snapshot covers them, so that a briefly disconnected follower can
+    catch up without a snapshot.
+    """
     batch_bytes: int = 4 * 1024 * 1024
     """Maximum size of the proposals written and synced as one batch. This bounds the latency of the last proposal."""
     waiting_proposals: int = 4_096
     """Maximum number of pending proposals. More are rejected, because the disk or network is not keeping up."""
     segment_bytes: int = SEGMENT_BYTES
     feature_level: int = FEATURE_LEVEL
-    """Highest feature level that this member can read."""
+    """Highest version of the replicated data format that this member can read."""
 
 
 DEFAULT_SETTINGS = Settings()

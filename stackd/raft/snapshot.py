@@ -175,9 +175,11 @@ class SnapshotStore:
         return Snapshot(reader.position, _concatenate(reader.chunks()), reader.membership) if reader else None
 
     def reader(self, log_index: int = 0) -> SnapshotReader | None:
-        """Return a reader for the latest snapshot, or None. Raises the errors of `latest`.
+        """Return a reader for the latest Raft snapshot, or None if there is none. Raises StackdError (raft.snapshot.damaged,
+        raft.file.*) or OSError.
 
-        If `log_index`, the snapshot index in the WAL, matches a received snapshot that a crash left unrenamed, use that file.
+        `log_index` is the snapshot index recorded in the WAL. If a snapshot received from the leader has that index but was not
+        renamed into place before a crash, that file is used.
         """
         if log_index in self._indexes("received"):
             return self._read(log_index, _received_file_name(log_index))
@@ -199,19 +201,22 @@ class SnapshotStore:
             raise StorageFailed(f"cannot write the snapshot at entry {position.index}: {os_error_text(exc)}") from exc
 
     def receive(self, position: EntryPosition, membership: bytes) -> SnapshotWriter:
-        """Return a writer for a snapshot from the leader. Raises OSError.
+        """Return a writer that stores a Raft snapshot arriving from the leader under a provisional file name. Raises OSError.
 
-        Call `adopt_received` once the snapshot is complete and recorded in the WAL.
+        Once the snapshot is complete and recorded in the WAL, call `adopt_received` to make it the current snapshot.
         """
         return self._writer(position, membership, _received_file_name(position.index))
 
     def adopt_received(self, index: int) -> None:
-        """Rename a received snapshot into place as the current snapshot. Raises OSError."""
+        """Make the Raft snapshot at `index` that was received from the leader the current snapshot, by renaming its file.
+        Raises OSError.
+        """
         self._disk.rename(_received_file_name(index), _snapshot_file_name(index))
         self._disk.sync_names()
 
     def adopt_installed(self, log_index: int) -> None:
-        """Finish a snapshot installation that a crash interrupted. Raises OSError.
+        """Rename a Raft snapshot received from the leader into place, if a crash came after the WAL recorded its installation
+        but before the rename. Raises OSError.
 
         `log_index` is the snapshot index recorded in the WAL.
         """
@@ -219,7 +224,7 @@ class SnapshotStore:
             self.adopt_received(log_index)
 
     def remove_received(self) -> None:
-        """Remove received snapshots that were never installed. Raises OSError."""
+        """Delete the Raft snapshot files that were received from the leader but never installed. Raises OSError."""
         for index in self._indexes("received"):
             self._disk.remove(_received_file_name(index))
 
@@ -245,7 +250,9 @@ class SnapshotStore:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotJob:
-    """A pending snapshot write, which can run in any thread."""
+    """A Raft snapshot that is about to be written, with its log position and encoded membership. It can be written from any
+    thread, so that the Raft thread is not blocked.
+    """
 
     snapshots: SnapshotStore
     position: EntryPosition
