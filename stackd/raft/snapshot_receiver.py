@@ -36,7 +36,9 @@ class SnapshotReceiver:
         feature_level: int,
         send_after_sync: Callable[[str, AnyMessage], None],
     ) -> None:
-        """Initialize the receiver. `send_after_sync` queues a response until the next WAL sync."""
+        """Initialize the receiver of the leader's Raft snapshots. `feature_level` is the highest data format version that this
+        node can read. `send_after_sync` sends a response once the WAL has next been synced.
+        """
         self._raft = raft
         self._journal = journal
         self._snapshots = snapshots
@@ -47,10 +49,11 @@ class SnapshotReceiver:
         self._next_number = 0
 
     def receive(self, peer: str, chunk: InstallSnapshot) -> InstalledSnapshot | None:
-        """Store a snapshot chunk, and install the snapshot if the chunk is the last.
+        """Store a chunk of the Raft leader's snapshot. After the last chunk, install the snapshot and return it; otherwise
+        return None.
 
-        Raises StorageFailed if the log cannot be written (the caller must roll back the journal), LogUnusable, or StackdError
-        if this member cannot use the snapshot.
+        Raises StorageFailed if the log cannot be written (the caller must then roll back the in-memory log), LogUnusable, or
+        StackdError if this member cannot use the snapshot.
         """
         if chunk.term < self._raft.term():
             self._raft.send_stale_term(peer)
@@ -73,9 +76,10 @@ class SnapshotReceiver:
         return installed
 
     def _write(self, peer: str, chunk: InstallSnapshot) -> bool:
-        """Write the chunk if it is the expected one. Return True once the snapshot is complete and durable.
+        """Append a chunk of the leader's Raft snapshot to a file if it is the next in sequence. Return True once the file is
+        complete and durable.
 
-        The file keeps its `received-` name. Raises OSError.
+        The file keeps a provisional name (`received-*`) until the snapshot is installed. Raises OSError.
         """
         position = EntryPosition(chunk.index, chunk.snapshot_term)
         if self._writer is None or self._writer.position != position or self._source != (peer, chunk.term):
@@ -101,7 +105,9 @@ class SnapshotReceiver:
         self._send_after_sync(peer, response)
 
     def _install(self, chunk: InstallSnapshot) -> InstalledSnapshot:
-        """Record the snapshot in the log, then rename its file into place. Startup recovers from a crash between the two."""
+        """Install a Raft snapshot whose last `chunk` has arrived from the leader: record it in the WAL, then rename its file
+        into place. Startup recovers from a crash between the two.
+        """
         membership = _decode_snapshot_membership(chunk)
         check_level(membership, self._feature_level)
         self._journal.install(EntryPosition(chunk.index, chunk.snapshot_term), membership)

@@ -23,7 +23,9 @@ class EntryPosition:
 
 
 class _Opening(StoredRecord):
-    """The body of a segment's START record, which summarizes the state of all earlier segments."""
+    """The Raft state saved in the first record of each WAL segment. It summarizes all earlier segments, so that they can be
+    deleted.
+    """
 
     term: int
     vote: str
@@ -37,7 +39,9 @@ _decode_opening = decoder(_Opening).decode
 
 @dataclass(slots=True)
 class LogState:
-    """The log state after the records applied so far. `term` and `vote` are the member's current term and vote."""
+    """The Raft state that results from replaying WAL records: the last entry's and the snapshot's positions, the commit index,
+    and the member's current term and vote.
+    """
 
     last: EntryPosition = EntryPosition()
     snapshot: EntryPosition = EntryPosition()
@@ -49,7 +53,9 @@ class LogState:
 
     @classmethod
     def from_start_record(cls, start: FileRecord) -> LogState:
-        """Return the log state stored in a segment's START record."""
+        """Return the Raft state (term, vote, commit index and log positions) saved in a WAL segment's first record, which
+        summarizes all earlier segments.
+        """
         opening = _decode_opening(start.body)
         terms = [EntryPosition(index, term) for index, term in opening.terms]
         if not terms:

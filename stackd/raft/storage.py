@@ -26,7 +26,7 @@ from stackd.raft.wal import WriteAheadLog
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """The opened journal and snapshots of a Raft member."""
+    """A Raft member's storage as loaded at startup: the log, the snapshot files, and the latest snapshot's bytes."""
 
     journal: Journal
     snapshots: SnapshotStore
@@ -36,7 +36,9 @@ class Storage:
 
 @dataclass(frozen=True, slots=True)
 class StoredHistory:
-    """A read-only view of a Raft directory: the snapshot, the membership at the snapshot, and the later entries."""
+    """The contents of a Raft member's files, loaded read-only for backup or recovery: the snapshot, the membership as of the
+    snapshot, and the later log entries.
+    """
 
     snapshot: SnapshotReader | None
     membership: Membership
@@ -58,7 +60,11 @@ class StoredHistory:
 
 
 def read_history(disk: Disk, keys: Keyring, identity: RaftIdentity, initial: Membership) -> StoredHistory:
-    """Read a Raft directory without modifying it. Raises the errors of `open_storage`."""
+    """Read a Raft member's snapshot, membership and log entries from `disk` without modifying anything. `initial` is the
+    membership to use if none is stored.
+
+    Raises StackdError if the files are corrupt or inconsistent, or StorageFailed if they cannot be read.
+    """
     try:
         recovered = read_log(disk, keys, identity)
         snapshot = SnapshotStore(disk, keys, identity).reader(recovered.state.snapshot.index)
@@ -97,7 +103,8 @@ def open_storage(
 
 
 def _check_log_meets_snapshot(directory: str, at: EntryPosition, recovered: RecoveredLog) -> None:
-    """Check that there is no gap between the snapshot and the log.
+    """Check that there is no gap between the Raft snapshot found on disk, which ends at position `at`, and the entries in the
+    WAL. Raises StackdError if there is.
 
     After a crash, the snapshot may be newer than the one recorded in the WAL.
     """

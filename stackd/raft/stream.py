@@ -24,7 +24,7 @@ from typing import Any
 from stackd.base.errors import Retry, StackdError
 
 READ_BYTES = 1024 * 1024
-"""Maximum bytes read from one stream before other streams are served."""
+"""Maximum bytes read from one Raft peer's connection before the other peers get a turn."""
 
 TCP_USER_TIMEOUT_MS = 3000
 """The stream breaks if sent data stays unacknowledged for this long (TCP_USER_TIMEOUT, RFC 5482)."""
@@ -58,7 +58,9 @@ class Phase(enum.Enum):
 
 
 class Stream:
-    """A non-blocking TLS stream of frames, inbound or outbound. `connected=False` means that the TCP connect is in progress."""
+    """A non-blocking TLS connection to a Raft peer that carries length-prefixed messages (frames). `dialled` is True if this
+    node opened it; `connected=False` means that the TCP connect is still in progress.
+    """
 
     def __init__(self, raw: socket.socket, context: ssl.SSLContext, *, connected: bool, dialled: bool) -> None:
         _configure_socket(raw)
@@ -120,9 +122,9 @@ class Stream:
             raise _translate_error(exc) from exc
 
     def receive(self) -> None:
-        """Read and decrypt the available data.
+        """Read and decrypt the data available on a Raft peer's socket, and buffer it for `frames` to split into messages.
 
-        If the connection has ended, store the reason in `error`. Frames received earlier are still available from `frames`.
+        If the connection has ended, store the reason in `error`. Messages received earlier remain available.
         """
         if self.error is not None:
             return

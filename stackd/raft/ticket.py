@@ -10,8 +10,8 @@ from stackd.raft.entry import Entry
 
 
 class Ticket:
-    """A handle for a request to a Raft node. It is done once `index` or `error` is set, and then appears in
-    `NodeOutput.done`.
+    """A handle for the result of a request to a Raft node, such as a proposal or read. Like a future, it is done once the node
+    sets either the resulting log `index` or an `error`.
     """
 
     __slots__ = ("error", "index")
@@ -27,10 +27,14 @@ class Ticket:
 
 @dataclass(slots=True)
 class NodeOutput:
-    """The results that a Raft node has published, in order."""
+    """A batch of results that a Raft node passes to the rest of the daemon: committed entries, leadership changes and completed
+    requests, each in order.
+    """
 
     items: list[Entry | InstalledSnapshot] = field(default_factory=list)
     """Committed entries and installed snapshots, each reported once."""
     roles: list[Leadership] = field(default_factory=list)
-    """Leadership changes. Becoming leader is reported only after all entries up to the term's no-op are in `items`."""
+    """Changes in this node's Raft leadership. Becoming leader is reported only after all entries up to the new term's no-op
+    entry have been delivered.
+    """
     done: list[Ticket] = field(default_factory=list)

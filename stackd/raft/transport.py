@@ -70,7 +70,9 @@ REJECTION_HISTORY = 64
 
 
 class TlsPeers:
-    """An implementation of `peers.Peers` over TCP with mutual TLS. Takes ownership of `listener`."""
+    """The network transport between Raft members: one TCP connection with mutual TLS per peer. Takes ownership of `listener`,
+    and closes it on shutdown.
+    """
 
     def __init__(
         self,
@@ -83,7 +85,9 @@ class TlsPeers:
         clock: Callable[[], float] = time.monotonic,
         rng: random.Random | None = None,
     ) -> None:
-        """Initialize the transport. `fallback_addresses` ("host:port") are tried for peers not found at their own address."""
+        """Initialize the Raft transport. `hello` identifies this node to its peers. `fallback_addresses` ("host:port") are also
+        tried when dialling a peer, in case it has moved from its recorded address.
+        """
         self._hello = hello
         self._listener = listener
         self._credentials = credentials
@@ -100,7 +104,9 @@ class TlsPeers:
         self._resolver = Resolver(self.wake)
         self._epoll = select.epoll()
         self._idle_epoll = select.epoll()
-        """The epoll set used by `idle`, which watches only the listener and the wakeup eventfd."""
+        """The epoll set that an idle Raft leader sleeps on. It watches only the listening socket and the wakeup eventfd, so
+        that heartbeat responses don't wake the thread.
+        """
         self._wake_lock = threading.Lock()
         self._wake_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._woken = False
@@ -231,7 +237,9 @@ class TlsPeers:
             self._connect(peer, link, address, now)
 
     def _next_address(self, link: PeerLink) -> str:
-        """Return the next address to dial, cycling through the peer's own address and the unused fallback addresses."""
+        """Return the next address at which to dial a Raft peer. Attempts cycle through its recorded address and, in case it has
+        moved, the fallback addresses that no connected peer has.
+        """
         assert link.address is not None
         found = {other.address for other in self._links.values() if other.stream is not None}
         candidates = (link.address, *(candidate for candidate in self._fallback_addresses if candidate not in found))
@@ -333,7 +341,11 @@ class TlsPeers:
         self._deliver(peer, stream)
 
     def _check_supersedes(self, link: PeerLink, dialled: bool, peer: str) -> None:
-        """Reject a duplicate connection unless it wins. Both sides prefer the connection dialled by the lower node ID."""
+        """Raise StreamBroken if a second connection to the same Raft peer must not replace the existing one.
+
+        If both nodes dialled, both keep the connection dialled by the lower node ID. If the same node dialled twice, the newer
+        connection wins.
+        """
         if dialled != link.was_dialled and dialled != (self._hello.node < peer):
             raise StreamBroken("raft.peer.closed", "already connected to this peer")
 
@@ -417,7 +429,9 @@ class TlsPeers:
         self._retry(peer, link, error)
 
     def _retry(self, peer: str, link: PeerLink, error: StackdError) -> None:
-        """Schedule a redial with backoff, and log the error if it is new. Failures at fallback addresses are not logged."""
+        """Schedule another attempt to connect to a Raft peer, with exponential backoff. Log the error unless it repeats the
+        last one or came from trying an address other than the peer's recorded one.
+        """
         delay = min(self._limits.max_retry_seconds, self._limits.first_retry_seconds * 2.0 ** min(link.attempts, 16))
         link.attempts += 1
         link.next_dial = self._clock() + max(self._min_dial_delay_seconds(peer), delay * (0.5 + self._rng.random() / 2))

@@ -25,16 +25,17 @@ from stackd.raft.sealing import Keyring, Sealer
 from stackd.raft.state import LogState
 
 SEGMENT_BYTES = 4 * 1024 * 1024
-"""Size at which a new WAL segment is started. It bounds how much data below the snapshot a restart has to read."""
+"""Size at which a new WAL segment is started. It bounds how much data a restart has to read that a snapshot already covers."""
 
 PREALLOCATE_WRITES = 32
-"""Space is preallocated for this many writes of the current size, within the two bounds below.
+"""The WAL preallocates space for this many more writes as large as the last one, at least MIN_PREALLOCATE_BYTES and at most a
+fixed fraction of a segment.
 
 Preallocation is slow but rare. Small writes preallocate little, so a full disk is noticed early.
 """
 MIN_PREALLOCATE_BYTES = 128 * 1024
 PREALLOCATE_SEGMENT_DIVISOR = 2
-"""At most 1/N of a segment is preallocated at once, because the space may never be used."""
+"""At most the WAL segment size divided by this number is preallocated at once, because the space may never be used."""
 
 FREE_SPACE_HINT = "free some space on that disk; no acknowledged data was lost, and writes will resume automatically"
 

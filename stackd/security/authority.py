@@ -92,7 +92,9 @@ class RootCertificate:
 
     @property
     def public_key_id(self) -> str:
-        """Return the ID of the root's public key, which its cross-signed form shares. See `CertificateInfo.issuer_key`."""
+        """Return the subject key identifier of the root certificate's public key, in hexadecimal. A cross-signed copy of the
+        root has the same one, and issued certificates carry it as their authority key identifier.
+        """
         return key_id(_public_key(_parse_single_certificate(self.pem)))
 
 
@@ -140,10 +142,10 @@ class CertificateAuthority:
 
     @classmethod
     def from_user_root(cls, root_pem: bytes, key_pem: bytes, now: Instant) -> CertificateAuthority:
-        """Load a user-supplied root certificate and key, after checking that nodes would accept the certificates it issues.
+        """Load a user-supplied root CA certificate and key, after checking that nodes would accept the certificates it issues.
 
-        The check includes a chain through a cross-signed future root. Raises the errors of `RootCertificate.parse` and `load`,
-        or StackdError("security.root.unfit").
+        The check also covers a later CA rotation, in which this root cross-signs its replacement. Raises StackdError with a
+        security.root.* code: .unfit if the check fails, or another if the certificate or key is invalid.
         """
         authority = cls.load(RootCertificate.parse(root_pem, now), key_pem)
         test_identity, request = NodeIdentity(NodeId("n"), Role.MANAGER, "c"), NodeKey.create().request()
@@ -173,10 +175,11 @@ class CertificateAuthority:
         life_ns: Duration = NODE_LIFE_NS,
         places: Sequence[str] = (),
     ) -> bytes:
-        """Issue a node or user certificate as PEM, followed by the intermediate if there is one.
+        """Sign a certificate request, and return a node or user certificate for `identity` as PEM. During a CA rotation, the
+        cross-signed root follows it as an intermediate.
 
-        The certificate never outlives the root. `extra_sans` are additional IP addresses and DNS names under which the node
-        acts as a server. Raises StackdError("security.request.bad").
+        The certificate never outlives the root. `places` are additional IP addresses and DNS names under which the node acts as
+        a server. Raises StackdError("security.request.bad").
         """
         request = _parse_verified_request(request_pem)
         names: list[x509.GeneralName] = [x509.DNSName(name) for name in identity.server_names]
@@ -200,7 +203,9 @@ class CertificateAuthority:
         return leaf.public_bytes(serialization.Encoding.PEM) + self.intermediate
 
     def cross_sign(self, new: CertificateAuthority) -> CertificateAuthority:
-        """Return the CA `new` with an intermediate signed by this CA, so that holders of this root accept its certificates."""
+        """Cross-sign the root certificate of the CA `new` with this CA, for a root rotation. Return `new` with the result as
+        its intermediate, so that nodes that trust only the old root accept its certificates.
+        """
         new_certificate = new._certificate
         end = min(new_certificate.not_valid_after_utc, self._certificate.not_valid_after_utc)
         builder = (

@@ -45,16 +45,19 @@ class NodeIdentity:
 
     @property
     def server_names(self) -> tuple[str, ...]:
-        """Return the node's TLS server names: its role, its node ID and, for a manager, the CA name."""
+        """Return the DNS names for the node's TLS certificate: one for its role (such as `stackd-worker`), its node ID and, for
+        a manager, `stackd-ca`.
+        """
         names = (_UNITS[self.role], str(self.node_id))
         return (*names, AUTHORITY_NAME) if self.role is Role.MANAGER else names
 
 
 @dataclass(frozen=True, slots=True)
 class UserIdentity:
-    """The user name, role and cluster in a client certificate. User certificates have no server names.
+    """The user name, role and cluster ID in a user's TLS client certificate.
 
-    `generation` is that of the user record for which the certificate was issued, or 0 if the certificate doesn't name one.
+    `generation` identifies the version of the user's account for which the certificate was issued, or is 0 if the certificate
+    doesn't name one.
     """
 
     name: str
@@ -79,7 +82,9 @@ class CertificateInfo:
     not_before: Instant
     not_after: Instant
     issuer_key: str
-    """The certificate's authority key identifier (see `authority.key_id`), or "" if it has none."""
+    """The hexadecimal ID of the CA key that signed the certificate (its X.509 authority key identifier), or "" if it has
+    none.
+    """
 
     @property
     def node(self) -> NodeIdentity:
@@ -188,7 +193,9 @@ def node_id_of(request_pem: bytes) -> NodeId:
 
 @dataclass(frozen=True, slots=True)
 class _FixedEntropy:
-    """An `Entropy` source that returns the bits of a fixed number."""
+    """A stand-in for a random number generator that returns the bits of a fixed number, so that a node ID can be derived from a
+    hash.
+    """
 
     number: int
 
@@ -266,7 +273,7 @@ RETRY_MAX_NS = Duration(3600 * SECOND)
 
 
 def retry_after(attempt: int) -> Duration:
-    """Return the backoff delay after failed renewal number `attempt`, counted from 1."""
+    """Return the exponential backoff delay before retrying a certificate renewal that has failed `attempt` times."""
     return Duration(min(RETRY_MAX_NS, RETRY_FIRST_NS * 2 ** min(attempt - 1, 20)))
 
 
@@ -287,9 +294,10 @@ def _parse_first_certificate(pem: bytes) -> x509.Certificate:
 def identity_of(
     clusters: Sequence[str], units: Sequence[str], names: Sequence[str], generations: Sequence[str] = ()
 ) -> Identity:
-    """Return the identity for a certificate subject's O, OU, CN and optional serialNumber values.
+    """Build a node or user identity from the fields of a certificate's subject: O (`clusters`), OU (`units`, the role), CN
+    (`names`) and the optional serialNumber (`generations`, the version of a user's account).
 
-    Raises StackdError("security.certificate.bad") unless there is exactly one of each and the OU is a stackd role.
+    Raises StackdError("security.certificate.bad") unless there is exactly one O, OU and CN, and the OU is a stackd role.
     """
     if len(units) == len(names) == len(clusters) == 1:
         unit, name, cluster = units[0], names[0], clusters[0]

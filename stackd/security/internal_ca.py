@@ -31,12 +31,16 @@ _KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVAT
 
 
 def is_private_name(host: str) -> bool:
-    """Return True if `host` is under a private top-level domain, so that the internal CA issues its certificate."""
+    """Return True if `host` is under `.localhost`, `.test` or `.internal`. No public CA certifies such names, so the cluster
+    issues their HTTPS certificates itself.
+    """
     return host.rpartition(".")[2] in PRIVATE_TLDS
 
 
 def new_root(cluster: str, now: Instant) -> tuple[bytes, bytes]:
-    """Create the internal CA's root certificate and private key, both as PEM."""
+    """Create the root certificate and private key, both as PEM, of the CA that issues HTTPS certificates for private host names
+    such as `app.localhost`.
+    """
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"stackd names of cluster {cluster[:12]}")])
     builder = (

@@ -1,7 +1,7 @@
-"""Reads and writes a node's key file.
+"""Reads and writes the file in which a node stores its encryption keys.
 
-    stackd-key:1:<root key>:<checksum>        version 1: a single root key; still readable
-    stackd-key:2:<checksum>:<contents>        the key-encryption key (unless autolock is on) and the keys it wraps
+  stackd-key:1:<root key>:<checksum>        version 1: a single root key; still readable
+  stackd-key:2:<checksum>:<contents>        the key-encryption key (unless autolock is on) and the keys it wraps
 
 The file is one line of text, readable only by its owner. All keys are in one file, so every change is a single atomic rename.
 See `keyring.py` for the purpose of each key.
@@ -39,20 +39,25 @@ class WrappedKey(Record):
 
 
 class KeyFileContents(Record):
-    """The contents of a key file. With autolock, `kek` is empty and the user holds the key-encryption key."""
+    """The encryption keys that a node stores on disk: the cluster-wide key for secrets and the node's own Raft log keys, all
+    encrypted with the key-encryption key `kek`. With autolock, `kek` is empty and only the user has it.
+    """
 
     kek_id: str
     kek: bytes
     cluster: WrappedKey
     logs: tuple[WrappedKey, ...]
-    """This node's log keys, oldest first. The last one encrypts new files; the others decrypt existing files."""
+    """The keys for this node's Raft log and snapshots, oldest first. The last one encrypts new files; the others decrypt
+    existing files.
+    """
 
 
 _decode_contents = decoder(KeyFileContents).decode
 
 
 def read(path: Path) -> KeyFileContents | bytes:
-    """Read a key file and return its contents, or the raw root key for a version 1 file.
+    """Read the file that stores a node's encryption keys. Return its parsed contents or, for the old version 1 format, the
+    single raw key that it holds.
 
     Raises StackdError with security.key.missing, .unreadable, .wrong_mode, .damaged or .newer_version.
     """

@@ -31,7 +31,9 @@ _LOG = b"log"
 
 
 class LogKeys:
-    """A node's log encryption keys. Implements `raft.sealing.Keyring`."""
+    """The keys that encrypt a node's Raft log and snapshots at rest. The newest encrypts new files; older ones are looked up by
+    ID to read existing files.
+    """
 
     def __init__(self, keys: Collection[bytes]) -> None:
         self._sealers = {sealer.key_id: sealer for sealer in map(AesGcmSealer, keys)}
@@ -46,7 +48,9 @@ class LogKeys:
 
 
 class NodeKeys:
-    """The decrypted keys of a node's key file. Use `create`, `open` or `parse` to get an instance."""
+    """A node's encryption keys, decrypted from its key file: `cluster`, which all managers share for secrets and backups, and
+    `log`, for this node's Raft files. Use `create`, `open` or `parse` to get an instance.
+    """
 
     def __init__(self, path: Path, contents: KeyFileContents, kek: RootKey) -> None:
         wrapper = kek.sealer(Purpose.WRAP)
@@ -61,7 +65,8 @@ class NodeKeys:
 
     @classmethod
     def create(cls, path: Path, cluster: RootKey | None = None) -> NodeKeys:
-        """Create the key file of a new node. Generate a cluster key unless `cluster` is given.
+        """Generate a new node's encryption keys and save them at `path`. `cluster` is the key that all managers share to
+        encrypt secrets; it is generated too if not given.
 
         Raises StackdError("security.key.exists") or ("security.key.not_written").
         """
@@ -86,7 +91,8 @@ class NodeKeys:
 
     @classmethod
     def parse(cls, content: bytes, path: Path, unlock_key: str = "") -> NodeKeys:
-        """Decrypt a copy of a key file, such as the one in a backup. Raises the errors of `open`.
+        """Load a node's encryption keys from `content`, a copy of its key file such as the one in a backup. Raises StackdError
+        with a security.key.* code if the copy is damaged or a correct `unlock_key` is missing.
 
         `path` is where later changes are saved; this method writes nothing.
         """
@@ -106,7 +112,8 @@ class NodeKeys:
         return keyfile.serialize(self._contents)
 
     def copy_to(self, path: Path) -> NodeKeys:
-        """Create a key file at `path` for another node, with the same cluster key and autolock setting and a new log key.
+        """Create a key file at `path` for another node. It has the same autolock setting and the same cluster-wide key for
+        secrets, but a new key for that node's Raft log.
 
         Raises StackdError("security.key.exists") or ("security.key.not_written").
         """
@@ -155,7 +162,7 @@ class NodeKeys:
 
 
 def new_unlock_key() -> str:
-    """Generate a new unlock key."""
+    """Generate a new unlock key for autolock, in the text form that is shown to the user."""
     return _format_unlock_key(RootKey.generate())
 
 
@@ -170,7 +177,9 @@ def _wrap_keys(kek: RootKey, cluster: RootKey, logs: Collection[bytes], *, store
 
 
 def _upgrade_version_1(root: bytes) -> tuple[KeyFileContents, RootKey]:
-    """Convert a version 1 key, which served as the root of both the cluster key and the log key, to the current format."""
+    """Convert an old (version 1) key file, whose single key `root` protected both secrets and the Raft log, to the current
+    format with separate keys. Return the new contents and the new key-encryption key that wraps them.
+    """
     kek, cluster = RootKey.generate(), RootKey(root)
     return _wrap_keys(kek, cluster, [cluster.derive(Purpose.LOG)], store_kek=True), kek
 

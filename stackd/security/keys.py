@@ -31,7 +31,9 @@ class Purpose(enum.StrEnum):
     """The purpose of a derived key. The values are HKDF input: changing one makes existing data unreadable."""
 
     LOG = "log"
-    """Purpose of the derived key that encrypts the Raft log and snapshots of nodes created with a version 1 key file."""
+    """Purpose of the derived key that encrypts the Raft log and snapshots of nodes created with the old key file format, which
+    had no separate key for them.
+    """
     BLOB = "blob"
     NAME = "name"
     BACKUP = "backup"
@@ -74,7 +76,7 @@ class RootKey:
         return _key_id(self._material)
 
     def sealer(self, purpose: Purpose) -> AesGcmSealer:
-        """Return the AES-GCM cipher for `purpose`. It implements `raft.sealing.Sealer`, and `Keyring` with a single key."""
+        """Return an AES-GCM cipher that uses the subkey derived from this key for `purpose`, such as backups or secrets."""
         return AesGcmSealer(self.derive(purpose))
 
     def derive(self, purpose: Purpose) -> bytes:
@@ -90,19 +92,23 @@ class RootKey:
         return BlobDigest(hmac.new(self._digest_key, data, hashlib.sha256).hexdigest()[:_DIGEST_LENGTH])
 
     def seal_blob(self, data: bytes, digest: BlobDigest) -> bytes:
-        """Encrypt a blob, with its digest as associated data."""
+        """Encrypt a stored value, such as a secret's content. Its `digest` is the AEAD associated data, so the ciphertext
+        cannot be swapped for another value's.
+        """
         return self._blobs.seal(data, digest.encode())
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes:
-        """Decrypt a blob. Raises StackdError("security.seal.broken")."""
+        """Decrypt a stored value, such as a secret's content. Raises StackdError("security.seal.broken") if it was modified, or
+        encrypted with another key or for another `digest`.
+        """
         return self._blobs.open(sealed, digest.encode())
 
 
 class AesGcmSealer:
     """AES-256-GCM encryption. The output is nonce, ciphertext and tag, which is 28 bytes longer than the plaintext.
 
-    Each sealer counts nonces up from a random start (NIST SP 800-38D, section 8.2.2). Independent random nonces would collide
-    after about 2^48 messages under one key, which a log may reach over years.
+    Each instance counts nonces up from a random start (NIST SP 800-38D, section 8.2.2). Independent random nonces would collide
+    after about 2^48 messages under one key, which a Raft log may reach over years.
     """
 
     def __init__(self, key: bytes) -> None:

@@ -14,15 +14,16 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 RETRY_SECONDS = 2.0
-"""Delay before the next reconcile pass after the `idle` callback has raised an exception."""
+"""Delay before the next reconcile pass if the callback that normally computes that delay raises an exception."""
 
 
 class ReconcilerThread(Generic[T]):
-    """A thread that reconciles after each submitted update, and on a timer. Thread-safe.
+    """A background thread that calls `reconcile` after each submitted update, and on a timer to repair drift. Thread-safe.
 
-    `reconcile` takes the updates with `drain` and applies them. Its argument is False if only the timer started the pass, in
-    which case any difference that it finds is drift. `idle` runs before each wait, for work that barriers shouldn't wait for,
-    and returns the seconds until the next timed pass (None: never). Exceptions of both are logged, and the thread continues.
+    `reconcile` takes the queued updates with `drain` and applies them. Its argument is False if only the timer started the
+    pass, in which case any difference that it finds is drift. `idle` runs after callers waiting for a pass have been released,
+    so it suits work that shouldn't delay them. It returns the seconds until the next timed pass (None: never). Exceptions of
+    both are logged, and the thread continues.
     """
 
     def __init__(self, name: str, reconcile: Callable[[bool], None], idle: Callable[[], float | None]) -> None:
@@ -51,9 +52,11 @@ class ReconcilerThread(Generic[T]):
         return [self._updates.popleft() for _ in range(len(self._updates))]
 
     def barrier(self) -> Future[None]:
-        """Return a future that completes after a pass has applied, or failed to apply, all updates submitted so far.
+        """Return a future that completes once the background thread has applied, or failed to apply, all updates submitted so
+        far.
 
-        The caller may cancel the future. It stays pending if the thread is closed first."""
+        The caller may cancel the future. It stays pending if the thread is closed first.
+        """
         future: Future[None] = Future()
         self._barriers.append(future)
         self.wake()

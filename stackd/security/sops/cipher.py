@@ -44,7 +44,9 @@ def is_encrypted_value(text: str) -> bool:
 
 
 def associated_data(path: tuple[str, ...]) -> str:
-    """Return the associated data that binds an encrypted value to its key path."""
+    """Return the AES-GCM associated data for the SOPS value under the nested keys in `path`, so that its ciphertext cannot be
+    moved to another key.
+    """
     return ":".join(path) + ":"
 
 
@@ -93,7 +95,7 @@ def type_of(value: Value) -> str:
 
 
 def canonical_bytes(value: Value) -> bytes:
-    """Return the canonical bytes of a value, which are used for both encryption and the MAC."""
+    """Return the bytes that SOPS encrypts and feeds to the file's MAC for a value. They are the same in every file format."""
     match value:
         case bool():
             return b"True" if value else b"False"

@@ -19,12 +19,15 @@ PREFIX = "sops"
 MAP, LIST = "__map_", "__list_"
 
 MAX_DEPTH = 64
-"""Maximum nesting depth. Anyone with push access controls these files, and every value stores its full key path."""
+"""Maximum nesting depth of a SOPS file. It bounds memory use, because anyone who can push to the git repository controls these
+files, and every parsed value stores its full key path.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """A scalar value with its key path (without list indexes) and its span in the text.
+    """A scalar value in a SOPS file, with the nested keys that lead to it (without list indexes) and its start and end offsets
+    in the text.
 
     `indent` is the indentation for continuation lines, or None if the value must stay on one line.
     """
@@ -38,7 +41,9 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class Comment:
-    """A comment without its leading marker. `parent_paths` lists the mappings it may belong to, most likely first."""
+    """A comment in a SOPS file, without its leading `#` or `;`. SOPS binds an encrypted comment to the key path of the
+    enclosing mapping; `parent_paths` lists the candidates, most likely first.
+    """
 
     text: str
     start: int
@@ -48,10 +53,10 @@ class Comment:
 
 @dataclass(frozen=True)
 class SopsDocument:
-    """A parsed SOPS file.
+    """A SOPS file parsed into values and comments with their text offsets, so that they can be replaced in place.
 
-    `section_spans` are the text ranges of the `sops` section, `section_text` is its original text, and `section` has its values
-    under flattened keys.
+    `section_spans` are the text ranges of the `sops` metadata section, `section_text` is its original text, and `section` has
+    its values under flattened keys.
     """
 
     source: SourceText
@@ -81,10 +86,10 @@ class SopsDocument:
 
 @dataclass(frozen=True, slots=True)
 class FileFormat:
-    """The functions that parse and write one SOPS file format.
+    """The functions that parse and write SOPS files in one format: YAML, JSON, dotenv or INI.
 
-    `read` raises StackdError for invalid text. `plain` formats a decrypted value for a leaf, and `sealed` an encrypted one.
-    `section` formats the `sops` section, and `attach` appends it to a text that has none.
+    `read` raises StackdError for invalid text. `plain` formats a decrypted value for its place in the file, and `sealed` an
+    encrypted one. `section` formats the `sops` metadata section, and `attach` appends it to a text that has none.
     """
 
     name: str

@@ -41,15 +41,16 @@ _BINARY_KEY = "data"
 """The only key in the JSON file that SOPS uses to wrap binary or unstructured data."""
 
 MAX_SEPARATORS = 20_000
-"""Maximum number of commas and newlines in a SOPS file; each encrypted value has four.
+"""Maximum number of commas and newlines in a SOPS file, as a cheap limit on the number of values; each encrypted value has
+four.
 
-This bounds a manager's work on files that anyone with push access controls.
+This bounds a manager's work on files that anyone who can push to the git repository controls.
 """
 
 _EDIT_HINT = "run `stackd secret edit` to change an encrypted file"
 
 _MAC_ONLY_ENCRYPTED_SEED = hashlib.sha256(b"sops").digest()
-"""Initial input of the MAC when `mac_only_encrypted` is set."""
+"""The bytes that SOPS hashes first when it computes the MAC of a file with `mac_only_encrypted` set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,11 +78,13 @@ class EncryptedFile:
         self._is_binary = self._format is JSON and _format_from_name(name) is None and names == [(_BINARY_KEY,)]
 
     def data_key(self, identities: Sequence[str]) -> bytes | None:
-        """Return the file's data key, or None if none of the age `identities` can decrypt it."""
+        """Return the symmetric key that encrypts this SOPS file's values, or None if none of the age private keys in
+        `identities` can decrypt it.
+        """
         return age.decrypt(self.metadata.encrypted_keys, identities)
 
     def open(self, key: bytes) -> DecryptedFile:
-        """Decrypt the file with its data key.
+        """Decrypt the SOPS file with `key`, the symmetric data key of its values, and verify its MAC.
 
         Raises StackdError("secret.file.changed") if it was modified after encryption, or ("secret.file.unsupported").
         """
@@ -94,10 +97,11 @@ class EncryptedFile:
         return DecryptedFile(self._plaintext(decrypted).encode(errors="surrogateescape"), values)
 
     def with_content(self, key: bytes, content: bytes, now: str) -> bytes:
-        """Return the encrypted file with new plaintext `content`. Unchanged values keep their ciphertext.
+        """Encrypt `content` as a new version of this SOPS file, with the same data `key`. Unchanged values keep their
+        ciphertext, so a diff shows only real changes.
 
-        `now` is an RFC 3339 timestamp in whole seconds. Raises the errors of `open`, or StackdError("secret.file.damaged") if
-        `content` is not in the file's format.
+        `now` is an RFC 3339 timestamp in whole seconds. Raises StackdError with secret.file.changed if the existing file was
+        tampered with, .unsupported, or .damaged if `content` is not in the file's format.
         """
         if self.metadata.by_comments:
             message = "stackd cannot edit a SOPS file that selects its encrypted values by comments"
@@ -114,8 +118,8 @@ class EncryptedFile:
         return self._format.attach(body, modified.sub(lambda found: found[1] + now, section, count=1)).encode()
 
     def reencrypt_for(self, key: bytes, recipients: Sequence[str], now: str) -> bytes:
-        """Re-encrypt the file for exactly `recipients`. The data key is replaced, because removed recipients know the old
-        one.
+        """Re-encrypt the SOPS file so that exactly the age public keys in `recipients` can decrypt it. The data `key` that
+        encrypts its values is replaced, because removed recipients know the old one.
         """
         if self.metadata.other_key_types or self.metadata.by_comments:
             message = (
@@ -128,7 +132,9 @@ class EncryptedFile:
         return encrypt(self.open(key).content, self.name, recipients, now, self.metadata.rules)
 
     def _decrypt_parts(self, key: bytes) -> list[tuple[Leaf | Comment, Value | None]]:
-        """Decrypt every value and comment, verify the MAC, and return (part, plaintext) pairs."""
+        """Decrypt every value and comment of the SOPS file and verify the file's MAC. Return each value or comment paired with
+        its plaintext.
+        """
         cipher = ValueCipher(key)
         checksum = hashlib.sha512(_MAC_ONLY_ENCRYPTED_SEED if self.metadata.rules.mac_only_encrypted else b"")
         decrypted: list[tuple[Leaf | Comment, Value | None]] = []
@@ -160,9 +166,10 @@ class EncryptedFile:
             raise self._tampered_error(leaf, f'"{_dotted_path(leaf)}" was changed or moved since it was encrypted') from exc
 
     def _must_be_encrypted(self, leaf: Leaf) -> bool:
-        """Return True if the file's rules require this value to be encrypted.
+        """Return True if the SOPS file's settings, such as `encrypted_regex`, require this value to be encrypted.
 
-        If the rules cannot be evaluated, use the value's syntax instead. That is safe when the MAC covers all values.
+        If those settings cannot be evaluated (they select by comments, or the regex may be too slow), go by whether the value
+        has the `ENC[...]` form. That is safe when the MAC covers all values.
         """
         metadata = self.metadata
         if not metadata.by_comments and metadata.rules.is_safe(leaf.path):
@@ -234,7 +241,9 @@ def _encrypt_document(
     now: str,
     known: Mapping[tuple[str, str, bytes], str],
 ) -> tuple[str, str]:
-    """Return the document's text with its values encrypted, and the encrypted MAC. Ciphertexts in `known` are reused."""
+    """Return the text of a SOPS document with its values encrypted, and its encrypted MAC. `known` holds the previous version's
+    ciphertexts, which are reused for unchanged values.
+    """
     checksum = hashlib.sha512(_MAC_ONLY_ENCRYPTED_SEED if metadata.rules.mac_only_encrypted else b"")
     changes: list[tuple[int, int, str]] = []
     for part in document.parts:
@@ -308,7 +317,8 @@ def _ciphertext_cache_key(associated: str, part: Leaf | Comment, value: Value) -
 
 
 def _decrypt_comment(cipher: ValueCipher, comment: Comment) -> str | None:
-    """Decrypt a comment, or return None if it is not a valid encrypted comment. The MAC does not cover comments.
+    """Decrypt a comment in a SOPS file, or return None if it is not a valid encrypted comment. The file's MAC does not cover
+    comments.
 
     An encrypted value that was pasted into a comment is not decrypted, because it could contain several lines.
     """
@@ -325,7 +335,9 @@ def _decrypt_comment(cipher: ValueCipher, comment: Comment) -> str | None:
 
 
 def _value_bytes(value: Value) -> bytes:
-    """Return a decrypted value as the bytes that an application receives."""
+    """Return a decrypted SOPS value as the bytes that an application receives as its secret. Booleans become `true` or
+    `false`.
+    """
     return str(value).lower().encode() if isinstance(value, bool) else canonical_bytes(value)
 
 

@@ -21,7 +21,9 @@ _KEYWORDS: Mapping[str, Value | None] = {"true": True, "false": False, "null": N
 
 
 class _Reader:
-    """A single-pass JSON parser that records value offsets. Only keys inside the `sops` section include list indexes."""
+    """A single-pass JSON parser that records each value's key path and text offsets, so that SOPS values can be replaced in
+    place. List indexes are recorded only inside the `sops` metadata section.
+    """
 
     def __init__(self, source: SourceText) -> None:
         self._source = source
@@ -29,7 +31,9 @@ class _Reader:
         self.leaves: list[Leaf] = []
         self.section: dict[str, str] = {}
         self.section_span: tuple[int, int, int, int] | None = None
-        """Start and end offsets of the `sops` section, without and with the separators around it."""
+        """Start and end offsets of the `sops` metadata member in the JSON text, followed by the same two offsets extended over
+        the commas and whitespace around it.
+        """
 
     def read(self) -> SopsDocument:
         at = self._skip_whitespace(0)

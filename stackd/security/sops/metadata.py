@@ -18,9 +18,10 @@ RULE_NAMES = ("unencrypted_suffix", "encrypted_suffix", "unencrypted_regex", "en
 
 _SAFE_QUANTIFIERS = 2
 _SAFE_NAME = 1024
-"""Maximum key length to match against a file's regular expression, which anyone with push access controls.
+"""Maximum length of a key name that is matched against a SOPS file's regular expression, such as `encrypted_regex`. Anyone who
+can push to the git repository controls both.
 
-With at most two unbounded quantifiers, none on a group, matching a key of this length takes at most a million steps.
+With at most two unbounded quantifiers, none on a group, matching a name of this length takes at most a million steps.
 """
 
 _QUANTIFIER = re.compile(r"(?<!\\)(?:[*+]|\{\d*,\d*\})")
@@ -62,23 +63,27 @@ class EncryptionRules:
         return not (self.unencrypted_suffix and any(name.endswith(self.unencrypted_suffix) for name in path))
 
     def is_safe(self, path: Sequence[str]) -> bool:
-        """Return True if evaluating the rule for `path` is guaranteed to be fast, even for untrusted rules and keys."""
+        """Return True if matching the SOPS file's regular expression, if any, against the key names in `path` cannot cause
+        catastrophic backtracking. Both are untrusted.
+        """
         expression = self.encrypted_regex or self.unencrypted_regex
         quantifiers = len(_QUANTIFIER.findall(expression))
         is_flat = quantifiers <= _SAFE_QUANTIFIERS and not _NESTED.search(expression)
         return not expression or (is_flat and all(len(name) <= _SAFE_NAME for name in path))
 
     def to_section(self) -> dict[str, object]:
-        """Return the rules that are set, as entries for the `sops` section."""
+        """Return the settings that select which values are encrypted, such as `encrypted_regex`, as entries for a file's `sops`
+        metadata section. Unset ones are omitted.
+        """
         return {name: value for name in self.__slots__ if (value := getattr(self, name))}
 
 
 @dataclass(frozen=True, slots=True)
 class SopsMetadata:
-    """The parsed `sops` section of an encrypted file.
+    """The parsed `sops` metadata section of a SOPS-encrypted file.
 
-    `recipients` are age public keys, and `encrypted_keys` holds the data key encrypted for each. `by_comments` means that
-    comments select the encrypted values, which can then be recognized only by their syntax.
+    `recipients` are age public keys, and `encrypted_keys` holds the file's symmetric data key encrypted for each. `by_comments`
+    means that comments select which values are encrypted; stackd then recognizes those only by their `ENC[...]` form.
     """
 
     recipients: tuple[str, ...]
@@ -92,7 +97,9 @@ class SopsMetadata:
 
 
 def parse_metadata(section: Mapping[str, str], file: str) -> SopsMetadata:
-    """Parse a flattened `sops` section. Raises StackdError("secret.file.damaged") or ("secret.file.unsupported")."""
+    """Parse the `sops` metadata section of an encrypted file, given with flattened keys such as `age__list_0__map_enc`. Raises
+    StackdError("secret.file.damaged") or ("secret.file.unsupported").
+    """
     if not section:
         message = "the file has encrypted values but no `sops` section; it may be truncated or partially copied"
         raise _damaged_error(file, message)

@@ -21,9 +21,9 @@ _BY_COMMENTS = ("encrypted_comment_regex", "unencrypted_comment_regex")
 
 @dataclass(frozen=True, slots=True)
 class CreationRule:
-    """The age recipients and encryption rules to use for a file.
+    """The age public keys for which to encrypt a new SOPS file, and the settings that select which of its values are encrypted.
 
-    `is_policy` means that they come from `.sops.yaml`, so no other recipient may be added.
+    `is_policy` means that they come from the repository's `.sops.yaml`, so no other recipient may be added.
     """
 
     recipients: tuple[str, ...]

@@ -27,9 +27,10 @@ _TAGS = ("", "!", "tag:yaml.org,2002:str", "tag:yaml.org,2002:int", "tag:yaml.or
 
 @dataclass(slots=True)
 class _OpenCollection:
-    """A YAML mapping or list that is being parsed.
+    """A YAML mapping or list whose end the parser has not reached yet.
 
-    `name` is its flattened key prefix within the `sops` section, and `key` is the key whose value comes next.
+    `name` is its flattened key, such as `age__list_0`, which is used only inside the `sops` metadata section. `key` is the
+    mapping key whose value comes next.
     """
 
     is_mapping: bool
@@ -43,7 +44,9 @@ class _OpenCollection:
 
 @dataclass(frozen=True, slots=True)
 class _Token:
-    """The text span of a YAML key or value, with its mapping's path. Comments are assigned to an adjacent token's mapping."""
+    """The text offsets of a YAML key or value, with the key path of the mapping that contains it (`within`). It is used to work
+    out which mapping a nearby comment belongs to.
+    """
 
     start: int
     end: int
@@ -137,7 +140,9 @@ class _Reader:
         parent.key = event.text
 
     def _next_node_path(self, start: int) -> tuple[tuple[str, ...], str, bool]:
-        """Return the key path and flattened name of the next YAML node, and whether it is in flow style."""
+        """Advance to the next value of the current YAML mapping or list. Return its key path, the same path in SOPS's flattened
+        form (such as `age__list_0`), and whether it is inside a flow-style collection.
+        """
         parent = self._open[-1]
         if not parent.is_mapping:
             name = f"{parent.name}{LIST}{parent.items}"
