@@ -56,8 +56,7 @@ class NodeIdentity:
 class UserIdentity:
     """The user name, role and cluster ID in a user's TLS client certificate.
 
-    `generation` identifies the version of the user's account for which the certificate was issued, or is 0 if the certificate
-    doesn't name one.
+    `generation` distinguishes this user from earlier users of the same name. It is 0 if the certificate doesn't include one.
     """
 
     name: str
@@ -295,7 +294,7 @@ def identity_of(
     clusters: Sequence[str], units: Sequence[str], names: Sequence[str], generations: Sequence[str] = ()
 ) -> Identity:
     """Build a node or user identity from the fields of a certificate's subject: O (`clusters`), OU (`units`, the role), CN
-    (`names`) and the optional serialNumber (`generations`, the version of a user's account).
+    (`names`) and the optional serialNumber (`generations`, which distinguishes a user from earlier users of the same name).
 
     Raises StackdError("security.certificate.bad") unless there is exactly one O, OU and CN, and the OU is a stackd role.
     """

@@ -220,7 +220,7 @@ def test_transport_connects_when_only_one_side_knows_the_other(network: Network,
     assert [member.connections() for member in pair] == [1, 1]
 
 
-def test_transport_finds_moved_peers_at_the_fallback_addresses(network: Network) -> None:
+def test_raft_transport_finds_peers_that_changed_address_by_trying_other_known_addresses(network: Network) -> None:
     ports = {name: free_port() for name in "abc"}
     addresses = [f"127.0.0.1:{port}" for port in ports.values()]
     members = [network.member(name, port=port, fallback_addresses=addresses) for name, port in ports.items()]
@@ -253,7 +253,7 @@ def test_transport_keeps_one_connection_when_both_peers_dial_at_once(network: Ne
         network.members.clear()
 
 
-def test_set_peers_keeps_connections_to_unchanged_peers(network: Network) -> None:
+def test_updating_the_raft_peer_list_keeps_connections_to_unchanged_peers(network: Network) -> None:
     one, two = network.pair()
     three = network.member("c")
     network.exchange_addresses()
@@ -296,7 +296,7 @@ def test_transport_rejects_the_certificate_of_another_node(network: Network) -> 
     assert "its certificate is for node n" in dialled
 
 
-def test_transport_rejects_a_hello_that_does_not_match_the_certificate(network: Network) -> None:
+def test_raft_transport_rejects_a_peer_whose_claimed_node_id_differs_from_its_certificate(network: Network) -> None:
     dialling, dialled = rejection_errors(network, network.member("m", hello=Hello(node="q", cluster="cluster1")))
     assert "[raft.peer.wrong_node]" in dialling
     assert "claims to be node q" in dialled
@@ -373,7 +373,7 @@ HELLO = encode(Hello(node="a", cluster="cluster1"))
     ],
     ids=["huge", "larger than a hello", "not a hello"],
 )
-def test_transport_rejects_an_oversized_or_invalid_hello_frame(network: Network, greeting: bytes, why: str) -> None:
+def test_raft_transport_rejects_an_oversized_or_invalid_handshake_message(network: Network, greeting: bytes, why: str) -> None:
     member = network.member("b")
     member.peers.set_peers({"a": "127.0.0.1:9"})
     raw = RawTlsClient(network, member)
@@ -528,7 +528,7 @@ def test_certificate_rotation_keeps_existing_raft_connections(network: Network) 
     assert asked[-1] == 2
 
 
-def test_transport_poll_blocks_until_wake_or_timeout(network: Network) -> None:
+def test_polling_the_raft_transport_blocks_until_another_thread_wakes_it_or_it_times_out(network: Network) -> None:
     member = network.member("a")
     start = time.monotonic()
     assert member.peers.poll(0.05) == []
@@ -543,7 +543,7 @@ def test_transport_poll_blocks_until_wake_or_timeout(network: Network) -> None:
     member.peers.wake()
 
 
-def test_transport_idle_leaves_messages_for_the_next_poll_and_ends_on_wake(network: Network) -> None:
+def test_sleeping_raft_transport_leaves_incoming_messages_unread_until_it_is_woken_and_polled(network: Network) -> None:
     one, two = network.pair()
     two.peers.send("a", b"later")
     start = time.monotonic()
@@ -558,7 +558,7 @@ def test_transport_idle_leaves_messages_for_the_next_poll_and_ends_on_wake(netwo
     timer.join()
 
 
-def test_transport_does_not_idle_during_a_handshake_or_while_a_peer_is_disconnected(network: Network) -> None:
+def test_raft_transport_refuses_to_sleep_during_a_handshake_or_while_a_peer_is_disconnected(network: Network) -> None:
     one, two = network.pair()
     assert one.peers.idle(0.0)
     bad_peer = socket.create_connection(("127.0.0.1", int(one.address.rpartition(":")[2])))

@@ -47,13 +47,13 @@ PLAIN = Part(name="plain")
 RED = Part(name="red", colour="red")
 
 
-def test_record_without_newer_fields_requires_feature_level_1():
+def test_record_that_sets_no_newer_field_is_readable_at_the_first_data_format_version():
     whole = Whole(first=PLAIN, others=(PLAIN,), size=7)
     assert required_level(whole) == LevelRequirement(1)
     assert downgrade(whole, 1) is whole
 
 
-def test_required_level_finds_newer_fields_in_nested_records():
+def test_newer_field_in_a_nested_record_raises_the_data_format_version_needed_to_read_it():
     assert required_level(Whole(first=RED)) == LevelRequirement(2, "colour")
     assert required_level(Whole(first=PLAIN, others=(PLAIN, RED))) == LevelRequirement(2, "colour")
     assert required_level(Whole(first=PLAIN, spare=RED)) == LevelRequirement(2, "colour")
@@ -63,7 +63,7 @@ def test_required_level_finds_newer_fields_in_nested_records():
     assert required_level(Keeper(kept=Novelty())) == LevelRequirement(3)
 
 
-def test_downgrade_resets_fields_above_the_target_feature_level():
+def test_downgrading_a_record_resets_fields_newer_than_the_target_data_format_version():
     whole = Whole(first=RED, others=(PLAIN, RED), spare=RED, named=(("a", RED),), size=7, weight=9)
     bare = Part(name="red")
     assert downgrade(whole, 1) == Whole(first=bare, others=(PLAIN, bare), spare=bare, named=(("a", bare),), size=7)
@@ -71,7 +71,7 @@ def test_downgrade_resets_fields_above_the_target_feature_level():
     assert downgrade(whole, 3) is whole
 
 
-def test_newer_enum_member_raises_the_required_feature_level_and_is_not_reset_by_downgrade():
+def test_newer_enum_member_requires_a_newer_data_format_and_is_kept_when_downgrading_the_record():
     spiky = Shaped(shapes=(Shape.ROUND, Shape.SPIKY))
     assert required_level(spiky) == LevelRequirement(3, "spiky")
     assert required_level(Shaped(shapes=(Shape.ROUND,))) == LevelRequirement(1)

@@ -30,7 +30,7 @@ def unpacked(tmp_path: Path, files: tuple[PackedFile, ...]) -> Path:
     return tmp_path / "here" / ROOT
 
 
-def test_content_archive_round_trips_a_directory(tmp_path: Path) -> None:
+def test_directory_packed_into_a_tar_archive_unpacks_to_the_same_files(tmp_path: Path) -> None:
     root = unpacked(tmp_path, SITE)
     assert (root / "css/site.css").read_bytes() == b"a {}"
     assert (root / "current/site.css").read_bytes() == b"a {}"
@@ -43,11 +43,11 @@ def test_content_archive_round_trips_a_directory(tmp_path: Path) -> None:
     assert root.stat().st_mode & 0o777 == 0o755
 
 
-def test_content_archive_round_trips_a_single_file(tmp_path: Path) -> None:
+def test_single_file_packed_into_a_tar_archive_unpacks_unchanged(tmp_path: Path) -> None:
     assert unpacked(tmp_path, (PackedFile("", b"user nginx;"),)).read_bytes() == b"user nginx;"
 
 
-def test_content_archive_digest_is_stable_across_releases(tmp_path: Path) -> None:
+def test_tar_archive_of_the_same_files_has_the_same_digest_across_releases(tmp_path: Path) -> None:
     """Check the digest against a fixed value. A change would redeploy every service that mounts files from git."""
     digest = ContentStore(tmp_path).add(lambda file: pack(SITE, file)).digest
     assert digest == "95b4df5c83ab677c3b8383538cb56a262fc4a639cbe22265a98152c1a1ae7239"

@@ -41,7 +41,7 @@ def test_content_fetcher_resumes_an_interrupted_download(tmp_path: Path) -> None
     assert source.requested_offsets == [0, 60]
 
 
-def test_content_fetcher_skips_bytes_stored_by_a_concurrent_upload(tmp_path: Path) -> None:
+def test_file_download_skips_bytes_already_stored_by_a_concurrent_upload_of_the_same_file(tmp_path: Path) -> None:
     store, source = ContentStore(tmp_path), FlakySource(breaks_after=9)
 
     async def fetch(digest: str, offset: int) -> AsyncGenerator[ContentChunk]:

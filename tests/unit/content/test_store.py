@@ -33,7 +33,7 @@ def test_content_store_add_leaves_no_file_when_the_writer_fails(tmp_path: Path) 
     assert not list(tmp_path.iterdir())
 
 
-def test_content_store_exposes_appended_content_only_when_it_is_complete(tmp_path: Path) -> None:
+def test_file_received_in_chunks_appears_in_the_content_addressed_store_only_when_complete(tmp_path: Path) -> None:
     store = ContentStore(tmp_path)
     assert store.append(NAME, 0, DATA[:20], 50) == 20
     with pytest.raises(NotFound):
@@ -44,7 +44,7 @@ def test_content_store_exposes_appended_content_only_when_it_is_complete(tmp_pat
     assert store.append(NAME, 0, DATA[:20], 50) == 50  # a second sender is told that it is complete
 
 
-def test_content_store_append_ignores_a_wrong_offset_and_returns_the_resume_offset(tmp_path: Path) -> None:
+def test_upload_chunk_at_a_wrong_offset_is_ignored_and_the_offset_to_resume_from_is_returned(tmp_path: Path) -> None:
     store = ContentStore(tmp_path)
     assert store.append(NAME, 30, DATA[30:], 50) == 0
     assert store.append(NAME, 0, DATA[:20], 50) == 20
@@ -76,7 +76,7 @@ def test_content_store_rejects_names_that_are_not_sha256_digests(tmp_path: Path)
         assert caught.value.code == "content.name"
 
 
-def test_content_store_sweep_removes_only_unneeded_and_unused_files(tmp_path: Path) -> None:
+def test_file_store_garbage_collection_removes_only_unreferenced_files_not_used_recently(tmp_path: Path) -> None:
     store = ContentStore(tmp_path)
     needed, old, asked = (store.add(lambda file, text=text: file.write(text)).digest for text in (b"a", b"b", b"c"))
     store.append(NAME, 0, DATA[:20], 50)

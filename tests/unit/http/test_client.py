@@ -36,7 +36,7 @@ def test_fetch_sends_http_1_0_and_returns_the_status_and_body(tmp_path: Path, is
     asyncio.run(main())
 
 
-def test_read_head_keeps_the_first_bytes_of_an_upgraded_stream() -> None:
+def test_http_client_keeps_stream_bytes_that_arrive_with_the_headers_of_an_upgrade_response() -> None:
     async def main() -> None:
         async with canned_server(b"HTTP/1.1 101 UPGRADED\r\nUpgrade: tcp\r\n\r\nfirst") as (address, sent):
             reader, writer = await send_request(address, "POST", "/attach", headers=UPGRADE)

@@ -120,7 +120,7 @@ class ConsensusContract:
 
         self.run(scenario)
 
-    def test_read_barrier_covers_every_acknowledged_write(self) -> None:
+    def test_linearizable_read_index_covers_every_acknowledged_raft_write(self) -> None:
         async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 index = await member.propose(b"a", term)
@@ -181,7 +181,7 @@ class ConsensusContract:
 
         self.run(scenario)
 
-    def test_closing_a_member_ends_its_iterators_and_rejects_proposals(self) -> None:
+    def test_closing_a_raft_member_ends_its_commit_and_leadership_streams_and_rejects_proposals(self) -> None:
         async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 roles, entries = member.leadership(), member.committed()

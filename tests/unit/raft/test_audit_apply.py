@@ -59,7 +59,7 @@ def test_only_stock_pysyncobj_leaves_proposals_pending_when_the_leader_steps_dow
 
 
 @both
-def test_only_stock_pysyncobj_applies_entries_twice_after_an_unknown_version(
+def test_only_stock_pysyncobj_applies_entries_twice_after_an_entry_sets_an_unknown_code_version(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """stackd raises the feature level only when every member supports it; see `test_node_members.py`."""

@@ -93,7 +93,9 @@ def test_failed_backup_write_leaves_no_file(tmp_path: Path) -> None:
     assert refused.value.code == "raft.backup.not_written"
 
 
-def test_restore_creates_a_single_member_cluster_with_a_new_node_id_and_epoch(backup: Path, tmp_path: Path) -> None:
+def test_restoring_a_backup_creates_a_one_member_cluster_with_a_new_node_id_and_recovery_epoch(
+    backup: Path, tmp_path: Path
+) -> None:
     identity = restored(backup, tmp_path / "raft")
     assert identity == RaftIdentity("cluster1", "member9")
     history = read_history(open_directory(tmp_path / "raft", SEALER, US).disk, SEALER, identity, THREE)
@@ -223,7 +225,7 @@ def test_quorum_recovery_keeps_the_log_and_makes_this_node_the_only_member(tmp_p
     assert asyncio.run(state_of(path)) == (b"state: a b", [b"c"])
 
 
-def test_quorum_recovery_increments_the_epoch_and_keeps_the_address_by_default(tmp_path: Path) -> None:
+def test_recovery_from_quorum_loss_increments_the_recovery_count_and_keeps_the_address_by_default(tmp_path: Path) -> None:
     path = a_used_directory(tmp_path / "raft")
     assert recover(path, SEALER, THREE).addresses == {"member1": "a:1"}
     assert recover(path, SEALER, THREE) == Membership(epoch=6, voters=(("member1", "a:1"),), feature_level=2, index=6)

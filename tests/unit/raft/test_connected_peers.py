@@ -27,7 +27,7 @@ def goes_to_level_2() -> Received:
     return Received("a", encode_message(message))
 
 
-def test_raft_node_ignores_an_outdated_peer_when_the_feature_level_rises() -> None:
+def test_raft_node_ignores_a_peer_too_old_for_the_clusters_new_data_format_version() -> None:
     host = a_follower(feature_level=2)
     host.events.append(goes_to_level_2())
     host.tick()
@@ -35,7 +35,7 @@ def test_raft_node_ignores_an_outdated_peer_when_the_feature_level_rises() -> No
     assert host.node.connected == {"a"}
 
 
-def test_outdated_raft_node_stops_without_storing_the_higher_feature_level() -> None:
+def test_outdated_raft_node_stops_without_storing_the_switch_to_a_data_format_it_cannot_read() -> None:
     host = a_follower(feature_level=1)
     host.events.append(goes_to_level_2())
     host.tick()

@@ -24,7 +24,7 @@ def code_of_opening(path: Path) -> str:
     return refused.value.code
 
 
-def test_new_raft_directory_has_an_empty_log_and_keeps_its_identity(tmp_path: Path) -> None:
+def test_new_raft_directory_has_an_empty_log_and_keeps_its_cluster_and_node_id(tmp_path: Path) -> None:
     path = tmp_path / "raft"
     assert not is_created(path)
     assert open_directory(path, SEALER, US).identity == US
@@ -43,7 +43,7 @@ def test_interrupted_raft_directory_creation_is_restarted(tmp_path: Path) -> Non
     assert os.listdir(tmp_path) == ["raft"]
 
 
-def test_raft_directory_without_an_identity_file_is_rejected(tmp_path: Path) -> None:
+def test_raft_directory_without_the_file_naming_its_cluster_and_node_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "raft"
     open_directory(path, SEALER, US)
     (path / "identity.json").unlink()

@@ -143,7 +143,7 @@ def test_consensus_model_stale_leader_proposal_does_not_block_the_new_leader() -
     run(scenario())
 
 
-def test_consensus_model_read_barrier_waits_while_the_leader_is_partitioned() -> None:
+def test_simulated_raft_cluster_delays_a_linearizable_read_while_the_leader_is_partitioned() -> None:
     async def scenario() -> None:
         ensemble, members = await three()
         ensemble.partition("m1")
@@ -213,7 +213,7 @@ def test_consensus_model_member_restarts_from_its_disk_and_catches_up() -> None:
     run(scenario())
 
 
-def test_consensus_model_commits_a_proposal_when_its_timer_fires_early() -> None:
+def test_simulated_raft_cluster_commits_a_proposal_even_if_the_commit_delay_timer_fires_early() -> None:
     async def scenario() -> None:
         ensemble = an_ensemble(1)
         member = ensemble.member("m1")

@@ -55,7 +55,7 @@ def test_journal_restores_entries_term_and_vote_after_a_restart() -> None:
     assert (again.getCurrentTerm(), again.getVotedForNodeId()) == (5, "member2")
 
 
-def test_journal_roll_back_undoes_a_failed_write() -> None:
+def test_rolling_back_the_in_memory_raft_log_undoes_changes_that_failed_to_reach_the_disk() -> None:
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 3)
     before = entries_of(journal)
@@ -93,7 +93,7 @@ def test_journal_refuses_to_truncate_committed_entries() -> None:
     assert refused.value.code == "raft.log.contradicted"
 
 
-def test_journal_membership_comes_from_the_last_membership_entry() -> None:
+def test_raft_membership_comes_from_the_last_membership_entry_in_the_log() -> None:
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 1)
     journal.add(a_change(2, "member2"), 2, 1, Kind.MEMBERS)
@@ -131,7 +131,7 @@ def test_journal_compaction_keeps_the_configured_number_of_entries_in_memory() -
     assert journal.last == EntryPosition(20, 1)
 
 
-def test_journal_batch_is_limited_in_bytes_and_contains_only_written_entries() -> None:
+def test_raft_replication_batch_is_limited_in_bytes_and_has_only_entries_written_to_the_wal() -> None:
     journal = a_journal(a_disk_with_a_log(), 0)
     for index in range(1, 6):
         journal.add(b"x" * 100, index, 1)
@@ -149,7 +149,7 @@ def test_search_for_the_first_raft_entry_of_a_term_never_returns_a_committed_ind
     assert journal.first_of_term(6) == 5
 
 
-def test_journal_roll_back_does_not_mark_restored_entries_as_committed() -> None:
+def test_undoing_a_failed_raft_log_truncation_does_not_mark_the_restored_entries_as_committed() -> None:
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 3)
     journal.deleteEntriesFrom(3)
@@ -163,7 +163,7 @@ def test_journal_roll_back_does_not_mark_restored_entries_as_committed() -> None
     assert journal.getRaftCommitIndex() == 2
 
 
-def test_journal_compaction_does_not_mark_pending_entries_as_written() -> None:
+def test_raft_log_compaction_does_not_mark_entries_still_only_in_memory_as_written_to_disk() -> None:
     journal = a_journal(a_disk_with_a_log(), 5)
     journal.add(b"unwritten", 6, 1)
     journal.compact(EntryPosition(4, 1), kept_entries=0)

@@ -47,7 +47,7 @@ def test_wal_replaces_a_temporary_segment_left_by_a_crash(tmp_path: Path) -> Non
     assert disk.names() == ["identity.json", "log-0000000000000001", "log-0000000000000002"]
 
 
-def test_old_log_key_is_not_needed_once_compaction_deletes_its_files(tmp_path: Path) -> None:
+def test_old_raft_encryption_key_is_not_needed_once_compaction_deletes_the_files_it_encrypted(tmp_path: Path) -> None:
     old, both, new = LogKeys(KEYS[:1]), LogKeys(KEYS[:2]), LogKeys(KEYS[1:2])
     disk = open_directory(tmp_path / "raft", old, US).disk
     log = open_log(disk, old)

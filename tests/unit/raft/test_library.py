@@ -35,7 +35,7 @@ def test_pysyncobj_source_matches_the_reviewed_digests(name: str) -> None:
     assert found == READ_FOR_THE_OVERRIDES[name], f"{name} has changed: review it and every override"
 
 
-def test_every_private_override_exists_in_pysyncobj() -> None:
+def test_every_private_pysyncobj_method_that_stackd_overrides_exists_in_the_library() -> None:
     private = [name for name in vars(HardenedSyncObj) if name.startswith(("_SyncObj__", "_onTick", "_check"))]
     callables = [name for name in private if callable(getattr(HardenedSyncObj, name))]
     assert callables

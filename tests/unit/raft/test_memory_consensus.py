@@ -43,7 +43,7 @@ def test_memory_consensus_reports_losing_and_regaining_leadership() -> None:
     asyncio.run(scenario())
 
 
-def test_memory_consensus_crash_drops_pending_proposals_with_outcome_unknown() -> None:
+def test_crash_of_the_in_memory_raft_fake_fails_pending_proposals_with_an_unknown_outcome() -> None:
     async def scenario() -> None:
         log = MemoryLog()
         member = MemoryConsensus(log, delay_seconds=0.01)

@@ -79,7 +79,7 @@ def test_memory_disk_data_that_survived_one_crash_survives_the_next() -> None:
     assert found_after_power_cuts(after) == {("file", b"sab")}
 
 
-def test_memory_disk_crash_copy_is_independent_of_the_original() -> None:
+def test_simulated_disk_copied_at_a_crash_is_independent_of_the_original_disk() -> None:
     disk = a_disk_with(b"s")
     disk.open_for_append("file").write(b"ab")
     disk.after_kill().open_for_append("file").write(b"more")

@@ -180,7 +180,7 @@ def test_linearizable_read_waits_for_a_majority_to_confirm_leadership() -> None:
     assert ticket.index == 2
 
 
-def test_reads_in_one_tick_share_a_read_index_round() -> None:
+def test_linearizable_reads_that_arrive_together_share_one_round_of_raft_heartbeats() -> None:
     nodes = Nodes("abc")
     leader = nodes.wait_for_leader()
     nodes.run(0.3)
@@ -191,7 +191,7 @@ def test_reads_in_one_tick_share_a_read_index_round() -> None:
     assert leader.node._replication.round == before + 1
 
 
-def test_leader_is_idle_only_while_no_request_is_pending() -> None:
+def test_raft_leader_may_sleep_until_the_next_heartbeat_only_while_no_request_is_pending() -> None:
     nodes = Nodes("abc")
     leader = nodes.wait_for_leader()
     nodes.run(0.3)
@@ -205,7 +205,7 @@ def test_leader_is_idle_only_while_no_request_is_pending() -> None:
         nodes.run(0.3)
 
 
-def test_leader_is_idle_with_a_disconnected_follower_but_not_a_lagging_one() -> None:
+def test_raft_leader_may_sleep_between_heartbeats_with_a_disconnected_follower_not_a_lagging_one() -> None:
     nodes = Nodes("abc")
     leader, away = nodes.wait_for_leader(), nodes.followers()[0]
     nodes.isolate(away.name)
@@ -256,7 +256,7 @@ def test_message_from_an_older_term_gets_a_stale_term_response() -> None:
     assert StaleTerm(epoch=0, term=1) in map(decode_message, leader.sent)
 
 
-def test_raft_node_ignores_messages_from_another_quorum_recovery_epoch() -> None:
+def test_raft_node_ignores_messages_from_the_other_side_of_a_forced_recovery_from_quorum_loss() -> None:
     nodes = Nodes("abc")
     leader = nodes.wait_for_leader()
     nodes.run(0.2)

@@ -211,7 +211,7 @@ def test_leadership_transfer_to_the_leader_or_an_unknown_member_is_rejected(targ
     assert leader.node.leads
 
 
-def test_feature_level_rises_once_every_member_supports_it() -> None:
+def test_cluster_data_format_version_rises_once_every_raft_member_supports_the_newer_one() -> None:
     nodes = Nodes("ab", feature_level=2)
     old = nodes.host("c", membership_of("abc"), feature_level=1)
     for host in (nodes["a"], nodes["b"]):
@@ -225,7 +225,7 @@ def test_feature_level_rises_once_every_member_supports_it() -> None:
     nodes.run_until(lambda: all(host.node.membership.feature_level == 2 for host in nodes.hosts.values()))
 
 
-def test_member_below_the_cluster_feature_level_cannot_start_or_join() -> None:
+def test_raft_member_too_old_for_the_clusters_data_format_cannot_start_or_join() -> None:
     nodes = Nodes("abc", feature_level=2)
     nodes.write(b"1")
     nodes.run_until(lambda: all(host.node.membership.feature_level == 2 for host in nodes.hosts.values()))

@@ -150,7 +150,7 @@ def test_follower_ignores_an_out_of_order_chunk_and_requests_the_expected_one() 
     assert [answer.next_number for answer in responses if isinstance(answer, InstallSnapshotResponse)] == [1, 1, 2]
 
 
-def test_follower_requests_chunk_zero_of_an_unknown_snapshot() -> None:
+def test_follower_that_missed_the_start_of_a_snapshot_transfer_requests_the_first_chunk() -> None:
     _, follower = replicated_cluster()
     assert responses_to(follower, a_chunk(follower, number=5))[0] == InstallSnapshotResponse(
         epoch=0, term=1, index=50, next_number=0, round=7

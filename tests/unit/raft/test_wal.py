@@ -140,7 +140,7 @@ def test_wal_remembers_entry_terms_after_their_segment_is_deleted() -> None:
     assert [state.term_of(index) for index in (3, 4)] == [3, 3]
 
 
-def test_wal_snapshot_record_beyond_the_last_entry_replaces_the_log() -> None:
+def test_recording_a_snapshot_newer_than_the_last_wal_entry_discards_all_entries() -> None:
     disk = a_disk_with_batches([an_entry(1), an_entry(2)], [FileRecord(Kind.SNAPSHOT, 50, term=3)], [an_entry(51, term=3)])
     recovered = read(disk)
     assert entries_of([an_entry(51, term=3)]) == recovered.entries
@@ -312,7 +312,7 @@ def test_wal_rejects_each_invalid_header_with_a_specific_error_code(start: int, 
     assert read_error(disk).code == code
 
 
-def test_wal_rejects_a_file_with_a_higher_feature_level(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wal_rejects_a_file_whose_header_requires_a_newer_stackd(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("stackd.raft.frame.FILE_LEVEL", 2)
     disk = a_disk_with_a_log()
     monkeypatch.undo()

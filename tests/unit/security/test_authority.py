@@ -44,7 +44,9 @@ def test_issued_certificate_has_the_assigned_identity_validity_and_issuer(
     assert presented.issuer_key == authority.root.public_key_id
 
 
-def test_only_manager_certificates_include_the_ca_server_name(authority: CertificateAuthority, key: NodeKey) -> None:
+def test_only_manager_certificates_are_valid_for_the_tls_server_name_of_the_cluster_ca(
+    authority: CertificateAuthority, key: NodeKey
+) -> None:
     names = {}
     for identity in (WORKER, MANAGER):
         leaf = x509.load_pem_x509_certificate(authority.issue(key.request(), identity, NOW))

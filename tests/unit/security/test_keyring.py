@@ -53,7 +53,7 @@ def test_new_key_file_reopens_with_the_same_keys_and_has_mode_0600(path: Path) -
     assert os.listdir(path.parent) == ["key"]
 
 
-def test_joining_node_gets_the_cluster_key_and_its_own_log_key(tmp_path: Path) -> None:
+def test_joining_node_gets_the_shared_key_for_secrets_and_its_own_key_for_the_raft_log(tmp_path: Path) -> None:
     first = NodeKeys.create(tmp_path / "first")
     joined = NodeKeys.create(tmp_path / "joined", first.cluster)
     assert joined.cluster.key_id == first.cluster.key_id
@@ -131,7 +131,7 @@ def test_version_1_key_file_is_upgraded_with_the_same_keys(path: Path) -> None:
     assert os.listdir(path.parent) == ["key"]
 
 
-def test_key_file_with_several_log_keys_encrypts_with_the_newest_and_decrypts_with_all(path: Path) -> None:
+def test_node_with_several_raft_log_keys_encrypts_with_the_newest_and_decrypts_with_all(path: Path) -> None:
     old, new = b"o" * 32, b"n" * 32
     before, fresh = AesGcmSealer(old), AesGcmSealer(new).key_id
     sealed = before.seal(b"old", b"")
@@ -206,7 +206,7 @@ def test_several_nodes_can_share_an_unlock_key(tmp_path: Path) -> None:
     assert NodeKeys.open(tmp_path / "two", unlock_key).autolock
 
 
-def test_key_file_copy_opens_with_the_same_keys_and_lock_state(path: Path) -> None:
+def test_copy_of_a_key_file_opens_with_the_same_keys_and_autolock_setting(path: Path) -> None:
     keys = NodeKeys.create(path)
     copy = NodeKeys.parse(keys.copy(), path.with_name("restored"))
     assert copy.cluster.key_id == keys.cluster.key_id

@@ -23,7 +23,9 @@ def test_encrypted_data_decrypts_to_the_original() -> None:
     [(OTHER.sealer(Purpose.LOG), b"place"), (KEY.sealer(Purpose.BLOB), b"place"), (KEY.sealer(Purpose.LOG), b"elsewhere")],
     ids=["another key", "another purpose", "another place"],
 )
-def test_decryption_fails_with_another_key_purpose_or_associated_data(opener: object, place: bytes) -> None:
+def test_decryption_fails_with_another_key_a_subkey_for_another_use_or_other_associated_data(
+    opener: object, place: bytes
+) -> None:
     sealed = KEY.sealer(Purpose.LOG).seal(b"data", b"place")
     with pytest.raises(StackdError) as refused:
         opener.open(sealed, place)  # type: ignore[attr-defined]
@@ -53,7 +55,7 @@ def test_secret_digest_depends_only_on_the_content_and_the_key() -> None:
     assert len(name) == 32
 
 
-def test_encrypted_blob_decrypts_only_with_its_own_digest() -> None:
+def test_encrypted_secret_decrypts_only_with_its_own_digest_as_associated_data() -> None:
     sealed = KEY.seal_blob(b"hunter2", BlobDigest("a" * 32))
     assert KEY.open_blob(sealed, BlobDigest("a" * 32)) == b"hunter2"
     with pytest.raises(StackdError):

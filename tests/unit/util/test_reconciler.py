@@ -13,7 +13,7 @@ from stackd.util.reconciler import ReconcilerThread
 TIMEOUT_SECONDS = 10.0
 
 
-def test_reconciler_barrier_completes_after_earlier_updates_are_applied_in_order() -> None:
+def test_waiting_for_the_reconciler_thread_ends_after_earlier_updates_are_applied_in_order() -> None:
     applied: list[int] = []
     thread: ReconcilerThread[int] = ReconcilerThread("test", lambda _: applied.extend(thread.drain()), lambda: None)
     with closing(thread):
@@ -25,7 +25,7 @@ def test_reconciler_barrier_completes_after_earlier_updates_are_applied_in_order
             assert applied == list(range(number + 1))
 
 
-def test_reconciler_completes_other_barriers_when_one_is_cancelled() -> None:
+def test_cancelling_one_wait_for_the_reconciler_thread_does_not_affect_other_waiters() -> None:
     with closing(ReconcilerThread[int]("test", lambda _: None, lambda: None)) as thread:
         first, second, third = thread.barrier(), thread.barrier(), thread.barrier()
         second.cancel()
@@ -44,7 +44,7 @@ def test_reconciler_distinguishes_timed_passes_from_requested_ones() -> None:
         assert passes.get(timeout=TIMEOUT_SECONDS) is True
 
 
-def test_waiting_for_reconciled_updates_does_not_wait_for_the_idle_callback() -> None:
+def test_waiting_for_updates_to_be_reconciled_does_not_wait_for_housekeeping_between_passes() -> None:
     reconciled, resume = threading.Event(), threading.Event()
 
     def idle() -> None:
