@@ -41,7 +41,9 @@ _FILE_TOO_LARGE = os.strerror(errno.EFBIG)
 
 
 class GitCommand:
-    """Runs git commands for one remote, using the dedicated directory `home` as $HOME."""
+    """Runs git commands against one remote repository. git gets the dedicated directory `home` as $HOME, so that it ignores the
+    user's own git configuration.
+    """
 
     def __init__(self, home: Path, remote: Remote, credentials: Credentials, *, timeout_seconds: float) -> None:
         self._home = home
@@ -190,7 +192,8 @@ def _environment(home: Path, environ: Mapping[str, str]) -> dict[str, str]:
 
 
 def _configuration(remote: Remote) -> str:
-    """Return the content of `.gitconfig`.
+    """Return the text of the private `.gitconfig` that git runs with. It disables hooks and every protocol except that of
+    `remote`.
 
     A file is used instead of `-c` options because the server side of a local fetch is also git and must see the settings. fsync
     is off: anything damaged by a power failure is fetched again.

@@ -35,10 +35,10 @@ DEFAULT_TOKEN_USER = "git"
 
 
 class Credentials(Record):
-    """The credentials of a git source. Unset fields are "". The repr never shows the values.
+    """The credentials for a git repository that stacks are deployed from. Unset fields are "". The repr never shows the values.
 
-    `user` is the user name for `token`. `hook` is the secret that the git host signs webhooks with; it grants no access and is
-    never sent.
+    `user` is the user name for `token`, and `authority` is a CA certificate. `hook` is the secret that the git host signs
+    webhooks with; it grants no access and is never sent.
     """
 
     ssh_key: str = ""
@@ -123,7 +123,9 @@ def _credentials_error(message: str, hint: str) -> StackdError:
 
 
 class CredentialFiles:
-    """In-memory credential files and git settings for one remote, valid until `close` is called."""
+    """Hands a repository's ssh key, token or CA certificate to git without writing it to disk. Holds the in-memory files
+    (memfds) and the git and ssh settings that point to them, until `close` is called.
+    """
 
     def __init__(self, credentials: Credentials, remote: Remote) -> None:
         self._files: list[int] = []

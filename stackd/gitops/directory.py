@@ -22,8 +22,8 @@ from stackd.spec.files import MAX_FILE_BYTES
 from stackd.spec.load import MAX_BYTES
 
 RECENT_CHANGE_NS = 100_000_000
-"""Files modified more recently than this (0.1 s) are read again at the next poll. A second change within one tick of the file
-system's clock (up to 10 ms) would not show in the timestamps.
+"""A stack file, or a file that it references, is not cached if it was modified more recently than this (0.1 s). A second change
+within one tick of the file system's clock (up to 10 ms) would not show in the timestamps.
 """
 
 MAX_ENTRIES = 200_000
@@ -33,7 +33,8 @@ a whole home directory.
 
 
 class DirectoryFiles:
-    """Reads files relative to the directory `base`, which is relative to `root` ("" is the root).
+    """Reads a stack file and the files that it references from a local directory. Paths are relative to the subdirectory `base`
+    of `root` ("" is `root` itself), and references must stay inside one of the two.
 
     With `confined=False`, paths may point anywhere. That is for files that a user applies from their own machine.
     """
@@ -100,7 +101,7 @@ class DirectoryTree:
         return DirectoryFiles(self._root, folder, confined=self._confined)
 
     def paths(self) -> list[str]:
-        """Return the paths of candidate stack files, relative to the root.
+        """Scan the directory tree for YAML files that may be stack files, and return their paths relative to its root.
 
         Raises StackdError `source.unreadable` if any directory cannot be listed, so that unreadable stacks are not mistaken for
         deleted ones.

@@ -1,4 +1,4 @@
-"""A directory source, polled on file system events and also at a fixed interval.
+"""Watches a local directory that stacks are deployed from. It is read after file system events and also at a fixed interval.
 
 This is the only module that uses watchdog. Events are only hints: after any event the directory is read again and compared, so
 a lost, duplicated or misread event can delay a sync but never make it wrong. Symlink targets and referenced files outside the
@@ -71,10 +71,11 @@ Folders = dict[str, frozenset[str] | None]
 
 
 class DirectorySource:
-    """Implements `runner.SnapshotProvider` for a directory. Call `close` when done, to stop the watcher threads.
+    """Reads the stack files in a local directory for the GitOps sync loop, and tells the loop when they may have changed. Call
+    `close` when done, to stop the watcher threads.
 
-    `environment` supplies variables for interpolation. `key` makes the displayed content digest unguessable. `exclude` lists
-    subdirectories that are not part of the source.
+    `environment` supplies the values for `${VAR}`. `key` keys the hash of the files that users see as the version, so that it
+    cannot be used to guess secrets. `exclude` lists subdirectories to skip.
     """
 
     def __init__(
@@ -126,9 +127,11 @@ class DirectorySource:
         await asyncio.to_thread(self._watch.close)
 
     def _read(self) -> SourceSnapshot:
-        """Update the watches, then read the directory, so that a change in between triggers an event.
+        """Load the stacks in the watched directory. The inotify watches are updated first, so that a change during the read
+        triggers an event.
 
-        If reading finds new paths to watch, those were read before they were watched, so another poll is scheduled.
+        If reading finds new paths to watch, such as symlink targets, those were read before they were watched, so another read
+        is scheduled.
         """
         self._watch.update(self._outside)
         reading = self._reader.read(self._tree, self._root.name)
@@ -183,7 +186,9 @@ class _ActiveWatch:
 
 
 class _DirectoryWatcher:
-    """Maintains the set of watched directories. Only one reader thread may use it at a time."""
+    """Maintains the inotify watches on a directory of stack files and on the outside directories that it links or refers to.
+    Only one reader thread may use it at a time.
+    """
 
     def __init__(self, root: Path, exclude: tuple[Path, ...], changed: Callable[[], None]) -> None:
         self._root = os.fspath(root)
@@ -199,10 +204,10 @@ class _DirectoryWatcher:
         self._observer.start()
 
     def update(self, outside: Folders) -> bool:
-        """Update the watches to match the current symlink targets, and return True if a new directory is watched.
+        """Bring the file system watches up to date, and return True if a new directory is watched.
 
-        Watches the root recursively, the root's entry in its parent, and the `outside` directories non-recursively. All other
-        watches are removed.
+        Watches the directory of stack files recursively, its name in its parent directory (to notice a replacement), and the
+        `outside` directories, which hold symlink targets and referenced files, non-recursively. All other watches are removed.
         """
         with self._lock:
             if self._closed:

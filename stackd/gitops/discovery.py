@@ -1,7 +1,8 @@
-"""Finds the stack files among a source's paths and derives their stack names. Does no I/O.
+"""Finds the stack files among the paths of a git commit or local directory, and derives their stack names. Does no I/O.
 
 The rules (see docs/sources.md):
-- Every `*.yaml` or `*.yml` file directly in the source's root is a stack, named after the file.
+
+- Every `*.yaml` or `*.yml` file directly in the top directory is a stack, named after the file.
 - `stack.yaml`, `compose.yaml` and `docker-compose.yaml` (or `.yml`) are stacks at any depth, named after their directory.
 - Hidden files and directories are skipped. A top-level `name:` in the file overrides the derived name.
 - A SOPS-encrypted secrets file is not a stack.
@@ -23,7 +24,9 @@ _OVERRIDES = tuple(f"{stem}.override" for stem in _NAMED_AFTER_FOLDER)
 
 @dataclass(frozen=True, slots=True)
 class StackFile:
-    """A stack file: its path relative to the source's root, and the default stack name, which the file may override."""
+    """A stack file found in a repository or directory: its path from the top, and the stack name to use unless the file sets
+    `name:`.
+    """
 
     path: str
     name: str
@@ -77,9 +80,9 @@ def is_override(path: str, problems: Iterable[Problem]) -> bool:
 
 
 def filter_load_problems(path: str, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
-    """Filter the problems of a stack file in the source's root.
+    """Return the load errors to report for the YAML file at `path`, leaving out those of files that are not meant to be stacks.
 
-    An override file yields only a warning that it is ignored. An encrypted secrets file yields nothing.
+    A Compose override file gets only a warning that it is ignored. An encrypted secrets file gets nothing.
     """
     stem = posixpath.splitext(posixpath.basename(path))[0]
     if stem not in _NAMED_AFTER_FOLDER and any(each.code == "spec.yaml.no_stack" for each in problems):
@@ -88,7 +91,9 @@ def filter_load_problems(path: str, problems: tuple[Problem, ...]) -> tuple[Prob
 
 
 def drop_used_override_warnings(problems: Iterable[Problem], read: Callable[[], Collection[str]]) -> tuple[Problem, ...]:
-    """Drop the "ignored" warning for override files that a stack file references. `read` returns the paths that were read."""
+    """Remove the warning that a `compose.override.yaml` is ignored if a stack file explicitly references that file. `read`
+    returns the paths of all referenced files.
+    """
     found = tuple(problems)
     if not any(each.code == _IGNORED for each in found):
         return found

@@ -134,9 +134,10 @@ class GitMirror:
         return {name: commit for commit, _, name in lines if _OBJECT_ID.fullmatch(commit)}
 
     async def fetch(self, wanted: str, expected: str) -> Commit:
-        """Fetch a ref or commit without history, and return the fetched commit.
+        """Fetch the ref or commit `wanted` into the local mirror without history, and return the fetched commit.
 
-        `expected` is the last seen commit ID. Its length gives the repository's object format (SHA-1 or SHA-256).
+        `expected` is the commit ID that the remote last reported for it. Only its length is used, to tell whether the
+        repository uses SHA-1 or SHA-256.
         """
         object_hash = "sha256" if len(expected) == 64 else "sha1"
         if object_hash != self._hash:
@@ -162,7 +163,8 @@ class GitMirror:
         return commit
 
     async def commits_between(self, wanted: str, known: str, present: str) -> list[Commit]:
-        """Return the commits between `known` and `present` on the last fetched ref `wanted`, newest first.
+        """Return the commits after `known` and before `present` on the remote ref `wanted`, newest first. They were pushed
+        between two polls and so never deployed on their own.
 
         The result is empty if `known` is not an ancestor of `present` within MAX_HISTORY_DEPTH commits.
         """
@@ -219,9 +221,10 @@ class GitMirror:
             process.communicate()
 
     async def _run(self, *arguments: str, partial: bool = False, file_limit_bytes: int | None = None) -> bytes:
-        """Run a git command on the mirror and return its output.
+        """Run a git command on the local bare mirror and return its output.
 
-        With `partial`, the remote is configured as a promisor for missing objects. Other commands must never fetch them.
+        With `partial`, git is told that the mirror is a partial clone of the remote, which lacks very large blobs. Without it,
+        git cannot download missing objects on demand, which other commands must never do.
         """
         options = (*self._git_dir_options(), *(self._remote_options(f"blob:limit={MAX_BLOB_BYTES + 1}") if partial else ()))
         return await self._git.run(*arguments, options=options, file_limit_bytes=file_limit_bytes)
@@ -235,7 +238,9 @@ class GitMirror:
         return "--git-dir", str(self._mirror)
 
     def _max_pack_bytes(self) -> int:
-        """Return the maximum pack size: half of the free space, because the Raft log is on the same disk."""
+        """Return the maximum size of a packfile that `git fetch` may write: half of the free space, because the Raft log is on
+        the same disk.
+        """
         return shutil.disk_usage(self._home).free // 2
 
     def _remove_leftovers(self) -> None:

@@ -1,7 +1,7 @@
-"""A git repository source: polls a ref at an interval and reads its commit without a checkout.
+"""Reads stacks from a git repository: polls a ref at an interval and reads its commit without a checkout.
 
 A poll costs one round trip (`ls-remote`), and a commit is fetched only once, when the ref moves. A failure changes nothing: an
-unreachable repository or a missing ref is an error, never an empty source.
+unreachable repository or a missing ref is an error, and is never taken to mean that all stacks were deleted.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GitLocation:
-    """The location of a git source.
+    """The repository, ref and directory that stacks are deployed from, and how often to poll them.
 
     `ref` is a branch, tag or commit ("" is the remote's HEAD). `path` is a directory ("" is the root). `allow_local` permits
     repositories on this host. `signers` lists the allowed commit signers ("" requires no signature).
@@ -53,10 +53,10 @@ class GitLocation:
 
 
 class GitSource:
-    """Implements `runner.SnapshotProvider` for a git repository, with its mirror under `home`.
+    """Reads the stack files in a git repository for the GitOps sync loop, using a bare mirror under `home`.
 
-    Using a variable from `environment` causes a warning unless it is in `allowed_variables` (None allows all). The constructor
-    raises StackdError `source.url.bad`, `source.url.secret`, `source.ref.bad` or `source.path.bad`.
+    A stack file that uses a `${VAR}` from `environment` gets a warning unless it is in `allowed_variables` (None allows all).
+    The constructor raises StackdError `source.url.bad`, `source.url.secret`, `source.ref.bad` or `source.path.bad`.
     """
 
     def __init__(
@@ -101,8 +101,8 @@ class GitSource:
         return latest
 
     async def _mounts_are_stored(self, snapshot: SourceSnapshot) -> bool:
-        """Return True if the archives of a commit's bind-mounted files are still stored. The check also delays their expiry,
-        since a commit may wait days to be deployed.
+        """Return True if this manager still has the archives from which nodes get the repository files that the stacks in
+        `snapshot` bind-mount. The check also delays their expiry, since a commit may wait days to be deployed.
         """
         mount_store = self._mount_store
         specs = (service.task for stack in snapshot.stacks for service in stack.spec.services)
@@ -117,7 +117,9 @@ class GitSource:
         self._prepared = False
 
     async def _resolve(self) -> tuple[str, str]:
-        """Return the ref to fetch and its commit ID. A branch takes precedence over a tag with the same name."""
+        """Look up the configured branch, tag or commit on the remote, and return the ref to fetch and its commit ID. A branch
+        takes precedence over a tag with the same name.
+        """
         ref = self._ref
         if _COMMIT_ID.fullmatch(ref):
             return ref, ref
@@ -172,7 +174,8 @@ class GitSource:
         )
 
     def _variable_warnings(self, reading: ReadResult) -> list[Problem]:
-        """Return a warning for each daemon environment variable that is used but not explicitly allowed.
+        """Return a warning for each `${VAR}` that a stack file takes from the daemon's environment although the cluster's
+        settings do not list it as allowed.
 
         Anyone with push access can read such variables, and another leader may have different values.
         """

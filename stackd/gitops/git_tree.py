@@ -36,8 +36,8 @@ class GitTree:
     def __init__(
         self, entries: Mapping[str, TreeEntry], blobs: Blobs, root: str = "", packing: MountPacker | None = None
     ) -> None:
-        """Create the file tree of a commit. `packing` archives bind-mounted files for nodes to fetch; without it, files from
-        git cannot be mounted.
+        """Create the file tree of a commit. `packing` turns repository files that a service bind-mounts into archives for nodes
+        to download; without it, such mounts are not possible.
         """
         self.entries = entries
         self._blobs = blobs
@@ -47,9 +47,9 @@ class GitTree:
         self.unseen: dict[str, str] = {}
 
     def paths(self) -> list[str]:
-        """Return the paths of candidate stack files (see `snapshot.SourceTree`).
+        """Return the paths of the commit's YAML files that may be stack files, relative to the directory being deployed.
 
-        Symlinks are followed last and no directory is scanned twice, so a file under the root is found under its real path.
+        Symlinks are followed last and no directory is scanned twice, so a file in that directory is found under its real path.
         """
         top = self._try_locate(self._root)
         if top is None or not self.below(top):
@@ -130,7 +130,7 @@ class GitTreeFiles:
     """Reads a commit's files relative to the directory `base`. Paths cannot point outside the commit."""
 
     directory: str | None = None
-    """Always None: a commit has no directory on any host."""
+    """The host directory that holds these files. Always None, because a commit is read without a checkout."""
 
     def __init__(self, entries: Mapping[str, TreeEntry], blobs: Blobs, base: str, packer: FolderPacker | None = None) -> None:
         self.packer = packer

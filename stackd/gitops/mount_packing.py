@@ -28,8 +28,8 @@ MAX_SYMLINK_DEPTH = 8
 """Maximum nesting of symlinks that point outside the mounted directory."""
 
 MAX_CACHE_ENTRIES = 4096
-"""Maximum number of cached results of archiving a bind-mounted git directory. The cache is keyed by a hash of the directory's
-tree entries.
+"""Maximum number of bind-mounted git directories whose archive is remembered, so that an unchanged directory is not archived
+again for each commit.
 """
 
 _TOO_LARGE = "put large files in an image or a volume"
@@ -39,7 +39,9 @@ class MountStore(Protocol):
     """Stores archives of bind-mounted files from git, for nodes to fetch."""
 
     def has(self, digest: str) -> bool:
-        """Return True if a bind mount's archive is still stored. An archive that stays unused for an hour is removed."""
+        """Return True if the archive of bind-mounted git files with this digest is still stored. An archive that stays unused
+        for an hour is removed.
+        """
         ...
 
     def put(self, files: Iterator[PackedFile]) -> Packed:
@@ -117,7 +119,9 @@ def _list_entries(commit: CommitTree, folder: str, path: str) -> list[_MountEntr
 
 
 def _walk(commit: CommitTree, top: str, prefix: str, links: int) -> Iterator[_MountEntry]:
-    """Yield the files at the commit path `top`, with their mount paths under `prefix`."""
+    """Yield every file to archive for a bind mount of the file or directory `top` in a git commit. Paths in the archive start
+    with `prefix`. `links` limits the nesting of symlinks that lead out of `top`.
+    """
     entry = commit.entries.get(top)
     if entry is not None and entry.mode in FILES:
         yield _MountEntry(prefix, top, entry)

@@ -1,8 +1,9 @@
-"""The sync loop of a source: poll, decide, deploy and report, repeated on every change or request.
+"""The GitOps sync loop of one git repository or directory (a "source"): read its stack files, deploy and prune stacks, and
+report the status, on every change or request.
 
-A runner keeps no essential state. It asks the cluster on each poll which stacks the source owns, and deploying an unchanged
-stack is a no-op, so a restart or a new leader simply starts with a full poll. An error is reported once when it appears and
-once when it clears, not on every poll.
+The loop keeps no essential state. It asks the cluster on each poll which stacks came from the source, and deploying an
+unchanged stack is a no-op, so a restart or a new leader simply starts with a full poll. An error is reported once when it
+appears and once when it clears, not on every poll.
 """
 
 from __future__ import annotations
@@ -27,10 +28,14 @@ MAX_WARNINGS = 10
 """Maximum number of warnings stored in a GitOps source's sync status."""
 
 MIN_POLL_DELAY_SECONDS = 1.0
-"""Minimum delay before a poll that is triggered by a deploy window opening."""
+"""Minimum time to sleep when the next poll of a repository is timed for the start of a deploy window (a period in which deploys
+are allowed).
+"""
 
 _NON_COMMIT_ERRORS = ("source.suspended", "source.not_found")
-"""Error codes of rejected deploys whose cause is not in the git commit being deployed."""
+"""Error codes for a deploy that was rejected because the git source is suspended or was removed, so that the commit is not
+reported as faulty.
+"""
 
 COMMIT_DIGITS = 12
 """Length of an abbreviated commit ID."""
@@ -55,7 +60,9 @@ class SnapshotProvider(Protocol):
 
 
 class DeployResult(NamedTuple):
-    """The result of deploying a GitOps source's stacks, including the changes that were deferred."""
+    """The cluster's reply to a GitOps deploy. `waits` lists the stack changes that were postponed, for example until they are
+    approved.
+    """
 
     reply: Reply
     waits: tuple[Wait, ...] = ()
@@ -69,17 +76,19 @@ class Deployer(Protocol):
         ...
 
     def has_moved(self, source: str) -> bool:
-        """Return True if the GitOps source now points to another location than its stacks came from, and pruning them has not
-        been approved.
+        """Return True if the GitOps source was pointed at another repository, ref or directory after its stacks were deployed,
+        and no user has yet approved removing the stacks that are missing there.
         """
         ...
 
     async def deploy(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
     ) -> DeployResult:
-        """Atomically deploy the snapshot and remove the stacks in `prune`, except for changes that must wait.
+        """Atomically deploy the stacks in `snapshot` and remove those in `prune`, except for changes that must wait for
+        approval or for an allowed time of day.
 
-        With `adopt`, stacks with another owner are taken over. Raises StackdError if the request cannot be submitted now.
+        With `adopt`, `source` takes over stacks that were deployed by hand or from another repository. Raises StackdError if
+        the request cannot be submitted now.
         """
         ...
 
@@ -98,8 +107,8 @@ class SourceRunner:
     def __init__(self, name: str, provider: SnapshotProvider, deployer: Deployer, clock: Clock) -> None:
         self.name = name
         self.polled_at = Instant(0)
-        """End time of the GitOps source's last poll, whatever its result. Most polls find no change, and those are not
-        stored.
+        """The time at which the last poll of the repository or directory ended, whatever its result. It is kept in memory
+        because most polls find no change and write nothing to the cluster state.
         """
         self._clock = clock
         self._provider = provider
@@ -114,13 +123,15 @@ class SourceRunner:
         self._notification_targets: NotificationSettings | None = None
         self._skipped_commits: tuple[SkippedCommit, ...] = ()
         self._waiting = ""
-        """Commit ID or directory digest of the version whose whole deployment is deferred."""
+        """The commit ID (or directory digest) of which nothing has been deployed yet, because all its changes wait for approval
+        or for an allowed time of day.
+        """
         self._revision = RevisionId("")
         self._reported: ReportSource | None = None
 
     async def run(self) -> None:
-        """Poll and deploy the GitOps source until cancelled. No poll is left running on return, so the next sync loop has
-        exclusive access.
+        """Poll the git repository or directory and deploy its stacks, until cancelled. No poll is left running on return, so a
+        loop that replaces this one can safely use the same git mirror.
         """
         try:
             while True:
@@ -133,7 +144,9 @@ class SourceRunner:
             await self._provider.close()
 
     async def _wait_for_next_poll(self) -> None:
-        """Wait until the git repository or directory may have changed, or a deploy window opens."""
+        """Wait until the git repository or directory may have changed, or until the time at which a postponed change may be
+        deployed.
+        """
         opens = self._next_opening()
         is_upcoming = opens is not None and opens > self.polled_at  # otherwise retry at the usual interval, whatever failed
         seconds = max(MIN_POLL_DELAY_SECONDS, (opens - self._clock.now()) / SECOND) if opens and is_upcoming else None
@@ -147,9 +160,11 @@ class SourceRunner:
         return min((wait.until for wait in self._waits if wait.until), default=None)
 
     async def sync_now(self, *, approve_prune: bool = False, adopt: bool = False, force: bool = True) -> None:
-        """Poll the source now. With `force`, redeploy even an unchanged snapshot, which reverts manual changes.
+        """Read the git repository or directory and deploy its stacks now. With `force`, deploy even if the files are unchanged,
+        which reverts manual changes.
 
-        Raises the error that is also reported in the status, or Unavailable if the source was reconfigured meanwhile.
+        Raises the error that is also reported in the sync status, or Unavailable if the GitOps source was reconfigured
+        meanwhile.
         """
         poll = asyncio.ensure_future(self._poll(force=force, approve_prune=approve_prune, adopt=adopt))
         self._requested_polls.add(poll)
@@ -183,8 +198,8 @@ class SourceRunner:
             return error
 
     async def _undeployed_commits(self, snapshot: SourceSnapshot, error: StackdError | None) -> tuple[SkippedCommit, ...]:
-        """Return the commits that will not be deployed: those that the newest commit superseded, and the newest if it was
-        rejected.
+        """Return the commits to record as not deployed: those that a newer commit superseded between two polls, and the commit
+        of `snapshot` if it was rejected or postponed.
         """
         if snapshot.skipped_commits is None:
             return ()
@@ -319,9 +334,10 @@ class SourceRunners:
         return {name: runner.polled_at for name, runner in self._runners.items() if runner.polled_at}
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool = False, force: bool = True) -> None:
-        """Poll and deploy `source` now, or all sources if it is "".
+        """Poll the GitOps source named `source` and deploy its stacks now. "" selects all sources.
 
-        Raises NotFound or the source's error. With several sources, the first error is raised after all have been polled.
+        Raises NotFound, or the error with which the sync failed. With several sources, the first error is raised after all have
+        been polled.
         """
         if source and source not in self._runners:
             raise NotFound("source.not_found", f'source "{source}" not found', hint="run `stackd source ls` to list sources")
@@ -351,7 +367,9 @@ class SourceRunners:
 
 
 def _violation_problem(violation: Violation, snapshot: SourceSnapshot) -> Problem:
-    """Convert a violation of the cluster's host access policy to an error with its position in the stack file."""
+    """Convert the cluster's refusal of a host resource or privilege, such as a bind mount, to an error that points to the line
+    of the stack file that asks for it.
+    """
     source_maps = {stack.spec.name: stack.sources for stack in snapshot.stacks}
     return Problem(violation.code, violation.message, source_maps[violation.stack].position(violation.key), violation.hint)
 

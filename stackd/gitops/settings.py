@@ -1,7 +1,8 @@
-"""Parses `.stackd.yaml`, the optional file in a source's root that controls how its stacks are deployed.
+"""Parses `.stackd.yaml`, the optional file at the top of a GitOps repository or directory that controls how its stacks are
+deployed.
 
 These settings are not a security boundary, because anyone with push access can change them. Settings that must be enforced are
-options of the source instead.
+stored in the cluster instead, as options of `stackd source`.
 """
 
 from __future__ import annotations
@@ -33,8 +34,8 @@ MANUAL = "manual"
 
 @dataclass(frozen=True, slots=True)
 class DeployRules:
-    """The deploy rules that `.stackd.yaml` sets for the whole repository, one directory or one stack. None inherits from the
-    enclosing scope.
+    """The rules that `.stackd.yaml` sets for the whole repository, one directory or one stack: manual approval, allowed deploy
+    times, notifications and automatic pruning. None inherits from the enclosing scope.
     """
 
     needs_approval: bool | None = None
@@ -55,11 +56,11 @@ class StackRules:
 
 @dataclass(frozen=True, slots=True)
 class SourceSettings:
-    """The parsed content of `.stackd.yaml`.
+    """The parsed `.stackd.yaml`, the file in a GitOps repository that controls how its stacks are deployed.
 
-    A `prune_limit` of None uses the default limit. `forge` and `token` configure commit statuses, as in `NotificationSettings`.
-    `positions` locates each stack and directory named in the file, for warnings about unknown ones. With `reverts`, a failed
-    commit is rolled back to the last commit that converged.
+    `prune_limit` is the most stacks to remove at once without approval (None uses the default). `forge` and `token` configure
+    posting commit statuses to a git host such as GitHub. `positions` locates each stack and directory named in the file, for
+    warnings about unknown ones. With `reverts`, a failed commit is rolled back to the last commit that converged.
     """
 
     top: DeployRules = DeployRules()
@@ -72,7 +73,9 @@ class SourceSettings:
     reverts: bool = False
 
     def notification_targets(self, stacks: Mapping[str, str]) -> NotificationSettings:
-        """Return the notification targets for the source and its stacks. `stacks` maps stack names to files."""
+        """Return the notification recipients that `.stackd.yaml` sets for the repository and for individual stacks, along with
+        its commit status settings. `stacks` maps stack names to files.
+        """
         if not any(rules.notify for rules in (self.top, *self.folders.values(), *self.stacks.values())):
             return NotificationSettings(forge=self.forge, token=self.token)
         default = self.top.notify or ()
@@ -153,7 +156,8 @@ def load_settings(files: Files) -> tuple[SourceSettings, tuple[Problem, ...]]:
 
 
 def warn_unknown_names(settings: SourceSettings, stacks: Mapping[str, str], file: str = SETTINGS_FILE) -> tuple[Problem, ...]:
-    """Return warnings for settings that name an unknown stack or directory, since a typo would disable a rule.
+    """Return a warning for each stack or directory that `.stackd.yaml` has rules for but that does not exist, since a typo
+    would disable a rule.
 
     `stacks` maps stack names to files.
     """
@@ -242,7 +246,7 @@ _KINDS = {"object": "a mapping", "array": "a list", "string": "a string", "integ
 
 
 def _schema_description(error: Any) -> str | None:
-    """Return the schema's description of the key, for use as a hint."""
+    """Return the JSON Schema `description` of the key that failed validation, to show as a hint with the error."""
     description: str | None = error.schema.get("description")
     return description
 
@@ -258,14 +262,16 @@ def _node_at(node: Node, path: Iterable[str | int]) -> Node:
 
 
 def _key_of(node: Node, *path: str) -> Position:
-    """Return the position of the last key in `path`."""
+    """Follow the keys in `path` from the YAML node `node`, and return the file position of the last key."""
     *parents, key = path
     mapping = _node_at(node, parents)
     return mapping.entries[key].key.position() if isinstance(mapping, nodes.Mapping) else mapping.position()
 
 
 def _unknown_zones(node: Node) -> Iterator[Problem]:
-    """Yield an error for each time zone under `node` that this host does not know. The schema cannot list them."""
+    """Yield an error for each `time_zone` value under the YAML node `node` that this host does not know. The JSON Schema cannot
+    check this.
+    """
     match node:
         case nodes.Mapping():
             for name, entry in node.entries.items():

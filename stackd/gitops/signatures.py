@@ -1,6 +1,6 @@
-"""Commit signature verification: git checks each commit against the keys configured for the source.
+"""Commit signature verification: git checks each commit against the public keys that are allowed to sign for its repository.
 
-The keys are stored with the source, never in its repository. Otherwise anyone with push access could add a signer.
+The keys are stored in the cluster, never in the repository. Otherwise anyone with push access could add a signer.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Reads a snapshot of a source: all of its stack files and the files that they reference, at one point in time.
+"""Reads a snapshot of a git commit or local directory: all of its stack files and the files that they reference, at one point
+in time.
 
 A snapshot is all or nothing: one error in one file makes it unusable, and nothing is deployed or pruned. Reading is
-incremental: a stack file is parsed again only if it or a file that it references has changed. This module works the same for
-directories and git trees.
+incremental: a stack file is parsed again only if it or a file that it references has changed.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from stackd.spec.load_context import LoadContext
 
 @dataclass(frozen=True, slots=True)
 class SourceSnapshot:
-    """The content of a source at one point in time.
+    """The stacks that a GitOps repository or directory defines at one point in time.
 
     - `label`: the commit ID, or a digest of all files read.
     - `problems`: errors. If there are any, `stacks` is incomplete and must not be deployed. `warnings` do not block a deploy.
     - `unseen`: paths that could not be scanned, with the reason. Stacks that came from there must not be treated as deleted.
-    - `settings`: the source's deploy settings.
+    - `settings`: the deploy settings from its `.stackd.yaml`.
     - `skipped_commits`: returns the commits between a given earlier commit and this one, oldest first. None for a directory.
     """
 
@@ -68,7 +68,9 @@ class TreeFiles(Files, Protocol):
         ...
 
     def text(self, name: str) -> bytes:
-        """Return the content of the stack file `name`, truncated just above the loader's size limit."""
+        """Return the content of the stack file `name`. An oversized file is cut off just above the size limit, so that the
+        parser still rejects it.
+        """
         ...
 
     def fingerprint(self, path: str) -> str | None:
@@ -95,7 +97,7 @@ class SourceTree(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class ReadResult:
-    """The result of reading a source tree.
+    """The stacks, errors and warnings from loading all stack files of a git commit or local directory.
 
     `digest` is a keyed hash of all files read. `variables_used` lists the environment variables that each stack file used.
     """
@@ -110,10 +112,11 @@ class ReadResult:
 
 
 class StackReader:
-    """Reads source trees repeatedly and caches the parsed stack files. Not thread-safe.
+    """Loads all stack files of a git commit or local directory on each poll, parsing only those that have changed. Not
+    thread-safe.
 
-    `environment` supplies the values for `${VAR}`. `key` is the key of the digest, which is shown to users and covers secrets:
-    an unkeyed hash would allow guessing them.
+    `environment` supplies the values for `${VAR}`. `key` keys the hash of all files read. That hash is shown to users and the
+    files may hold secrets, which an unkeyed hash would allow guessing.
     """
 
     def __init__(self, environment: Mapping[str, str], *, key: bytes = b"") -> None:
@@ -151,11 +154,15 @@ class StackReader:
         )
 
     def files_read(self) -> tuple[tuple[str, str], ...]:
-        """Return the directory and path of every file that the last read tried to open, including missing ones."""
+        """Return every file that the last load of the stacks tried to open, including missing ones, as (stack file's directory,
+        path relative to it).
+        """
         return (("", SETTINGS_FILE), *((file.folder, path) for file, parsed in self._cache.items() for path in parsed.seen))
 
     def _paths_read(self) -> set[str]:
-        """Return the tree paths of the files that stack files reference, excluding the stack files themselves."""
+        """Return the paths, from the top of the repository or directory, of the files that stack files reference, such as env
+        files. The stack files themselves are excluded.
+        """
         read = {posixpath.normpath(posixpath.join(folder, path)) for folder, path in self.files_read()}
         return read - {file.path for file in self._cache}
 
@@ -198,7 +205,9 @@ class StackReader:
 
 @dataclass(frozen=True, slots=True)
 class _FileState:
-    """The fingerprint and digest of a file at the time it was read."""
+    """The state of a file when it was read. `fingerprint` (stat data or a git blob ID) detects changes cheaply, and `digest` is
+    a hash of the content.
+    """
 
     fingerprint: str | None
     digest: str
@@ -206,7 +215,9 @@ class _FileState:
 
 @dataclass(frozen=True, slots=True)
 class _ReadSettings:
-    """A parsed `.stackd.yaml`, with the file's fingerprint and digest. The digest is "" if there is no file."""
+    """A cached, parsed `.stackd.yaml`. `fingerprint` (stat data or a git blob ID) tells when to parse it again. `digest` is a
+    hash of the content, or "" if there is no file.
+    """
 
     value: SourceSettings = NO_SETTINGS
     problems: tuple[Problem, ...] = ()

@@ -1,9 +1,10 @@
-"""Decides which stacks of a source to deploy, which to prune, and which removals need approval. Does no I/O.
+"""Decides which stacks of a GitOps repository or directory to deploy, which to prune, and which removals need approval. Does no
+I/O.
 
-Pruning follows the safety rules in docs/sources.md. An incomplete snapshot never removes anything. Approval is required if the
-source becomes empty, if its location changed, or if more than half of its stacks (and more than one) would be removed. The
-source's settings may require approval in more cases. Volumes are never removed. The newest snapshot wins: it does not wait for
-an older rollout to finish.
+Pruning follows the safety rules in docs/sources.md. Nothing is removed if a stack file could not be loaded. Approval is
+required if no stacks are left in the repository, if the configured location changed, or if more than half of its stacks (and
+more than one) would be removed. `.stackd.yaml` may require approval in more cases. Volumes are never removed. The newest
+version of the files wins: it does not wait for an older rollout to finish.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from stackd.gitops.snapshot import SourceSnapshot
 
 @dataclass(frozen=True, slots=True)
 class SyncDecision:
-    """The decision for one sync. `deploy` is False if there is nothing to submit.
+    """The actions to take after reading a GitOps repository or directory. `deploy` is False if there is nothing to submit to
+    the cluster, and `prune` lists the stacks to remove.
 
     `held` lists the stacks whose removal needs approval, and `reason` explains why to the user.
     """
@@ -48,9 +50,11 @@ def hidden_stacks(owned: Mapping[str, str], snapshot: SourceSnapshot) -> tuple[P
 def decide(
     owned: Mapping[str, str], snapshot: SourceSnapshot, *, approve_prune: bool = False, has_moved: bool = False
 ) -> SyncDecision:
-    """Decide what to deploy and prune for `snapshot`.
+    """Decide whether to deploy the stacks just read from a repository or directory (`snapshot`), and which of the stacks that
+    are gone from it may be removed.
 
-    `owned` maps the source's current stacks to their files. `has_moved` means that they came from a different location.
+    `owned` maps the stacks deployed from it earlier to their files. `has_moved` means that its configured location has changed
+    since.
     """
     if snapshot.problems:
         return SyncDecision(deploy=False)
@@ -67,9 +71,10 @@ def decide(
 
 
 def reason_to_hold(removed: int, before: int, now: int, has_moved: bool, limit: int | None = None) -> str:
-    """Return why removing `removed` of `before` stacks needs approval, or "" if it does not.
+    """Return the reason why a GitOps sync needs a user's approval to remove `removed` of `before` stacks, or "" if it does not.
 
-    `limit` is the maximum number of stacks to prune at once. None means half of them.
+    `now` is the number of stacks in the repository, and `has_moved` means that its configured location has changed. `limit` is
+    the maximum number of stacks to prune at once. None means half of them.
     """
     if removed and has_moved:
         return "the source's location has changed"

@@ -27,7 +27,9 @@ class WebhookSignature:
         self._body.update(chunk)
 
     def is_valid(self) -> bool:
-        """Return True if the first signature header present is valid. A second header cannot make up for an invalid one."""
+        """Return True if the webhook request is authenticated by the shared secret. Only the first GitHub, Gitea or GitLab
+        signature header found counts: a second header cannot make up for an invalid one.
+        """
         if not self._secret:
             return False
         digest = self._body.hexdigest().encode()

@@ -16,7 +16,9 @@ _WEEK = 7
 
 @dataclass(frozen=True, slots=True)
 class DeployWindow:
-    """A deploy window from `start` to `end` on each of `days` (0 is Monday). If `end` <= `start`, it ends the next day."""
+    """A weekly period in which deploys are allowed: from `start` to `end` on each of `days` (0 is Monday). If `end` <= `start`,
+    it ends the next day.
+    """
 
     days: frozenset[int]
     start: time

@@ -16,7 +16,9 @@ _GIT = ".git"
 
 
 def worktree(top: Path, store: MountStore) -> GitTree:
-    """Return a GitTree of all files under `top`."""
+    """Present the files under the local directory `top` as if they were a git commit, so that uncommitted changes can be
+    previewed.
+    """
     entries: dict[str, TreeEntry] = {}
     for folder, folders, files in os.walk(top):
         folders[:] = [name for name in folders if name != _GIT]
@@ -28,7 +30,9 @@ def worktree(top: Path, store: MountStore) -> GitTree:
 
 
 def _entry(top: Path, path: str) -> TreeEntry | None:
-    """Return the tree entry for a path, or None for a file type that git cannot store, such as a socket."""
+    """Describe a local file as `git ls-tree` would, with its path in place of an object ID. Return None for a file type that
+    git cannot store, such as a socket.
+    """
     found = os.lstat(top / path)
     if stat.S_ISLNK(found.st_mode):
         return TreeEntry(LINK, path, found.st_size)

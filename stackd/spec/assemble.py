@@ -54,7 +54,9 @@ Parse = Callable[[bytes, str, Problems], Node]
 
 @dataclass(frozen=True, slots=True)
 class Assembled:
-    """The merged stack document, with the paths of the files read for it, relative to the project directory."""
+    """The result of merging a stack's files. `sources` gives the file position of each key. `side_files` lists the other files
+    looked up, such as includes and env files, relative to the Compose project directory.
+    """
 
     document: StackDocument
     sources: SourceMap
@@ -71,7 +73,9 @@ def assemble(texts: Sequence[FileText], parse: Parse, around: LoadContext, probl
 
 @dataclass(frozen=True, slots=True)
 class _FileContext:
-    """The context of one stack file: its variables, its base directory relative to the first file, and its include chain."""
+    """The circumstances in which one stack file is loaded: the variables for `${VAR}`, the base directory of its relative paths
+    (relative to the first file), and the chain of files that `include` it.
+    """
 
     environment: Mapping[str, str]
     folder: str = ""
@@ -80,7 +84,9 @@ class _FileContext:
 
 @dataclass(frozen=True, slots=True)
 class _File:
-    """A parsed stack file with its YAML tree, display path and context."""
+    """A parsed stack file: its typed content, its YAML tree, its path as shown in errors, and the variables and base directory
+    that apply to it.
+    """
 
     written: WrittenStack
     root: Node
@@ -95,7 +101,9 @@ class _Assembler:
         self.sources = SourceMap()
         self.read_paths: set[str] = set()
         self.env_secrets: dict[str, FileObjectDocument] = {}
-        """Secrets created for encrypted env files."""
+        """The secrets generated to hold SOPS-encrypted env files, from which nodes fill in the variables. They are added to the
+        stack's own secrets.
+        """
         self._parse = parse
         self._load_context = around
         self._files = around.files
@@ -121,7 +129,9 @@ class _Assembler:
         return with_defaults(stack)
 
     def _stack_of(self, root: Node, display_path: str, place: _FileContext) -> StackDocument:
-        """Build the document for one file, including everything that it includes or extends."""
+        """Convert one stack file's YAML tree to typed services, networks and so on, after interpolating variables. Everything
+        that the file includes or extends is merged in.
+        """
         interpolate(root, place.environment, self._problems)
         self.sources.add_root(root)
         file = _File(read_stack(root, self._problems), root, display_path, place)
@@ -159,8 +169,8 @@ class _Assembler:
         return self._trees[path]
 
     def _read(self, path: str, located: Located[object]) -> bytes | None:
-        """Read a file that a stack file references, or report an error and return None. A missing path is recorded for watching
-        too, since it may be created later.
+        """Read a file that a stack file references, or report an error at that reference (`located`) and return None. A missing
+        path is still added to the files to watch for changes, since it may be created later.
         """
         if path not in self._contents:
             self.read_paths.add(path)
@@ -174,7 +184,9 @@ class _Assembler:
     # Includes
 
     def _include(self, located: Located[Include], file: _File) -> StackDocument | None:
-        """Load an included stack. Return None if it was already included, or after an error."""
+        """Load the files of one Compose `include` item as a stack. Return None if they were already included, or after
+        reporting an error.
+        """
         paths = [posixpath.join(file.context.folder, path) for path in located.value.paths]
         first = posixpath.normpath(paths[0])
         if first in file.context.include_chain:
@@ -295,9 +307,11 @@ class _Assembler:
     # Environments
 
     def _with_env_files(self, written: WrittenService, file: _File) -> ServiceDocument:
-        """Merge the service's env files, in order, and then its `environment` key into one environment.
+        """Return a service's definition with its env files, in order, and then its `environment` key merged into one set of
+        variables.
 
-        As in the Docker CLI, a variable that is empty or has no value takes its value from the outer environment, if set.
+        As in the Docker CLI, a variable that is empty or has no value takes its value from the environment in which the stack
+        is loaded, if set.
         """
         joined: dict[str, str | None] = {}
         secrets: dict[str, Located[ReferenceDocument]] = {}
@@ -330,7 +344,9 @@ class _Assembler:
         return self._env_files[key]
 
     def _fits_env_limit(self, data: bytes, located: Located[object]) -> bool:
-        """Count an env file against the total size limit, and return True if it fits."""
+        """Add the size of an env file to the running total for the stack. Return False and report an error if the total exceeds
+        MAX_ENV_BYTES.
+        """
         self._bytes_left -= len(data)
         if self._bytes_left < 0:
             message = f"the total size of the stack's env files exceeds {MAX_ENV_BYTES} bytes"
@@ -347,7 +363,9 @@ class _Assembler:
     def _variables(
         self, path: str, data: bytes, located: Located[EnvFileDocument], environment: Mapping[str, str]
     ) -> dict[str, str]:
-        """Parse an env file. An encrypted file becomes a secret, from which the node reads the values."""
+        """Return the variables of an env file. A SOPS-encrypted file is added to the stack as a secret, and its values become
+        templates that the node fills in from that secret.
+        """
         display_path = self._load_context.shown(path)
         try:
             if not encrypted.is_encrypted(data):
@@ -360,7 +378,9 @@ class _Assembler:
             return {}
 
     def _apply_merge_tags(self, lower: T, upper: Node) -> T:
-        """Remove from `lower` the values that the YAML tree `upper` tags with `!reset` or `!override`."""
+        """Return the base definition `lower` without the values that an overriding file's YAML tree, `upper`, tags with
+        `!reset` or `!override`, so that a later merge does not keep them.
+        """
         for path, key in tagged_paths(upper):
             try:
                 lower = remove_path(lower, path)
@@ -379,6 +399,8 @@ def _service_node(root: Node, name: str) -> Node | None:
 
 
 def _count_values(service: ServiceDocument) -> int:
-    """Return the approximate number of values in a service."""
+    """Return the approximate number of list items and mapping entries in a service definition, to limit how much `extends` may
+    copy.
+    """
     parts: Iterable[object] = (getattr(service, name) for name in service.__struct_fields__)
     return 1 + sum(len(part) for part in parts if isinstance(part, tuple | dict))

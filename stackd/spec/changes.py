@@ -45,7 +45,9 @@ _LEAVES = {"nano_cpus": "cpus", "memory_bytes": "memory"}
 
 
 def file_key(field: str) -> str:
-    """Return the service key for a spec field, for example "deploy.update_config.delay" for "update.delay_ns"."""
+    """Translate the path of an internal service spec field to the key that users write in a stack file, for example
+    "update.delay_ns" to "deploy.update_config.delay".
+    """
     for length in range(field.count(".") + 1, 0, -1):
         parts = field.split(".")
         head, rest = ".".join(parts[:length]), parts[length:]
@@ -74,8 +76,8 @@ def _format_summary_item(field: str, before: str, after: str) -> str:
 
 
 def summarize_change(field: str, before: str, after: str) -> tuple[str, str, str]:
-    """Return the stack file key and the old and new value of a change. Lists, logging options and long values are
-    returned as "".
+    """Describe one changed field of a service spec as (stack file key, old value, new value). Both values are "" if they are
+    long, or are lists or logging options, which may contain secrets.
     """
     if field.startswith("log.options.") or any(isinstance(_value(text), list | dict) for text in (before, after)):
         return file_key(field), "", ""
@@ -88,7 +90,9 @@ def summarize_change(field: str, before: str, after: str) -> tuple[str, str, str
 
 
 def format_change(field: str, before: str, after: str) -> tuple[str, str]:
-    """Format the old and new value in stack file notation. For two lists, only the differing elements are shown."""
+    """Format the old and new value of a changed service spec field as a user would write them in a stack file, such as `10s`.
+    For two lists, only the differing elements are shown.
+    """
     old, new = _value(before), _value(after)
     if isinstance(old, list) and isinstance(new, list):
         removed = Counter(map(_element, old)) - Counter(map(_element, new))
@@ -106,7 +110,9 @@ def _value(text: str) -> Any:
 
 
 def _element(value: Any) -> str:
-    """Format a list element: a string as is, a config or secret by name and digest, and unknown types as JSON."""
+    """Format one element of a list in a service spec for a diff: a string as is, a config or secret by name and digest, a port
+    or mount in short syntax, and anything else as JSON.
+    """
     if isinstance(value, str):
         return value
     if isinstance(value, dict) and "digest" in value:
@@ -152,14 +158,15 @@ def as_json(value: Any) -> Any:
 
 @functools.cache
 def _mappings(kind: type[msgspec.Struct]) -> frozenset[str]:
-    """Return the names of a record's fields that hold key-value pairs. This uses their types, so it also works for empty
-    fields.
+    """Return the names of a struct's fields that store a mapping as a tuple of key-value pairs. This looks at the declared
+    types, so it also works for empty fields.
     """
     return frozenset(field.name for field in msgspec.structs.fields(kind) if field.type == Pairs)
 
 
 def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) -> list[tuple[str, str, str]]:
-    """Return the differences between two records as (path, before, after) strings. Secret data is never included.
+    """Compare two specs field by field, and return the differences as (dotted field path, before, after) strings. Secret data
+    is never included.
 
     A changed image digest is reported as a change of the image, unless the image name changed too.
     """

@@ -24,7 +24,7 @@ class Contents:
     ) -> None:
         self.read_paths: set[str] = set()
         self.encrypted: dict[str, str] = {}
-        """File paths of the SOPS-encrypted secrets, by secret key."""
+        """The file path of each SOPS-encrypted secret, by its key under `secrets:` in the stack file."""
         self._files = files
         self._environment = environment
         self._problems = problems
@@ -62,7 +62,9 @@ class Contents:
         return data
 
     def _note_encrypted(self, section: str, key: str, item: FileObjectDocument, data: bytes) -> bool:
-        """Record a SOPS-encrypted secret and return True for it. An encrypted config only causes a warning."""
+        """Return True if `data` is the SOPS-encrypted file of a secret, and remember the file so that it is decrypted later.
+        Configs are never decrypted, so an encrypted one causes a warning.
+        """
         if not item.file or not is_encrypted(data):
             return False
         if section == "secrets":
@@ -95,8 +97,8 @@ class Contents:
         return value.encode(errors="surrogateescape")
 
     def _file(self, at: str, path: str) -> bytes | None:
-        """Read the file of a config or secret, or report an error and return None. A missing path is recorded for watching too,
-        since it may be created later.
+        """Read the file of a config or secret, or report an error at the stack file key `at` and return None. A missing path is
+        still added to the files to watch for changes, since it may be created later.
         """
         if not path:
             self._problems.key_error(
@@ -115,8 +117,8 @@ class Contents:
         return self._known[path]
 
     def _read(self, path: str) -> bytes:
-        """Read the file of a config or secret. If `path` is `FILE#KEY` and no such file exists, read the SOPS-encrypted
-        FILE.
+        """Read the file of a config or secret. A `path` of the form `FILE#KEY` selects one value of a SOPS-encrypted file:
+        unless a file has that literal name, all of FILE is returned, still encrypted.
         """
         self.read_paths.add(path)
         file, value = split_key(path)

@@ -38,7 +38,9 @@ _KINDS = (
 
 
 def decoded(data: bytes, file: str) -> str:
-    """Decode `data` and strip any BOM. Raises StackdError `spec.yaml.encoding`, with a message that starts with "the file"."""
+    """Decode the bytes of a stack file or env file as UTF-8, UTF-16 or UTF-32, without any byte order mark. Raises StackdError
+    `spec.yaml.encoding`, with a message that starts with "the file".
+    """
     for beginning, kind in _KINDS:
         if data.startswith(beginning):
             raise StackdError("spec.yaml.encoding", f"the file is {kind}", hint="use a plain text file")
@@ -75,7 +77,9 @@ def _undecodable(error: UnicodeDecodeError, file: str) -> StackdError:
 
 
 def _legacy_encoding_hint(byte: bytes) -> str:
-    """Return the start of a hint that shows the byte in Windows-1252, the most common legacy encoding."""
+    """Return the first half of the hint for a file that is not valid UTF-8. It shows which character the offending byte is in
+    Windows-1252, the most common legacy encoding.
+    """
     character = byte.decode("cp1252", "replace")
     if character == "\ufffd" or not character.isprintable():
         return "the file uses a legacy encoding: "

@@ -1,4 +1,6 @@
-"""Converts a service's `deploy` section to service settings and task settings."""
+"""Converts a service's `deploy` section in a stack file to the settings that the cluster stores: replicas, update and restart
+policies, resources and placement.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +82,9 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
 
 
 def _update(document: UpdateDocument | None, service: ServiceDocument) -> UpdateConfig:
-    """Build an UpdateConfig. A `monitor` of 0 selects the default, as in the Docker API."""
+    """Convert a service's `update_config` or `rollback_config` section to rolling update settings, with defaults filled in. A
+    `monitor` duration of 0 selects the default, as in the Docker API.
+    """
     default = UpdateConfig()
     document = document or UpdateDocument()
     deadline = service.extension.progress_deadline

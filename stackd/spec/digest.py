@@ -29,14 +29,16 @@ _encode = msgspec.json.Encoder().encode
 
 @cache
 def _fields(kind: type[Record]) -> tuple[tuple[str, Any], ...]:
-    """Return the names and defaults of a record's fields. A required field gets a sentinel default that equals no real
-    value.
+    """Return the names and defaults of a struct's fields, so that fields at their default can be left out of a hash. A required
+    field gets a sentinel default that equals no real value.
     """
     return tuple((field.name, field.default) for field in msgspec.structs.fields(kind))
 
 
 def _named(value: Any) -> Any:
-    """Convert each record in `value` to a dict of its non-default fields."""
+    """Convert each struct in `value`, recursively, to a dict of its non-default fields. Hashing this form keeps a spec's digest
+    the same when later versions add fields.
+    """
     if isinstance(value, Record):
         return {name: _named(present) for name, default in _fields(type(value)) if (present := getattr(value, name)) != default}
     if isinstance(value, tuple):
@@ -50,9 +52,11 @@ def blob_digest(data: bytes) -> BlobDigest:
 
 
 def without_placement(spec: TaskSpec) -> TaskSpec:
-    """Return `spec` without its placement, to decide if a task on a still eligible node can be kept (semantics 8.2).
+    """Return `spec` without its placement rules, for comparing task specs: if only those rules changed, a task whose node still
+    satisfies them is kept (semantics 8.2).
 
-    A host IP of 0.0.0.0 is cleared too, because earlier versions treated it as no address. It takes effect with the next task.
+    A published port's host IP of 0.0.0.0 is cleared too, because earlier stackd versions stored it as no address. That
+    difference takes effect only when the task is next replaced.
     """
     ports = tuple(msgspec.structs.replace(port, host_ip="") if port.host_ip == EVERY_IPV4 else port for port in spec.ports)
     return msgspec.structs.replace(spec, placement=Placement(), ports=ports)

@@ -20,7 +20,9 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Located(msgspec.Struct, Generic[T_co], frozen=True):
-    """A value with its key path and YAML node in the stack file."""
+    """A value parsed from a stack file, with its key path (such as `services.web.ports.0`) and YAML node, so that errors can
+    point to it.
+    """
 
     path: str
     value: T_co
@@ -200,10 +202,11 @@ class EnvFileDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Extension(msgspec.Struct, frozen=True, kw_only=True):
-    """A service's `x-stackd` section.
+    """A service's `x-stackd` section, which holds the stackd settings that the Compose format has no key for.
 
-    `when_lost` comes from its `volumes` key and `progress_deadline` from its `update` key. `run` controls when a job runs.
-    `routes` are the host names routed to the service.
+    `when_lost`, from its `volumes` key, says what to do if the node with the service's volume is lost. `progress_deadline`
+    comes from its `update` key. `run` controls when a job runs. `routes` are the host names whose HTTP requests go to the
+    service.
     """
 
     executor: str = ""
@@ -302,7 +305,7 @@ class IpamDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NetworkDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """A top-level network. `name` is always set for an external network, as it is for other external objects."""
+    """A network under the top-level `networks:` key of a stack file. `name` is always set if the network is `external`."""
 
     name: str = ""
     driver: str = ""
@@ -317,7 +320,7 @@ class NetworkDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumeDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """A top-level volume. `name` is "" if it is derived from the stack name and the key."""
+    """A volume under the top-level `volumes:` key of a stack file. A `name` of "" means the default name, STACK_KEY."""
 
     name: str = ""
     driver: str = ""
@@ -328,7 +331,9 @@ class VolumeDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FileObjectDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """A top-level config or secret. `file` is relative to the project directory, and `environment` is a variable name."""
+    """A config or secret defined at the top level of a stack file. Its data comes from `file` (relative to the Compose project
+    directory), inline `content`, or the variable named by `environment`.
+    """
 
     name: str = ""
     file: str = ""

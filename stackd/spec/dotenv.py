@@ -37,7 +37,8 @@ _ESCAPED = {"n": "\n", "r": "\r", "t": "\t", "$": "$$"}
 
 
 def with_variable_files(around: LoadContext, problems: Problems) -> tuple[Mapping[str, str], frozenset[str]]:
-    """Return the environment extended by the `.env` files, and the paths looked up in the project directory.
+    """Return the variables for `${VAR}` in a stack file: the caller's environment, plus those that only `.env` files set. Also
+    return the paths looked up in the Compose project directory, so that they can be watched.
 
     Errors in the files are added to `problems`.
     """
@@ -105,7 +106,9 @@ class _Reader:
         return self._found
 
     def _assignment(self, end: int) -> int:
-        """Parse one assignment and return the end of its last line. A bare name sets nothing and keeps its outer value."""
+        """Parse the `NAME=VALUE` on the current `.env` line, which ends at offset `end`. Return the offset of the end of its
+        last line, since a quoted value may span several. A name without a value sets nothing.
+        """
         named = _NAME.match(self._text, self._line_start, end)
         if named is None:
             return self._report_error("is not of the form NAME=VALUE", "start comments with #", end)

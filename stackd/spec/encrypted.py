@@ -13,7 +13,9 @@ _SOPS_MARKER = b"ENC[AES256_GCM,data:"
 _NAME = re.compile(r"[^\s\"\\\\{}=]+")
 _NO_NAME = re.compile(r"[^A-Za-z0-9_.-]+")
 _NAME_LENGTH = 16
-"""Maximum length of the path part of a generated secret name. The full name, with the stack's, is limited to 64 characters."""
+"""Maximum number of characters of an encrypted env file's path that go into the name of the secret generated for it. The full
+name, with the stack prefix, is limited to 64 characters.
+"""
 
 _SECTION = re.compile(r"^(?:[ \t]*\"sops\"|sops)[ \t]*:", re.MULTILINE)
 _SERVICES = re.compile(r"^(?:[ \t]*\"services\"|services)[ \t]*:", re.MULTILINE)
@@ -42,10 +44,10 @@ def reject_encrypted(text: str, file: str) -> None:
 
 
 def variables(text: str, secret: str) -> dict[str, str]:
-    """Return the variables of an encrypted env file.
+    """Return the variables of a SOPS-encrypted env file without decrypting it. Each value is a Go template, which the task's
+    node fills in from `secret`, the secret that holds the decrypted file (semantics 25).
 
-    Each value is a template that the node renders from the secret with the decrypted file (semantics 25). Raises StackdError
-    `spec.env_file.bad`, whose message continues "the file ...".
+    Raises StackdError `spec.env_file.bad`, with a message that is meant to follow the file's name.
     """
     found: dict[str, str] = {}
     for number, line in enumerate(lines_of(text), 1):
@@ -60,7 +62,9 @@ def variables(text: str, secret: str) -> dict[str, str]:
 
 
 def secret_of(path: str) -> str:
-    """Return the key of the secret that holds an encrypted env file, derived from the file's path."""
+    """Derive a name from the path of a SOPS-encrypted env file, for the secret that is generated to deliver the file to nodes.
+    The name has no stack prefix.
+    """
     path = posixpath.normpath(path)
     name = _NO_NAME.sub("-", path).strip("-.")
     digest = hashlib.sha256(path.encode(errors="surrogateescape")).hexdigest()[:8]

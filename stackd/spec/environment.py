@@ -31,7 +31,8 @@ _NAME = re.compile(r"[\w.-]+", re.ASCII)
 
 
 def parse(text: FileText, environment: Mapping[str, str], problems: Problems) -> dict[str, str]:
-    """Return the variables of an env file. Raises StackdError `spec.env_file.bad`, whose message continues "the file ...".
+    """Return the variables of an `env_file`. Raises StackdError `spec.env_file.bad`, with a message that is meant to follow the
+    file's name.
 
     Likely mistakes cause warnings. These never show a value, which may be a password.
     """

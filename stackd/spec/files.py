@@ -26,7 +26,7 @@ file.
 
 
 class PackedFile(NamedTuple):
-    """One file in the archive of a bind mount from git.
+    """One file in an archive that carries files from a git repository to the nodes, where a task bind-mounts them.
 
     `path` is relative to the mounted directory, or "" if the file itself is mounted. `link` is the target of a symlink.
     """
@@ -49,7 +49,9 @@ class Files(Protocol):
 
     @property
     def directory(self) -> str | None:
-        """Return the absolute host directory for relative bind mounts, or None if there is none (a git tree)."""
+        """Return the absolute host directory that relative bind mount paths are resolved against, or None if the files are read
+        from a git commit.
+        """
         ...
 
     def read(self, path: str) -> bytes:
@@ -58,7 +60,7 @@ class Files(Protocol):
 
 
 class DictFiles:
-    """An in-memory implementation of `Files`, keyed by normalized relative path."""
+    """Serves the files that a stack file references from a dict instead of the disk, keyed by normalized relative path."""
 
     def __init__(self, contents: Mapping[str, bytes], *, directory: str | None = None) -> None:
         self._contents = {posixpath.normpath(path): data for path, data in contents.items()}

@@ -56,7 +56,7 @@ _Template = tuple[str | _Reference, ...]
 
 @dataclass(eq=False)
 class _InterpolationError(Exception):
-    """An interpolation error. `expression` is the text to underline."""
+    """An invalid or failed `${VAR}` expression in a stack file. `expression` is the text to underline in the error message."""
 
     code: str
     message: str
@@ -65,7 +65,9 @@ class _InterpolationError(Exception):
 
 
 def interpolate(root: Node, environment: Environment[str, str], problems: Problems) -> None:
-    """Interpolate variables in the SECTIONS of `root`, in place, and add errors to `problems`."""
+    """Replace `${VAR}` expressions in the values of a stack file's YAML tree, in place, and add errors to `problems`. Only the
+    top-level keys in SECTIONS, such as `services`, are visited.
+    """
     if not isinstance(root, Mapping):
         return
     interpolation = Interpolation(environment, problems)
@@ -178,7 +180,9 @@ class Interpolation:
 
 
 def _parse(text: str, start: int, depth: int) -> tuple[_Template, int]:
-    """Parse from `start` to the enclosing expression's `}` or the end of the text. Return the template and the end offset."""
+    """Split `text`, from offset `start`, into literal strings and `${VAR}` references. Stop after the `}` that closes the
+    enclosing expression, or at the end of the text. Return the parts and the end offset.
+    """
     parts: list[str | _Reference] = []
     while found := _TOKEN.search(text, start):
         if found["end"] and depth == 0:

@@ -14,7 +14,9 @@ _NO_TASK = TaskSpec(container=ContainerSpec(image=""))
 
 
 class KeyPosition(Record):
-    """The file and line that set `key` of a service ("" for the service itself). `service` is the cluster-wide name."""
+    """The stack file and line on which a service's `key` is set ("" for the service itself), so that the cluster can cite it
+    when reporting a change. `service` includes the stack prefix.
+    """
 
     service: str
     key: str
@@ -25,7 +27,8 @@ class KeyPosition(Record):
 def key_positions(
     stack: StackSpec, position: Callable[[str], Position | None], is_new: Callable[[str], bool] = lambda _name: False
 ) -> Iterator[KeyPosition]:
-    """Yield the position of each service and each of its non-default settings. `position` looks up a key path.
+    """Yield the stack file line of each service and of each of its non-default settings, so that the cluster can cite the line
+    of a change. `position` looks up a dotted key path.
 
     For a service that `is_new` in the cluster, only the service's own position is needed, so the slow lookups are skipped.
     """

@@ -44,7 +44,9 @@ from stackd.spec.tree import Event, Kind, build
 T = TypeVar("T")
 
 MAX_BYTES = 2 * 1024 * 1024
-"""Maximum size of a stack file. Larger files are not written by hand, and a directory source parses on every save."""
+"""Maximum size of a stack file. Larger files are not written by hand, and a file in a watched directory is parsed on every
+save.
+"""
 
 MAX_PURE_CHARACTERS = 128 * 1024
 """Maximum file length for the pure Python YAML parser, which takes about a second for this much. Larger files need the C
@@ -57,8 +59,8 @@ _UNPRINTABLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ufffe\u
 
 @dataclass(frozen=True, slots=True)
 class LoadedDocument:
-    """A parsed stack that has not been checked semantically. `around` is its load context with all variables, and `problems`
-    holds the errors and warnings so far.
+    """A stack whose files are parsed and merged, but not yet checked for conflicts or undefined references. `around` holds the
+    inputs for loading, including the variables from `.env`, and `problems` the errors and warnings so far.
     """
 
     document: StackDocument
@@ -70,8 +72,8 @@ class LoadedDocument:
 
 @dataclass(frozen=True, slots=True)
 class LoadedStack:
-    """A valid stack. `side_files` lists every path that was looked up, relative to the stack file, so that it can be
-    watched.
+    """A stack that loaded without errors. `sources` gives the file position of each key. `side_files` lists the paths of all
+    referenced files, such as env files, relative to the stack file, so that they can be watched for changes.
     """
 
     spec: StackSpec
@@ -91,9 +93,9 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
 
 
 def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedDocument:
-    """Parse and merge stack files without resolving them. Takes the same arguments as `load_stack`.
+    """Parse the stack file `text` and merge `overrides` into it, without yet checking for conflicts or undefined references.
 
-    Raises SpecErrors only for invalid YAML.
+    Raises SpecErrors only for invalid YAML. Other errors are returned in the result.
     """
     problems = Problems()
     environment, looked_for = with_variable_files(around, problems)
@@ -157,10 +159,11 @@ class _ColonInFlowError(Exception):
 
 
 def _events(source: SourceText, *, pure: bool) -> Iterator[Event]:
-    """Yield the YAML parser's events as `tree.Event`. Raises StackdError for invalid YAML.
+    """Parse YAML text and yield its events (scalar, start of a mapping, and so on). Raises StackdError for invalid YAML.
 
     The C parser implements YAML 1.1, where a plain scalar in a flow collection cannot contain a colon. YAML 1.2 allows it and
-    stack files use it (`test: [CMD, curl, http://localhost]`), so such files go through the slower pure Python parser.
+    stack files use it (`test: [CMD, curl, http://localhost]`), so such files go through the slower pure Python parser, selected
+    by `pure`.
     """
     try:
         for event in YAML(typ="safe", pure=pure).parse(source.text):
@@ -176,7 +179,9 @@ def _events(source: SourceText, *, pure: bool) -> Iterator[Event]:
 
 
 def _translated(event: object) -> Event | None:
-    """Convert a ruamel.yaml event, or return None if it is irrelevant. The most frequent kinds are matched first."""
+    """Convert a ruamel.yaml parser event to stackd's own event type, or return None if it is not needed to build the tree. The
+    most frequent kinds are matched first.
+    """
     match event:
         case ScalarEvent():
             return Event(Kind.SCALAR, *_span(event), event.anchor or "", _tag(event), event.value, not event.style)
@@ -251,9 +256,10 @@ def _syntax_error(error: MarkedYAMLError, source: SourceText) -> StackdError:
 
 
 def _paste_error(source: SourceText, line: int) -> StackdError | None:
-    """Return an error if a syntax error looks like a copy-and-paste artifact.
+    """Return a more helpful error if the YAML syntax error on `line` seems to come from copying and pasting, else None.
 
-    This detects lines that are not part of the file, and lookalike characters on this line or the previous one.
+    This detects stray lines such as a Markdown code fence, and Unicode lookalikes such as curly quotes on this line or the
+    previous one.
     """
     from stackd.spec import lookalikes, paste_artifacts
 

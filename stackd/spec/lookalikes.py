@@ -41,13 +41,16 @@ _IN_VALUE = re.compile(
 
 
 def find_in_syntax(text: str) -> int | None:
-    """Return the index of a character in stack file text that was probably meant to be ASCII syntax, or None."""
+    """Return the index of an invisible or lookalike Unicode character, such as a curly quote, in a place where YAML syntax was
+    probably meant, or None.
+    """
     found = None if text.isascii() else _IN_SYNTAX.search(text)
     return found.start() if found else None
 
 
 def find_in_value(text: str) -> int | None:
-    """Return the index of a probably unintended character in a literal value, or None.
+    """Return the index of an invisible or lookalike Unicode character, such as a non-breaking space, that was probably pasted
+    into a stack file value by accident, or None.
 
     Multi-line values and text in other languages are skipped, since they use such characters legitimately.
     """

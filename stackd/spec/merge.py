@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 
 def merge_stacks(base: StackDocument, upper: StackDocument) -> StackDocument:
-    """Merge the stack `upper` into `base` and return the result."""
+    """Merge the stack from a Compose override file, `upper`, into `base` and return the result."""
     services = dict(base.services)
     for name, service in upper.services.items():
         services[name] = merge_services(services[name], service) if name in services else service
@@ -68,7 +68,9 @@ def merge_services(base: ServiceDocument, upper: ServiceDocument) -> ServiceDocu
 
 
 def _records(base: T, upper: T, special: Mapping[str, Callable[[Any, Any], Any]]) -> T:
-    """Merge two records of the same type field by field. Fields that `upper` does not set keep the value from `base`."""
+    """Merge a section of an override file (`upper`) into the same section of the base file, field by field. Fields that `upper`
+    does not set keep the value from `base`. `special` gives the merge function for fields with their own rules.
+    """
     changes: dict[str, Any] = {}
     for name, unsaid in _fields(type(base)):  # type: ignore[arg-type]  # classes are hashable
         lower, above = getattr(base, name), getattr(upper, name)
@@ -78,7 +80,9 @@ def _records(base: T, upper: T, special: Mapping[str, Callable[[Any, Any], Any]]
 
 
 def field_default(kind: type, name: str) -> Any:
-    """Return the value that a record's field has when its key is absent."""
+    """Return the default of the field `name` in the struct type `kind`, which is its value when the stack file omits the
+    key.
+    """
     return dict(_fields(kind))[name]
 
 
@@ -136,7 +140,9 @@ def _by(key: Callable[[Any], Hashable]) -> Callable[[Any, Any], Any]:
 
 
 def _port(port: PortDocument) -> Hashable:
-    """Return a port's merge key: the published port and protocol, or the target if the published port is dynamic."""
+    """Return the values that identify a published port when an override file is merged: the published port and protocol, plus
+    the target port if the published port is assigned dynamically.
+    """
     return port.published, port.protocol or "tcp", 0 if port.published else port.target
 
 

@@ -37,7 +37,9 @@ def tagged_paths(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
 
 
 def remove_path(document: T, path: tuple[str, ...]) -> T:
-    """Return the document, or part of one, without the value at `path`. Raises KeyError if the path cannot be reset."""
+    """Return a copy of a parsed stack, or a section of one, without the value at the key path `path`, as the `!reset` tag asks.
+    Raises KeyError if that key cannot be reset.
+    """
     value: Any = document
     name, rest = path[0], path[1:]
     if isinstance(value, dict):
@@ -51,7 +53,9 @@ def remove_path(document: T, path: tuple[str, ...]) -> T:
 
 
 def _field(record: Any, name: str, rest: tuple[str, ...]) -> tuple[str, tuple[str, ...]]:
-    """Return the name of the document field that stores the stack file key `name`, and the rest of the key path."""
+    """Translate the stack file key `name` to the attribute of the parsed section `record` that stores it. Return the attribute
+    name and the key path to follow inside it. Raises KeyError if the key cannot be reset.
+    """
     if isinstance(record, Extension) and name == "update":
         return "progress_deadline", ()
     if name == EXTENSION:

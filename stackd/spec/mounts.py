@@ -101,7 +101,9 @@ def is_node_local(driver: str, options: Mapping[str, str]) -> bool:
 
 
 def contents_of(spec: TaskSpec) -> Iterator[str]:
-    """Return the archive digests of a task's bind mounts from git, which nodes fetch from the managers."""
+    """Yield the digest of each archive of git repository files that a task bind-mounts. Nodes download these archives from the
+    managers.
+    """
     return (mount.content for mount in spec.container.mounts if mount.content)
 
 

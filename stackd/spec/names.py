@@ -21,5 +21,7 @@ def scoped(stack: str, key: str) -> str:
 
 
 def name_of(stack: str, key: str, item: Named | None) -> str:
-    """Return the cluster-wide name of the top-level object `key`. `item` is None if the file does not define it."""
+    """Return the cluster-wide name of a stack's network, volume, config or secret: its explicit `name`, or else STACK_KEY.
+    `item` is its definition, or None if the stack file has none.
+    """
     return item.name if item is not None and item.name else scoped(stack, key)

@@ -91,7 +91,9 @@ class Entry:
 
 @dataclass(slots=True, eq=False)
 class Mapping(Node):
-    """A YAML mapping. `marked` holds the keys tagged `!override` or `!reset`. A `!reset` key has no entry."""
+    """A YAML mapping. `marked` holds the keys with Compose's `!override` or `!reset` tag. A `!reset` key is left out of
+    `entries`.
+    """
 
     entries: dict[str, Entry] = field(default_factory=dict)
     marked: dict[str, Scalar] = field(default_factory=dict)

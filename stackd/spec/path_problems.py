@@ -1,4 +1,4 @@
-"""Reports problems by key path, using the source map to find their position in the file."""
+"""Reports errors and warnings for a stack file key such as `services.web.image`, looking up its file, line and column."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ from stackd.spec.source_map import SourceMap
 
 
 class PathProblems:
-    """Reports semantic problems in a stack document at the stack file position of a key path."""
+    """Collects errors and warnings from the checks of a parsed stack. Callers name a key such as `services.web.image`, and its
+    file, line and column are looked up.
+    """
 
     def __init__(self, problems: Problems, sources: SourceMap) -> None:
         self._problems = problems
@@ -22,8 +24,8 @@ class PathProblems:
         self._problems.meaning_error(code, message, self._sources.position(path), hint)
 
     def key_error(self, code: str, message: str, path: str, hint: str | None = None) -> None:
-        """Report an error at a YAML key, because the key is not allowed or lacks a required child. Falls back to the start of
-        the file.
+        """Report an error that underlines the YAML key at `path` rather than its value, for a key that is not allowed or lacks
+        a required child. If the key is absent, the error points to the start of the file.
         """
         self._problems.meaning_error(code, message, self._sources.key(path) or self._sources.start(), hint)
 
@@ -37,7 +39,9 @@ class PathProblems:
         self._problems.warning(code, message, self._sources.key(path), hint)
 
     def place(self, path: str) -> tuple[str, int]:
-        """Return the file and line of a key path, for sorting in reading order."""
+        """Return the file and line of a stack file key such as `services.web`, for sorting items in the order in which they
+        were written.
+        """
         position = self._sources.key(path)
         return (position.file, position.line) if position else ("", 0)
 

@@ -33,11 +33,15 @@ class Problems:
         self._left_out = 0
 
     def error(self, code: str, message: str, position: Position | None = None, hint: str | None = None) -> None:
-        """Add a structural error: the value cannot be parsed."""
+        """Record an error in the structure of a stack file, such as a value that cannot be parsed. After such an error the
+        stack can be neither deployed nor printed.
+        """
         self._add(Problem(code, message, position, hint))
 
     def meaning_error(self, code: str, message: str, position: Position | None = None, hint: str | None = None) -> None:
-        """Add a semantic error: the value is well-formed but invalid."""
+        """Record an error for a stack file value that parses but is not allowed. After such an error the stack can still be
+        printed, but not deployed.
+        """
         identity = self._add(Problem(code, message, position, hint))
         if identity is not None:
             self._semantic.add(identity)
@@ -70,7 +74,7 @@ class Problems:
 
     @property
     def form_is_wrong(self) -> bool:
-        """Return True if there is a structural error, in which case the document may be incomplete."""
+        """Return True if part of the stack file could not be parsed, so that the parsed stack may be incomplete."""
         structural = (problem for identity, problem in self._kept.items() if identity not in self._semantic)
         return any(problem.severity == "error" for problem in structural)
 
@@ -83,7 +87,9 @@ class Problems:
         self._raise(errors, self.warnings() if with_warnings else ())
 
     def raise_form_errors(self) -> None:
-        """Raise SpecErrors if there are structural errors. Semantic errors are ignored."""
+        """Raise SpecErrors if part of the stack file could not be parsed. Errors about values that parse but are not allowed
+        are ignored.
+        """
         structural = (problem for identity, problem in self._kept.items() if identity not in self._semantic)
         self._raise(problem for problem in structural if problem.severity == "error")
 
@@ -102,7 +108,9 @@ class Problems:
 
 
 def _with_cause(problem: Problem) -> Problem:
-    """Add a hint to the problem if its underlined text contains a lookalike character."""
+    """Return a stack file error with an extra hint if the text that it points to contains an invisible or lookalike Unicode
+    character, which is the likely cause.
+    """
     place = problem.position
     if place is None or place.text.isascii():
         return problem

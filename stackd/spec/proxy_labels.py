@@ -1,4 +1,4 @@
-"""Derives routes from Traefik and caddy-docker-proxy labels.
+"""Derives routes for stackd's built-in HTTP proxy from a service's Traefik and caddy-docker-proxy labels.
 
 Only labels with an exact equivalent in stackd are supported. A host name with any other label is not routed, because a
 middleware might require authentication. The unsupported label is reported.
@@ -20,9 +20,10 @@ from stackd.spec.stack import Route
 
 
 class LabelRoutes(NamedTuple):
-    """The routes defined by a service's labels, and the unsupported labels that prevent other routes.
+    """The HTTP routes derived from a service's Traefik or Caddy labels.
 
-    `bad_ports` are those of the `unread` labels that prevent a route only because their port is above 65535.
+    `unread` lists the unsupported labels that prevent further routes. `bad_ports` lists those among them whose only fault is a
+    port above 65535.
     """
 
     routes: tuple[Route, ...] = ()
@@ -60,8 +61,8 @@ def routes_in(labels: Mapping[str, str]) -> LabelRoutes:
 
 
 def _with_port(routes: Iterable[Route], label: str, digits: str) -> LabelRoutes:
-    """Return the HTTP `routes` with the backend port from a proxy label, or record the label as unsupported if the port is
-    invalid.
+    """Set the backend port of the HTTP `routes` to `digits`, the port given in the Traefik or Caddy label `label`. If the port
+    is invalid or 0, return no routes and list the label as unsupported.
     """
     port = whole_number(digits, most=LARGEST_PORT)
     if not port:  # 0 is a common placeholder for a service that takes no requests

@@ -24,9 +24,9 @@ def check_dependencies(document: StackDocument, problems: PathProblems) -> None:
 def _report_undefined(
     service: ServiceDocument, name: str, document: StackDocument, problems: PathProblems, *, is_short: bool
 ) -> None:
-    """Report a dependency on an undefined service.
+    """Report that a service's `depends_on` names a service that the stack does not define.
 
-    The short syntax gives only a warning: Swarm ignores it, so existing files often have unnoticed mistakes there.
+    The list syntax (`is_short`) gives only a warning: Swarm ignores it, so existing files often have unnoticed mistakes there.
     """
     path = f"{service.path}.depends_on"
     near = nearest(name, document.services)

@@ -119,8 +119,8 @@ def _protocol(port: PortDocument) -> str:
 
 
 _ANY_ADDRESS = "*"
-"""Pseudo-address under which all publishers of a port are recorded, since publishing it on all addresses conflicts with any of
-them.
+"""A pseudo-address for the check for duplicate ports. Every published port is also recorded under it, because a port published
+on all addresses conflicts with the same port on any single address.
 """
 
 
@@ -132,8 +132,8 @@ class _Listener:
 
 @dataclass(slots=True)
 class _Listeners:
-    """The services that publish one port on one address: the first overall, the first in ingress mode, and the first entry of
-    each service.
+    """The uses of one published port and address seen so far in a stack file, kept to detect conflicts: the first overall, the
+    first in ingress mode, and the first by each service.
     """
 
     first: _Listener | None = None

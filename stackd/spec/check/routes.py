@@ -1,4 +1,4 @@
-"""Checks that each host name and path is routed to only one service."""
+"""Checks that a stack routes HTTP requests for each host name and URL path (`x-stackd.route`) to only one service."""
 
 from __future__ import annotations
 

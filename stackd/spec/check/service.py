@@ -142,7 +142,9 @@ class _Checker:
         return targets
 
     def check_templates(self) -> None:
-        """Check the templates in environment values, the hostname and mounts (semantics 25)."""
+        """Report invalid Go templates, such as a misspelled `{{.Node.ID}}`, in a service's environment values, hostname and
+        mounts (semantics 25).
+        """
         check_template(self._service.hostname, f"{self._path}.hostname", self._problems)
         for name, value in self._service.environment.items():
             check_template(value or "", f"{self._path}.environment.{name}", self._problems, files=True)
@@ -195,7 +197,9 @@ def _absolute_target(folder: str, target: str) -> str:
 
 
 def _normal(target: str) -> str:
-    """Return the normalized mount target, or "" if it is invalid, which was already reported during parsing."""
+    """Return the normalized path of a mount inside the container, or "" if it is invalid. The parser has already reported
+    invalid paths.
+    """
     try:
         return mounts.mount_target(target)
     except StackdError:

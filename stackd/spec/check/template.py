@@ -8,7 +8,7 @@ from stackd.spec.path_problems import PathProblems
 
 
 def check_template(text: str, path: str, problems: PathProblems, *, files: bool = False) -> None:
-    """Report an error if the setting at `path` contains a template that cannot be rendered."""
+    """Report an error at the stack file key `path` if its value `text` contains a Go template that cannot be rendered."""
     try:
         templating.check_setting(text, files=files)
     except StackdError as error:

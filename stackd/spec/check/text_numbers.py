@@ -1,8 +1,8 @@
-"""Reports out-of-range numbers in labels and driver options, which the cluster would reject, at their position in the stack
-file.
+"""Reports out-of-range numbers in labels and network driver options, which the cluster would reject, at their position in the
+stack file.
 
-The loader cannot know whether an object already has the value, in which case it still deploys, so this is a warning. A number
-too long for 64 bits is an error, because no cluster can run with it.
+The cluster still accepts such a value if the deployed service or network already has it. The parser cannot know that, so this
+is a warning. A number too long for 64 bits is an error, because no cluster can run with it.
 """
 
 from __future__ import annotations

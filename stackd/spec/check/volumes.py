@@ -20,7 +20,9 @@ def check_volumes(document: StackDocument, problems: PathProblems) -> None:
 
 
 def _node_local_volume(document: StackDocument, service: ServiceDocument) -> str:
-    """Return the name of the service's first node-local volume, or "" if it has none."""
+    """Return the name of the service's first volume whose data is on one node's disk rather than on shared storage, or "" if it
+    has none.
+    """
     for mount in service.volumes:
         volume = document.volumes.get(mount.value.source)
         if mount.value.type is MountType.VOLUME and volume is not None and is_node_local(volume.driver, volume.driver_opts):

@@ -163,7 +163,9 @@ class ServiceBodies:
         return omit_empty(Target=found.network, Aliases=aliases, DriverOpts=dict(found.driver_options) or None)
 
     def _references(self, kind: str, references: tuple[Located[ReferenceDocument], ...]) -> list[Body]:
-        """Return the service's config or secret references, sorted by object name."""
+        """Return the Docker API objects that mount a service's configs or secrets (as selected by `kind`) as files, sorted by
+        name.
+        """
         known = self._document.secrets if kind == "secret" else self._document.configs
         found: list[Body] = []
         targets: set[str] = set()
@@ -187,7 +189,9 @@ class ServiceBodies:
         return sorted(found, key=lambda body: str(body[f"{kind.capitalize()}Name"]))
 
     def _runtime_configs(self, service: ServiceDocument) -> list[Body]:
-        """Return the reference to the credential spec's config, which is not mounted as a file."""
+        """Return the Docker API reference to the config that a service's `credential_spec` names, if any. That config is for
+        the container runtime and is not mounted as a file.
+        """
         credentials = self._links.credentials(service)
         if credentials is None or not credentials.config:
             return []

@@ -26,7 +26,7 @@ def number_or_text(value: Value, parse: Callable[[str], int], default: int) -> i
 
 
 def written(value: Value, parse: Callable[[str], int]) -> str:
-    """Return a quantity as written in the stack file, and report a semantic error if `parse` rejects it."""
+    """Return a quantity such as `cpus` as the text written in the stack file, and report an error if `parse` rejects it."""
     text = _number(value) or value.text()
     if text:
         value.check_meaning(parse, text)
