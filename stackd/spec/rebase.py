@@ -12,7 +12,9 @@ from stackd.spec.stack import MountType
 
 
 def rebased_service(service: ServiceDocument, folder: str) -> ServiceDocument:
-    """Prefix the service's relative bind mount and env file paths with `folder` ("" is the project directory)."""
+    """Prefix the relative bind mount and env file paths of a service from an included or extended file with that file's
+    directory, `folder`, so that they are relative to the Compose project directory.
+    """
     if not folder:
         return service
     volumes = tuple(Located(mount.path, _mount(mount.value, folder), mount.node) for mount in service.volumes)
@@ -21,7 +23,9 @@ def rebased_service(service: ServiceDocument, folder: str) -> ServiceDocument:
 
 
 def rebased_stack(stack: StackDocument, folder: str) -> StackDocument:
-    """Prefix the file paths of the stack's configs and secrets with `folder`. Services are rebased separately."""
+    """Prefix the `file` paths of an included stack's configs and secrets with its directory, `folder`, so that they are
+    relative to the Compose project directory. Paths in services are not changed.
+    """
     if not folder:
         return stack
     return replace(

@@ -19,9 +19,10 @@ R = TypeVar("R", Mount, NetworkAttachment)
 
 
 def redact_values(spec: TaskSpec, known: TaskSpec | None = None) -> TaskSpec:
-    """Return `spec` with the values of environment variables, driver options and logging options redacted.
+    """Return `spec` with the values of environment variables, driver options and logging options hidden, for a user who may not
+    see passwords.
 
-    Values that also appear in `known` are kept, because the caller already has that spec.
+    `known` is a spec that the user already has, so values that also appear in it stay visible.
     """
     container = spec.container
     known_env: Container[str] = known.container.env if known is not None else ()

@@ -39,14 +39,20 @@ _TRISTATE = frozenset({"init"})
 """Boolean service fields for which an explicit `false` differs from unset."""
 
 _ALREADY_APPLIED = frozenset({"env_file", "profiles"})
-"""Service keys whose effect is already part of the rendered stack, in the environment or in the selection of services."""
+"""Service keys to leave out when a loaded stack is written back as a stack file, because they have already been applied: env
+files are merged into `environment`, and profiles have selected the services.
+"""
 
 _HIDDEN = frozenset({"name", "path", "extension", "extras"})
-"""Fields of a parsed service that `stackd config` does not print under their own name."""
+"""Internal fields of a parsed service that are not stack file keys, so `stackd config` does not print them under these
+names.
+"""
 
 
 def render(document: StackDocument, directory: str | None, environment: Mapping[str, str]) -> dict[str, Any]:
-    """Render the document as plain data. `directory` and `environment` are used to make bind mount paths absolute."""
+    """Convert a parsed stack to the dicts and lists that `stackd config` prints. `directory` and `environment` are used to make
+    bind mount paths absolute.
+    """
     renderer = _Renderer(directory, environment)
     rendered: dict[str, Any] = {"version": document.version}
     if document.name:
@@ -65,9 +71,11 @@ def render(document: StackDocument, directory: str | None, environment: Mapping[
 
 
 def as_stack_file(shown: Mapping[str, Any]) -> dict[str, Any]:
-    """Convert the output of `render` so that it can be loaded again from any directory with the same meaning.
+    """Convert a rendered stack (as `stackd config` prints it) into a stack file that has the same meaning when loaded from any
+    directory.
 
-    Dollar signs are escaped, and keys that have already been applied are removed.
+    Dollar signs are escaped, so that they are not interpolated twice. `env_file` and `profiles` are removed, because they have
+    already been applied.
     """
     services = {name: _without(service, _ALREADY_APPLIED) for name, service in shown["services"].items()}
     document = {**shown, "services": services}
@@ -79,7 +87,9 @@ def _without(values: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]
 
 
 class _Renderer:
-    """Renders the parts of a stack file whose paths depend on the project directory."""
+    """Converts a stack's services, configs and secrets to the dicts that `stackd config` prints, making their relative paths
+    absolute.
+    """
 
     def __init__(self, directory: str | None, environment: Mapping[str, str]) -> None:
         self._directory = directory
@@ -156,7 +166,7 @@ def _object(item: Any) -> dict[str, Any]:
 
 
 def _record(record: Any) -> dict[str, Any]:
-    """Render a record as a dict, omitting empty and default fields."""
+    """Convert one parsed section of a stack file to a dict for printing, omitting empty and default fields."""
     rendered: dict[str, Any] = {}
     for field in fields(record):
         value = getattr(record, field.name)
@@ -169,8 +179,8 @@ def _record(record: Any) -> dict[str, Any]:
 
 
 def _is_empty(value: Any) -> bool:
-    """Return True if a value is empty and can be left out of the rendered stack. Not used for optional sections, whose presence
-    alone is meaningful.
+    """Return True if a value is empty and can be left out when a stack is printed. Not used for optional sections such as
+    `healthcheck`, whose presence alone is meaningful.
     """
     return value in ("", 0, (), {}) or (isinstance(value, msgspec.Struct) and not _record(value))
 

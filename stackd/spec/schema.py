@@ -13,5 +13,7 @@ from importlib.resources import files
 
 
 def schema_text(of: str = "stack") -> str:
-    """Return the bundled JSON Schema (draft-07) for `stack` files or source `settings`."""
+    """Return a bundled JSON Schema (draft-07). `of` is "stack" for stack files, or "settings" for a GitOps repository's
+    `.stackd.yaml`.
+    """
     return files("stackd.spec").joinpath(f"{of}.schema.json").read_text("utf-8")

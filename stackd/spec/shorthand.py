@@ -92,7 +92,9 @@ MAX_NAME = 63
 """Maximum length of a name that is used as a DNS label (RFC 1035 section 2.3.4)."""
 
 MAX_OBJECT_NAME = 128
-"""Maximum length of an object name. With the stack name as prefix, a volume name must still be a valid file name."""
+"""Maximum length of a network, volume, config or secret name. With the stack name as prefix, a volume name must still be a
+valid file name.
+"""
 
 
 def parse_or_default(parse: Callable[[str], T], text: str, default: T) -> T:
@@ -297,7 +299,9 @@ def object_name(text: str) -> str:
 
 
 def hostname(text: str) -> str:
-    """Return `text` if it is a valid container hostname. A template is checked later, when its values are known."""
+    """Return `text` if it is a valid container hostname. A Go template such as `{{.Node.Hostname}}` is accepted here and
+    checked later, when its values are known.
+    """
     if "{{" in text or (_HOSTNAME.fullmatch(text) and len(text) <= MAX_NAME):
         return text
     hint = f"use letters, digits, - _ and ., at most {MAX_NAME} characters"

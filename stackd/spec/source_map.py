@@ -16,8 +16,8 @@ _INDEX_DIGITS = 7
 
 @dataclass(frozen=True, slots=True)
 class _Match:
-    """The result of looking up a key path in a stack file: the YAML node, its key (None at the root and in lists), and the
-    length of the unmatched path.
+    """The result of looking up a key path such as `services.web.image` in a stack file: the deepest YAML node found, its key
+    (None at the root and in lists), and the number of characters of the path left unmatched (`unused`).
     """
 
     node: Node
@@ -25,31 +25,40 @@ class _Match:
     unused: int
 
     def position(self) -> Position:
-        """Return the position of a non-empty scalar, or the key's position for a mapping, list or empty value."""
+        """Return the file position to underline for the YAML node that was found: the value itself if it is a non-empty scalar,
+        otherwise its key.
+        """
         if self.key is None or (isinstance(self.node, Scalar) and self.node.written):
             return self.node.position()
         return self.key.position()
 
 
 class SourceMap:
-    """The source positions of one loaded stack.
+    """Finds the file, line and column of a key path such as `services.web.image` in the files that make up one stack.
 
-    With several files, the one that matches a path furthest is used. On a tie the last one is used, as it wins the merge.
+    With several files, the one that matches most of the path is used. On a tie the last one is used, because its value
+    overrides the others.
     """
 
     def __init__(self, *roots: Node) -> None:
         self._layers = [("", root) for root in roots]
 
     def add_root(self, root: Node) -> None:
-        """Add a stack file's YAML tree to the source map, with higher precedence than the files added before."""
+        """Add a stack file's YAML tree to those searched for the position of a key. It takes precedence over the files added
+        before.
+        """
         self._layers.append(("", root))
 
     def add_base(self, path: str, node: Node) -> None:
-        """Add the base service that the service at `path` extends, with the lowest precedence."""
+        """Add the YAML node of a service that the service at key path `path` inherits from with `extends`, so that errors in
+        inherited keys point to where they were written. It has the lowest precedence.
+        """
         self._layers.insert(0, (path, node))
 
     def position(self, path: str) -> Position | None:
-        """Return the position of the value at `path` or of its nearest ancestor, or None if only the root matches."""
+        """Return the file position of the value at a key path such as `services.web.image`. If it is absent, use its nearest
+        ancestor, or return None if not even the first key exists.
+        """
         found = self._lookup(path)
         return None if found is None or found.node in self._roots() else found.position()
 
@@ -79,7 +88,7 @@ class SourceMap:
 
 
 def _walk(start: _Match, path: str) -> _Match:
-    """Return the node at `path` under `start`, or its nearest ancestor.
+    """Follow the dotted key `path` down from the YAML node `start`, and return the deepest node reached.
 
     Keys may contain dots (`com.example.tier`), so every prefix that is a key is tried, and the longest match wins.
     """
@@ -108,7 +117,7 @@ def _children(node: Node, name: str) -> list[tuple[Node, Scalar | None]]:
 
 
 def _names(item: Node) -> tuple[str, ...]:
-    """Return the names by which a path can select a list item.
+    """Return the names that may stand for a YAML list item in a key path, as FOO does for `FOO=1` in `environment.FOO`.
 
     A list of NAME or NAME=VALUE is the short syntax for a mapping. Mounts and devices (`SOURCE:TARGET:ro`) are selected by
     target.

@@ -91,10 +91,10 @@ SECRETS_FOLDER = "/run/secrets"
 
 
 class FileRef(Record):
-    """A config or secret mounted as a file in the task.
+    """A config or secret mounted as a file in a task's container.
 
-    `source` is the object's cluster-wide name. `digest` identifies the content: SHA-256 for configs, and an HMAC with the
-    cluster's key for secrets. For secrets and external objects it is "" until the stack is admitted. `template` is the template
+    `source` is its cluster-wide name. `digest` identifies the content: SHA-256 for configs, and an HMAC with the cluster's key
+    for secrets. For secrets and external objects it is "" until the cluster accepts the stack. `template` is the template
     driver ("golang").
     """
 
@@ -119,8 +119,8 @@ class Healthcheck(Record):
 
 
 class GenericResource(Record):
-    """A user-defined node resource such as `gpu` (semantics 13). A spec requests an amount; a node offers an amount or
-    names.
+    """A user-defined node resource such as `gpu` (semantics 13). A task requests an `amount`; a node offers either an `amount`
+    or individually named units (`names`).
     """
 
     kind: str
@@ -259,8 +259,8 @@ class Placement(Record):
 
 
 CONTAINER = "container"
-"""Executor name that runs the service from its image on any kind of node. Without an executor, a service on a node without
-Docker Engine runs on the node's own file system.
+"""The value of `x-stackd.executor` that runs a service from its image on any node, with or without Docker Engine. If the key is
+unset, a node without Docker Engine runs the service on the node's own file system instead.
 """
 
 EXECUTORS = ("docker", "process", CONTAINER)
@@ -270,11 +270,11 @@ DEFAULT_DRAIN_TIME = Duration(SECOND)
 
 
 class TaskSpec(Record):
-    """All settings whose change replaces a task.
+    """All settings of a service whose change replaces its tasks.
 
-    `force` is a counter of forced updates. `executor` is the required executor, or "" to let the node choose. `fence` stops the
-    task if its node is disconnected for longer than its lease. `drain_time_ns` is the maximum time for connection draining
-    before the task is stopped.
+    `force` is a counter of forced updates. `executor` selects how the task is run, with or without Docker Engine ("" lets the
+    node choose). With `fence`, the node stops the task when it has been cut off from the managers for too long. `drain_time_ns`
+    is the maximum time for connection draining before the task is stopped.
     """
 
     container: ContainerSpec
@@ -374,8 +374,8 @@ class Keep(Record):
 class BackupSettings(Record):
     """The backup settings for a service's volumes.
 
-    `schedule` is a cron expression (`spec.cron`). `to` is the backup target ("" if there is only one). `before` is a command to
-    run in a task first. Without it, tasks are paused briefly, or stopped if `stops` is set.
+    `schedule` is a cron expression. `to` names the storage to back up to ("" if the cluster has only one). `before` is a
+    command to run in a task before each backup. Without that command, tasks are paused briefly, or stopped if `stops` is set.
     """
 
     schedule: str
@@ -474,7 +474,9 @@ class ExternalKind(enum.StrEnum):
 
 
 class External(Record):
-    """An external object that services use, which must already exist in the cluster under `name`."""
+    """A network, config or secret that a stack's services use but its file marks `external`, so it must already exist in the
+    cluster under `name`.
+    """
 
     kind: ExternalKind
     name: str
@@ -491,7 +493,8 @@ class ConfigSpec(Record):
 
 
 class SecretSpec(Record):
-    """A secret of a stack. It is in plain text only between loading and admission, and its repr never shows the content.
+    """A secret defined by a stack. It is in plain text only until the cluster accepts the stack, and its repr never shows the
+    content.
 
     A secret with a `driver` has no data, because the driver's plugin supplies it. For SOPS-encrypted content, `encrypted` is
     the file's path, with an optional `#KEY` to select one value. The leader decrypts it.

@@ -24,7 +24,9 @@ FILE_FUNCTIONS = ("config", "secret", "variable")
 
 
 class _AnyLabel(Mapping[str, "Value"]):
-    """A mapping that contains every key, standing in for labels that are not known yet."""
+    """A mapping that contains every key. It stands in for `.Service.Labels` when a Go template is test-rendered before the real
+    labels are known.
+    """
 
     def __getitem__(self, key: str) -> Value:
         return "label"
@@ -47,9 +49,10 @@ _EXAMPLE: Mapping[str, Value] = {
 
 
 def uses_task_port(spec: TaskSpec) -> bool:
-    """Return True if the task reads its listen port from `.Task.Port`.
+    """Return True if a task with one published port learns which port to listen on from the template `{{.Task.Port}}` in its
+    environment, and does not ask for the `host` network.
 
-    A task without its own network can then be given a port other than the published port's target.
+    If it runs without its own network namespace, it can then be assigned a port other than the `target` in its spec.
     """
     on_host = any(one.network == "host" for one in spec.networks)
     return len(spec.ports) == 1 and not on_host and any(".Task.Port" in variable for variable in spec.container.env)

@@ -1,5 +1,5 @@
-"""Checks the time zones of backup schedules. This reads the time zone database, so the cluster's I/O-free admission checks
-cannot do it.
+"""Checks the time zones of backup schedules. This reads the host's time zone database, so it cannot be part of the cluster's
+other validation of a deploy, which must do no I/O.
 """
 
 from __future__ import annotations

@@ -23,8 +23,8 @@ MAX_VALUES = 300_000
 """Maximum number of values after expanding aliases. 2,000 services with 20 settings each use a third of it."""
 
 CHARACTERS_PER_VALUE = 32
-"""A string counts toward the stack file's limit on YAML values once more per this many characters. Otherwise aliases of a long
-string could expand to gigabytes.
+"""Number of characters of a string that count as one extra value toward the limit on YAML values in a stack file (MAX_VALUES).
+Otherwise aliases of a long string could expand to gigabytes.
 """
 
 MAX_KEY_CHARACTERS = 1024
@@ -209,7 +209,9 @@ class _Builder:
         return node
 
     def _record_merge_tag(self, mapping: Mapping, key: Scalar, value: Node) -> bool:
-        """Record a merge tag on a mapping value, and return True if it is `!reset`. Tags inside lists have no key path."""
+        """Record in the YAML `mapping` that the value of `key` has Compose's `!reset` or `!override` tag, if it does. Return
+        True for `!reset`, which means that the key must be left out. Tags inside lists are not recorded.
+        """
         marked = self._marks.get(id(value)) if self._marks else None
         if marked is None or not all(isinstance(each.node, Mapping) for each in self._open):
             return False
@@ -218,7 +220,9 @@ class _Builder:
         return marked[1].tag == _RESET
 
     def check_marks(self) -> None:
-        """Report `!reset` and `!override` tags on values that have no key path."""
+        """Report Compose's `!reset` and `!override` tags where they cannot be applied: inside a list, or on anything but the
+        value of a mapping key.
+        """
         for identity, (_, event) in self._marks.items():
             if identity not in self._marked:
                 hint = "put the tag before the value of a key, outside of lists"
@@ -260,8 +264,8 @@ class _Builder:
             self._problems.warning("spec.text.lookalike", message, self._position(event), hint)
 
     def _value(self, event: Event) -> ScalarValue:
-        """Return a scalar's value. Plain scalars are resolved and quoted ones are strings, unless a standard YAML tag sets the
-        type.
+        """Convert a YAML scalar to a Python value. The type of an unquoted scalar is inferred from its text and a quoted one is
+        a string, unless a standard tag such as `!!int` sets the type.
         """
         if not event.tag or event.tag in _MERGE_TAGS:
             return scalars.resolve(event.text) if event.plain else event.text
@@ -324,7 +328,7 @@ class _Builder:
 
 
 def _length(event: Event) -> int:
-    """Return how many characters of a YAML event to underline: its length, or 1 if it spans several lines (a block starts at
-    its indicator).
+    """Return the number of characters to underline in an error about a YAML parser event: its length, or 1 if it spans several
+    lines.
     """
     return max(event.end_column - event.column, 1) if event.end_line == event.line else 1

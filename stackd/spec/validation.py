@@ -1,7 +1,8 @@
-"""Validation of resolved specs, which is the same for stack files, the CLI, gRPC and the Docker API.
+"""Validates service and network specs, in the same way whether they come from a stack file, the CLI, gRPC or the Docker API.
 
-Each function is pure and total, and yields the invalid values that it finds. Admission rejects a value unless the object
-already has it (`engine/admit/validation.py`). The ranges include everything that the stack file reader accepts.
+Each function yields the invalid values that it finds, without side effects or exceptions. The cluster rejects such a value
+unless the deployed object already has it (`engine/admit/validation.py`). The ranges include everything that the stack file
+parser accepts.
 """
 
 from __future__ import annotations
@@ -60,7 +61,9 @@ too.
 
 
 class InvalidValue(NamedTuple):
-    """An invalid value, with an error code. `key` is the label or option that holds it, or "" for a field."""
+    """An invalid value found in a service or network spec, with an error code. `key` is the label or driver option that holds
+    it, or "" if it is in an ordinary field.
+    """
 
     code: str
     message: str
@@ -91,7 +94,9 @@ def invalid_schedule(backup: BackupSettings) -> Iterator[InvalidValue]:
 
 
 def invalid_numbers(record: Record, above: str = "") -> Iterator[InvalidValue]:
-    """Yield the numbers in a record and its nested records that are out of range. `above` is the record's field path."""
+    """Yield an error for each number in a spec, including its nested structs, that is outside its allowed range. `above` is the
+    prefix for field names in the messages.
+    """
     for name in record.__struct_fields__:
         value = getattr(record, name)
         if not value and value != 0:

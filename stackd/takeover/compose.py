@@ -113,7 +113,8 @@ class _Writer:
 
 
 def _process(config: Config, base: Config) -> Body:
-    """Return the container's process settings that differ from its image's.
+    """Return the stack file keys for those of a container's process settings (command, environment, user and so on) that differ
+    from the defaults of its image, `base`.
 
     Overriding the entrypoint clears the image's command, so the command is then written too.
     """
@@ -187,8 +188,8 @@ def _resources(host: HostConfig) -> Body:
 
 
 def _restart(host: HostConfig) -> Body:
-    """Convert a container's restart policy to stack file syntax. A stack's default acts like `always`, and Compose's `no` is
-    indistinguishable from unset.
+    """Convert a Compose container's restart policy to a stack file's `restart_policy`. Only `on-failure` is written: a stack's
+    default already acts like `always`, and Docker reports `no` the same as unset.
     """
     policy = host.restart_policy
     if policy.name != "on-failure":

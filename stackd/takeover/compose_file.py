@@ -23,7 +23,9 @@ class RelocationError(Exception):
 
 
 def relocate_compose_file(text: str, loaded: LoadedDocument, project: str) -> tuple[str, tuple[Note, ...]]:
-    """Rewrite the Compose file `text`, parsed as `loaded`, for the directory `project`. Raises RelocationError."""
+    """Rewrite the Compose file `text`, parsed as `loaded`, so that it still works when copied to a new directory named
+    `project`. Return the text, with absolute bind mount paths, and notes for the user. Raises RelocationError.
+    """
     lines = text.splitlines(keepends=True)
     notes = []
     for mount in _binds(loaded):
@@ -59,8 +61,8 @@ def _source_position(mount: Located[MountDocument], loaded: LoadedDocument) -> P
 
 
 def _replace(lines: list[str], position: Position, old: str, new: str) -> None:
-    """Replace `old` with `new` in the Compose file's text at the given position, or just after it if the value starts with a
-    quote.
+    """Replace the path `old` with `new` in a Compose file's `lines`, in place, at its first occurrence from `position` on.
+    Raises RelocationError if it is not on that line or `new` would need escaping.
     """
     line = lines[position.line - 1]
     start = line.find(old, position.column - 1)

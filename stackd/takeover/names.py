@@ -14,7 +14,9 @@ _FIRST = re.compile(r"^[^A-Za-z0-9]+")
 
 
 def folder_of(stack: str) -> str:
-    """Return the directory name for a Docker stack: its own name if stackd accepts it, else a sanitized version."""
+    """Return the name of the directory to write an imported Docker stack to, which also becomes its name in stackd: the same
+    name if stackd accepts it, else a sanitized version.
+    """
     try:
         return stack_name(stack)
     except StackdError:
@@ -22,8 +24,8 @@ def folder_of(stack: str) -> str:
 
 
 class KeyAllocator:
-    """Allocates the keys of one stack file section. `stack` is the stack's name in Docker, and `folder` is its directory
-    name.
+    """Chooses unique keys for imported Docker objects in one section of a generated stack file, such as `volumes`. `stack` is
+    the stack's name in Docker, and `folder` is its new name in stackd.
     """
 
     def __init__(self, stack: str, folder: str) -> None:
@@ -32,7 +34,9 @@ class KeyAllocator:
         self._names: dict[str, str] = {}
 
     def key(self, name: str) -> str:
-        """Return a unique key for the object that is called `name` in the cluster."""
+        """Return a unique stack file key for the Docker object called `name`, without the stack prefix if possible (`data` for
+        `shop_data`).
+        """
         inner = name.removeprefix(self._prefix)
         for key in (_key(inner), _key(name), *(f"{_key(name)}_{number}" for number in range(2, 1000))):
             if self._names.setdefault(key, name) == name:

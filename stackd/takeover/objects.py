@@ -15,7 +15,9 @@ SECRETS = "secrets"
 """The git-ignored directory to which an import writes the values of Swarm secrets."""
 
 _VXLAN_ID_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
-"""A network option that Docker Engine sets automatically."""
+"""The overlay network option that holds the VXLAN ID. Docker Engine sets it automatically, so it is left out of an imported
+stack file.
+"""
 
 _POOLS = ("10.0.0.0/8",)
 """Swarm's default address pool for subnets."""
@@ -24,7 +26,9 @@ _READABLE = 0o444
 
 
 class StackObjects:
-    """Collects the top-level sections of one stack file, except services. `stack` is the stack's name in Docker."""
+    """Collects the networks, volumes, configs and secrets for the stack file that is generated from a running Swarm stack.
+    `stack` is the stack's name in Docker.
+    """
 
     def __init__(self, swarm: Swarm, stack: str, folder: str) -> None:
         self.sections: dict[str, Body] = {"networks": {}, "volumes": {}, "configs": {}, "secrets": {}}
@@ -110,8 +114,8 @@ class StackObjects:
         )
 
     def secret(self, use: SecretUse) -> Body | str:
-        """Add a Swarm secret to the generated stack file and return the service's reference to it. It is external, because only
-        running tasks can read its value.
+        """Add a Swarm secret to the generated stack file and return the service's reference to it. The secret is marked
+        `external`, because Docker's API does not return its value: only running tasks can read it.
         """
         key = self._keys["secrets"].key(use.secret_name)
         self.sections["secrets"][key] = _external(key, use.secret_name)
@@ -130,9 +134,10 @@ class StackObjects:
         return Note(subject, f"its value is in {SECRETS}/{key}, in plain text", hint)
 
     def unused_configs(self) -> None:
-        """Handle the stack's configs that no service uses.
+        """Add the Swarm stack's configs that no service uses to the generated stack file, each with a note for the user.
 
-        One with an explicit name is skipped. It is usually an old version, since Swarm configs are updated by renaming them.
+        A config with a custom `name` is noted but not added. It is usually an old version, since Swarm configs are updated by
+        renaming them.
         """
         keys = self._keys["configs"]
         unused = (one for one in self._configs.values() if self._is_own(one.spec.labels))

@@ -22,10 +22,10 @@ class Note:
 
 @dataclass(frozen=True, slots=True)
 class ImportedStack:
-    """A running stack that was imported from Docker.
+    """The stack file generated from a running Swarm stack or Compose project.
 
-    `name` is its directory name and `origin` is its name in Docker. `files` holds the accompanying files by relative path.
-    `text` is an existing stack file to use instead of `document`.
+    `name` is the directory to write it to, and `origin` is the stack's name in Docker. `files` holds the accompanying files,
+    such as configs, by relative path. `text`, if set, is an existing Compose file to write instead of the generated `document`.
     """
 
     name: str
@@ -36,7 +36,9 @@ class ImportedStack:
     text: bytes = b""
 
     def count(self, section: str) -> int:
-        """Return the number of non-external entries in a section, such as services or volumes."""
+        """Return the number of definitions in a top-level section of the generated stack file, such as `services` or `volumes`,
+        not counting `external` ones.
+        """
         return sum(not (body or {}).get("external") for body in self.document.get(section, {}).values())
 
 

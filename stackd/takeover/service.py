@@ -72,8 +72,8 @@ def service_body(key: str, spec: ServiceSpec, container: Container, objects: Sta
 
 
 def environment_of(env: Sequence[str]) -> Body | list[str]:
-    """Convert environment variables to a stack file mapping, or to a list if one has no value, since an empty value means
-    something else in a mapping.
+    """Convert NAME=VALUE strings to a stack file's `environment` mapping. If any variable is a bare NAME without `=`, return a
+    list instead, because NAME with an empty value would mean something else in a mapping.
     """
     if any("=" not in one for one in env):
         return list(env)
@@ -101,7 +101,9 @@ def tagged(image: str) -> str:
 
 
 def _image(spec: ServiceSpec, container: Container, objects: StackObjects) -> str:
-    """Return the image as written in the original stack file, or the running image if they differ."""
+    """Return the image to write when importing a Swarm service: the one from its original stack file, which Swarm keeps in a
+    label, or the running image if they differ. Differences and dropped digests are noted in `objects`.
+    """
     written, _, digest = container.image.partition("@")
     declared = spec.labels.get(IMAGE_LABEL, "")
     if declared and tagged(declared) != tagged(written):

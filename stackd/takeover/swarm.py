@@ -16,11 +16,15 @@ from stackd.takeover.service import service_body
 from stackd.takeover.swarm_types import Mount, Service, Swarm
 
 LOOSE = "loose"
-"""The directory for services that are not in a stack (`docker service create`)."""
+"""The name of the stack, and of its directory, into which an import puts Swarm services that belong to no stack (`docker
+service create`).
+"""
 
 
 def import_stacks(swarm: Swarm, wanted: Iterable[str] = ()) -> Iterator[ImportedStack]:
-    """Yield the swarm's stacks sorted by name, limited to `wanted` if it is not empty."""
+    """Convert each stack of a Docker swarm to a stack file, in order of name. If `wanted` is not empty, only the stacks named
+    in it are converted.
+    """
     services: dict[str, list[Service]] = {}
     for service in sorted(swarm.services, key=lambda one: one.spec.name):
         services.setdefault(service.spec.labels.get(NAMESPACE_LABEL, ""), []).append(service)

@@ -35,7 +35,9 @@ def read_environment(value: Value) -> dict[str, str | None]:
 
 
 def _warn_of_literal(name: str, item: Value) -> None:
-    """Warn about likely mistakes in a NAME=VALUE list item, which is taken literally like a line of an env file."""
+    """Warn about likely mistakes in a NAME=VALUE item of a service's `environment` list, such as quotes or spaces that would
+    become part of the value.
+    """
     text = item.text().partition("=")[2]
     if name != name.strip():
         message = f'{item.path}: the variable name "{shortened(name)}" includes the space before the ='
@@ -54,11 +56,15 @@ def _named(value: Value) -> list[tuple[str, Value]]:
 
 
 def _is_literal(item: Value) -> bool:
-    """Return True if an environment variable's value is a literal string that was not interpolated."""
+    """Return True if an environment variable's value is written out in the stack file, rather than coming from a `${VAR}`
+    expression.
+    """
     return isinstance(item.node, Scalar) and item.is_text() and item.node.written == item.node.value
 
 
 def _is_plain_secret(item: Value, name: str) -> bool:
-    """Return True if the value is long enough to be a secret and is not a path or a template."""
+    """Return True if the value of the environment variable `name` could be a password: it is long enough, and is not a file
+    path or a Go template.
+    """
     text = item.text().removeprefix(f"{name}=")
     return len(text) >= _MIN_SECRET_LENGTH and not text.startswith(("/", "{{"))

@@ -24,8 +24,8 @@ def _keys(
 
 
 def _within(path: str, keys: Keys) -> dict[str, str]:
-    """Return a "move it to `path`" hint for each key that belongs in that section, since such keys are often written one level
-    too high.
+    """Map each of `keys` to the hint "move it to `path`", which is shown when a stack file has that key outside the section
+    `path` where it belongs.
     """
     return {name: f"move it to {path}.{name}" for name in keys.known}
 
@@ -37,7 +37,9 @@ EXTENDS = _keys("service file")
 ENV_FILE = _keys("path required format")
 
 BUILD = frozenset(["context", "dockerfile", "args", "labels", "cache_from", "extra_hosts", "network", "target"])
-"""The `build` keys that are kept for display. Other keys are accepted too, since the section is for other tools."""
+"""The keys of a service's `build` section that `stackd config` prints. Other keys are accepted too, since stackd builds no
+images and the section is for other tools.
+"""
 
 DEPENDENCY = _keys("condition required", ignored={"restart": "a service is not restarted when its dependencies are"})
 

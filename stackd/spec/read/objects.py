@@ -35,15 +35,17 @@ def read_secrets(value: Value) -> dict[str, FileObjectDocument]:
 
 
 def _file_objects(section: Value, known: Keys) -> dict[str, FileObjectDocument]:
-    """Read the configs or secrets. An entry that is not a mapping is reported, then treated as external to avoid more
-    errors.
+    """Read a stack file's top-level `configs` or `secrets` section. A definition that is not a mapping is reported, then
+    treated as `external` to avoid follow-up errors.
     """
     found = {name: (item, _file_object(name, item, known)) for name, item in _named(section).items()}
     return {name: document if item.is_mapping() else _UNKNOWN for name, (item, document) in found.items()}
 
 
 def _named(section: Value) -> dict[str, Value]:
-    """Return the entries of a top-level section, which may be empty, and validate their names."""
+    """Return the definitions in a stack file's `networks`, `volumes`, `configs` or `secrets` section by name, and report
+    invalid names. The section may be empty.
+    """
     if section.is_empty():
         return {}
     entries = section.entries()
@@ -53,7 +55,9 @@ def _named(section: Value) -> dict[str, Value]:
 
 
 def check_name(value: Value, check: Check, name: str) -> None:
-    """Report a key that is not a valid name. The error is structural if the key has characters that Compose never allows."""
+    """Report an error if `check` rejects `name`, the key of a service, network, volume, config or secret. If it has characters
+    that Compose never allows, the file counts as malformed, so that it cannot even be printed.
+    """
     try:
         check(name)
     except StackdError as error:
@@ -172,7 +176,9 @@ def _check_content(kind: str, value: Value, fields: Fields, found: FileObjectDoc
 
 
 def _identity(kind: str, key: str, value: Value, fields: Fields) -> tuple[str, bool]:
-    """Return an object's cluster-wide name ("" if derived from the stack name and key) and whether it is external."""
+    """Read the `name` and `external` keys of a network, volume, config or secret. Return its cluster-wide name ("" for the
+    default, STACK_KEY) and whether it is external.
+    """
     external, old_name = _external(fields["external"]) if "external" in fields else (False, "")
     name = fields.read("name", lambda field: field.sound_text(shorthand.object_name), "")
     if old_name and name:

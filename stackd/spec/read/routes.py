@@ -1,4 +1,6 @@
-"""Reads `x-stackd.route`: `HOST[/PATH]:PORT`, the long syntax, or a list of either."""
+"""Reads a service's `x-stackd.route` key, which sends HTTP requests for a host name to the service: `HOST[/PATH]:PORT`, a
+mapping, or a list of either.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +53,9 @@ def _route(value: Value) -> Route | None:
 
 
 def _tls(value: Value) -> str:
-    """Read a route's `tls` key. Booleans are accepted too, because YAML 1.1 parses `off` as false."""
+    """Read the `tls` key of an HTTP route: `auto`, `off`, or the name of a secret with a certificate. Booleans are accepted
+    too, because YAML 1.1 parses `off` as false.
+    """
     if isinstance(value.node, Scalar) and isinstance(value.node.value, bool):
         return TLS_AUTO if value.node.value else TLS_OFF
     return value.parsed(_secret, TLS_AUTO) if value.text() else TLS_AUTO

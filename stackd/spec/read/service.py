@@ -193,7 +193,9 @@ def _base(value: Value) -> Located[Base] | None:
 
 
 def _build(value: Value) -> BuildDocument:
-    """Read the `build` keys that are kept for display. The other keys are for other tools and are not validated."""
+    """Read a service's `build` section, only so that `stackd config` can print it. stackd builds no images, so keys that it
+    does not know are ignored without validation.
+    """
     if not value.is_mapping():
         return BuildDocument(context=value.text())
     fields = Fields({name: field for name, field in value.entries().items() if name in keys.BUILD})

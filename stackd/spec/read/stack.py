@@ -32,7 +32,7 @@ class Include:
 
 @dataclass(frozen=True, slots=True)
 class WrittenStack:
-    """A stack file as written, before `extends`, env files and other files are applied."""
+    """The parsed content of one stack file, before `extends`, `env_file`, `include` and override files are merged in."""
 
     name: str = ""
     version: str = DEFAULT_VERSION
@@ -80,7 +80,9 @@ def _services(section: Value) -> dict[str, WrittenService]:
 
 
 def _read_services(services: dict[str, Value]) -> Iterator[tuple[str, WrittenService]]:
-    """Yield the services sorted by name, stopping once they exceed the stack's port limit."""
+    """Parse the `services` of a stack file and yield them sorted by name. Report an error and stop once they publish more than
+    MAX_PORTS ports in total.
+    """
     published = 0
     for name in sorted(services):
         service = read_service(name, services[name])

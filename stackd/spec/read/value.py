@@ -32,17 +32,19 @@ MAX_LISTED = 12
 """Maximum number of valid keys to list in the hint for an unknown key. A service has about five times as many."""
 
 EXTENSION = "x-stackd"
-"""The only `x-` key that stackd interprets. It is allowed at the top level, in services and in other top-level objects."""
+"""The Compose extension key that holds stackd's own settings. It is allowed at the top level of a stack file, and in services,
+networks, volumes, configs and secrets. Other `x-` keys are not interpreted.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """The keys of one kind of mapping.
+    """The keys that one section of a stack file, such as `deploy`, recognizes.
 
     - `known`: the keys that are read.
     - `later`: unsupported Compose keys, with a hint about the alternative.
-    - `ignored`: keys that have no effect in a stack, with an explanation. They may also be in `known`, for display.
-    - `elsewhere`: keys that belong in a nearby mapping, with a hint about where.
+    - `ignored`: keys that have no effect in a stack, with an explanation. They may also be in `known`, to be printed.
+    - `elsewhere`: keys that belong in a nearby section, with a hint about where.
     """
 
     known: frozenset[str]
@@ -100,11 +102,13 @@ class Value:
             self.problems.error(code, message, self.position(), hint)
 
     def key_error(self, code: str, message: str, hint: str | None = None) -> None:
-        """Report a structural error at this value's YAML key, because the key is not allowed or lacks a required child."""
+        """Report a malformed stack file, underlining this value's YAML key rather than the value, because the key is not
+        allowed or lacks a required child.
+        """
         self.problems.error(code, message, (self.key or self.node).position(), hint)
 
     def meaning_error(self, code: str, message: str, hint: str | None = None) -> None:
-        """Report that this YAML value is well-formed but invalid."""
+        """Report that this YAML value parses but is not allowed, so that the stack can still be printed but not deployed."""
         if not (isinstance(self.node, Scalar) and self.node.broken):
             self.problems.meaning_error(code, message, self.position(), hint)
 
@@ -118,7 +122,7 @@ class Value:
         self.problems.warning(code, message, (self.key or self.node).position(), hint)
 
     def expected(self, what: str, hint: str | None = None) -> None:
-        """Report that the value has the wrong type."""
+        """Report that this YAML value has the wrong type. `what` describes the right one, such as "a list"."""
         if hint is None and self.is_empty():
             hint = "add a value, or remove the key"
         elif hint is None and "mapping" in what and (found := _MISSING_SPACE.match(getattr(self.node, "written", ""))):
@@ -170,7 +174,9 @@ class Value:
         return value if self._within(value, minimum, maximum) else minimum
 
     def number(self, minimum: float, maximum: float) -> float:
-        """Read a number. An out-of-range value is only a semantic error, because the Docker CLI passes it on unchecked."""
+        """Read this YAML value as a number. A value out of range blocks deploying but not printing the stack, because the
+        Docker CLI passes it on unchecked.
+        """
         value = self.node.value if isinstance(self.node, Scalar) else None
         if isinstance(value, str) and _DECIMAL_NUMBER.fullmatch(value):
             value = float(value)
@@ -200,9 +206,10 @@ class Value:
         return False
 
     def choice(self, choices: Iterable[str], *, of_form: bool = False) -> str:
-        """Read a string that must be one of `choices`, and return it as written.
+        """Read this YAML value as a string that must be one of `choices`, and return it as written.
 
-        Unless `of_form` is set, another value is only a semantic error, because the Docker CLI passes it on unchecked.
+        Any other string blocks deploying but not printing the stack, because the Docker CLI passes it on unchecked. With
+        `of_form`, it blocks both.
         """
         text = self.text()
         allowed = list(choices)
@@ -220,14 +227,18 @@ class Value:
         return self.checked(parse, self.node.value, default)
 
     def sound_text(self, check: Callable[[str], object]) -> str:
-        """Return this YAML string, and report a semantic error if `check` rejects it. An empty string is not checked."""
+        """Return this YAML value as a string, and report an error if the validator `check` raises for it. An empty string is
+        not checked.
+        """
         text = self.text()
         if text:
             self.check_meaning(check, text)
         return text
 
     def check_meaning(self, check: Callable[[str], object], text: str) -> None:
-        """Validate `text`, a part of this YAML value, and report a semantic error if `check` rejects it."""
+        """Run the validator `check` on `text`, which comes from this YAML value. If it raises, report an error at this value
+        that blocks deploying but not printing the stack.
+        """
         try:
             check(text)
         except StackdError as error:
@@ -266,7 +277,9 @@ class Value:
         return tuple([item.text() for item in self.items()])
 
     def entries(self) -> dict[str, Value]:
-        """Return the entries of a mapping with user-defined keys."""
+        """Return the values of this YAML mapping by key, accepting any key, as for service names. Report an error if it is not
+        a mapping.
+        """
         if not isinstance(self.node, Mapping):
             self.expected("a mapping")
             return {}
@@ -274,7 +287,9 @@ class Value:
         return {name: Value(entry.value, prefix + name, self.problems, entry.key) for name, entry in self.node.entries.items()}
 
     def fields(self, keys: Keys) -> Fields:
-        """Return the known keys of a mapping, and report all others except extensions (`x-`)."""
+        """Return the values of this YAML mapping whose keys are known in `keys`. Report every other key, except Compose
+        extensions (`x-`).
+        """
         known: dict[str, Value] = {}
         extensions: dict[str, Value] = {}
         for name, value in self.entries().items():
@@ -345,7 +360,9 @@ class Value:
         return {name: value.kept_text() or "" for name, value in self.entries().items()}
 
     def kept_text(self) -> str | None:
-        """Read a YAML scalar as a string for a program. Warns if YAML typing changes its text, as when `1.10` becomes "1.1"."""
+        """Read this YAML scalar as a string to pass to a container or driver, such as an environment value. Warns if YAML's
+        typing changes the text, as when `1.10` becomes "1.1".
+        """
         text = self.scalar_text()
         if isinstance(self.node, Scalar) and text is not None and text != self.node.written and not self.is_text():
             what = "boolean" if isinstance(self.node.value, bool) else "number"
@@ -360,7 +377,9 @@ class Value:
 
 
 def _line_number_hint(value: Value) -> str | None:
-    """Return a hint if the key starts with a pasted line number."""
+    """Return a hint if an unknown stack file key starts with its own line number, as happens when text is copied from an
+    editor.
+    """
     from stackd.spec import paste_artifacts  # imported lazily: only needed for errors
 
     is_numbered = value.key is not None and paste_artifacts.has_line_number(value.key.written, value.key.line)
@@ -368,7 +387,9 @@ def _line_number_hint(value: Value) -> str | None:
 
 
 def _misplaced_service_hint(value: Value) -> str | None:
-    """Return a hint if an unknown top-level key looks like a service."""
+    """Return a hint to indent an unknown top-level key of a stack file under `services`, if it looks like a service because it
+    has an `image`.
+    """
     is_service = "." not in value.path and isinstance(value.node, Mapping) and "image" in value.node.entries
     return "this looks like a service: indent it under services" if is_service else None
 

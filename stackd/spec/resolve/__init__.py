@@ -1,1 +1,3 @@
-"""Resolves a stack document to the typed `StackSpec` that the rest of stackd uses."""
+"""Converts a parsed stack file to the `StackSpec` that the rest of stackd uses: applies defaults, loads configs and secrets,
+and replaces references with cluster-wide names.
+"""

@@ -21,7 +21,9 @@ _DEFAULT = ContainerSpec(image="")
 def container_of(
     service: ServiceDocument, mounts: Iterable[Mount], configs: tuple[FileRef, ...], secrets: tuple[FileRef, ...]
 ) -> ContainerSpec:
-    """Build the service's container spec, except for the credential spec, which may reference a config."""
+    """Convert a stack file service to the spec of its container, in a canonical form so that equivalent services compare equal.
+    The Windows `credential_spec` is left for the caller, because it may reference a config.
+    """
     cap_add, cap_drop = effective_capabilities(service.cap_add, service.cap_drop)
     grace = service.stop_grace_period
     return ContainerSpec(

@@ -36,11 +36,15 @@ DEFAULT_NETWORK = "default"
 """The network for services that do not list any."""
 
 _GROUP = "group:"
-"""Prefix of a cluster mount source that selects any volume in a group. Groups are not defined in the stack file."""
+"""Prefix of a Swarm cluster (CSI) volume mount's source that selects any volume in a group. Groups are not defined in the stack
+file, so such a source is not looked up there.
+"""
 
 
 class ReferenceResolver:
-    """Resolves references to a stack's top-level objects, and records which objects are used."""
+    """Looks up the networks, volumes, configs and secrets that a stack's services refer to, and gives their cluster-wide names.
+    Reports undefined ones and records which are used.
+    """
 
     def __init__(
         self,
@@ -51,7 +55,9 @@ class ReferenceResolver:
         problems: PathProblems,
         pack: Callable[[str], Packed] | None = None,
     ) -> None:
-        """Create a resolver for one stack's references. `pack` archives bind-mounted files from git for nodes to fetch."""
+        """Create a resolver for the networks, volumes, configs and secrets that one stack's services refer to. For a stack from
+        git, `pack` turns bind-mounted repository files into an archive that nodes download.
+        """
         self.used: set[tuple[str, str]] = set()
         self._document = document
         self._stack = stack
@@ -76,8 +82,8 @@ class ReferenceResolver:
     # Networks
 
     def attachments(self, service: ServiceDocument) -> tuple[NetworkAttachment, ...]:
-        """Return the service's network attachments, sorted by name. Its short name is an alias wherever aliases are
-        supported.
+        """Return the service's network attachments, sorted by network name. The service's name without the stack prefix is
+        added as a DNS alias, except on Docker's predefined networks such as `host`.
         """
         found = [self.attachment(service, key, said) for key, said in networks_of(service).items()]
         return tuple(sorted((one for one in found if one is not None), key=lambda one: one.network))
@@ -132,7 +138,9 @@ class ReferenceResolver:
                 return mount
 
     def _packed(self, mount: Mount, said: Located[MountDocument], pack: Callable[[str], Packed]) -> Mount:
-        """Pack the files of a relative bind mount from git into an archive that nodes fetch."""
+        """Return a bind mount of files in a git repository, changed to point to an archive of those files that nodes download.
+        If it is not read-only or cannot be archived, report an error and return it unchanged.
+        """
         try:
             if not mount.read_only:
                 message = f'"{mount.source}" comes from git and can only be mounted read-only'
@@ -180,7 +188,9 @@ class ReferenceResolver:
         known: Mapping[str, FileObjectDocument],
         digests: Mapping[str, BlobDigest],
     ) -> tuple[FileRef, ...]:
-        """Resolve config or secret references, skipping undefined ones. Config references include the content digest."""
+        """Convert a service's `configs` or `secrets` list to the files to mount in its container, reporting and skipping
+        undefined ones. Relative targets are placed in `folder`. `digests` gives the content hash of each config.
+        """
         found = [
             FileRef(
                 source=name_of(self._stack, reference.source, known[reference.source]),
@@ -224,8 +234,8 @@ class ReferenceResolver:
 
 
 def with_packed_content(mount: Mount, path: str, packed: Packed) -> Mount:
-    """Return a bind mount that points to an archive of files from git. `path` is its source, relative to the stack file's
-    directory.
+    """Return `mount` changed to use `packed`, an archive of git repository files that nodes download, instead of a host path.
+    `path` is the mount's source as written, relative to the stack file's directory.
     """
     source = posixpath.normpath(path)
     display_path = source if source.startswith("..") else f"./{source}"

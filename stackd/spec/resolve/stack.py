@@ -49,14 +49,16 @@ _GENERIC_NAMES = frozenset({"stack", "compose", "docker-compose"})
 
 @dataclass(frozen=True, slots=True)
 class Resolved:
-    """A resolved stack spec, with the paths of all referenced files that were read for it."""
+    """A stack's deployable spec, with the paths of the config and secret files that were read to build it."""
 
     spec: StackSpec
     side_files: frozenset[str]
 
 
 def resolve(document: StackDocument, around: LoadContext, sources: SourceMap, problems: Problems) -> Resolved:
-    """Resolve `document` to a StackSpec. Errors are added to `problems`, and the result is valid only if there are none."""
+    """Convert a parsed stack file to a deployable StackSpec: load its configs and secrets, look up its references and check for
+    conflicts. Errors are added to `problems`, and the result is valid only if there are none.
+    """
     stack = stack_name(document, around, problems)
     path_problems = PathProblems(problems, sources)
     resolver = _Resolver(document, stack, around, path_problems)
@@ -173,7 +175,9 @@ class _Resolver:
         return tuple(sorted(own, key=lambda network: network.name))
 
     def _externals(self) -> Iterable[External]:
-        """Return the external objects that must already exist. Docker's predefined networks are not cluster objects."""
+        """Return the networks, configs and secrets that services use but the stack file marks `external`, so they must already
+        exist in the cluster. Docker's predefined networks, such as `host`, are left out.
+        """
         sections: tuple[tuple[ExternalKind, Mapping[str, NetworkDocument | FileObjectDocument]], ...] = (
             (ExternalKind.NETWORK, self._document.networks),
             (ExternalKind.CONFIG, self._document.configs),

@@ -14,7 +14,9 @@ OUTPUT_MAX = 4 * 1024 * 1024
 
 
 def render(template: Template, context: Mapping[str, Value], functions: Mapping[str, Function] = FUNCTIONS) -> str:
-    """Render the template with `context`. `functions` must be those that it was parsed with. Raises TemplateError."""
+    """Render a parsed Go template with the values in `context`. `functions` must be the same as when it was parsed. Raises
+    TemplateError.
+    """
     run = _Run(context, functions)
     run.write(template.nodes, context)
     return "".join(run.output)

@@ -54,7 +54,7 @@ def kind_of(value: Value) -> str:
 
 
 def is_true(value: Value) -> bool:
-    """Return the truth value that `if` uses: everything is true except false, zero, nil and empty values."""
+    """Return the truth value that a Go template's `if` uses: everything is true except false, zero, nil and empty values."""
     return bool(value)
 
 
@@ -89,7 +89,9 @@ def _same_kind(name: str, first: Value, second: Value) -> bool:
 
 
 def _index(value: Value, *keys: Value) -> Value:
-    """Index into nested lists and mappings. A missing mapping key gives an empty string."""
+    """Look up `keys` in nested lists and mappings, as the Go template function `index` does. A missing mapping key gives an
+    empty string.
+    """
     for key in keys:
         match value:
             case Mapping() if isinstance(key, str):
@@ -207,4 +209,6 @@ FUNCTIONS: Mapping[str, Function] = {
     "urlquery": lambda *values: quote_plus(_print(*values)),
     "join": _join,
 }
-"""The functions available in every Go template. `and` and `or` are only placeholders, because the evaluator implements them."""
+"""The functions available in every Go template. `and` and `or` are listed only so that their names parse: they short-circuit,
+so the rendering code evaluates them itself.
+"""

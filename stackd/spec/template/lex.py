@@ -26,8 +26,8 @@ class Text:
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """One token of a Go template action (`{{...}}`). `kind` is a group name of `_TOKEN`, and `glued` is True if no space
-    precedes it.
+    """One token of a Go template action (`{{...}}`). `kind` is its type, such as "string", "field" or "pipe", and `glued` is
+    True if no space precedes it.
     """
 
     kind: str

@@ -26,8 +26,8 @@ class Constant:
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """A Go template reference to the dot (`variable` is "") or a variable (`$` is the root context), with optional field
-    accesses.
+    """A Go template operand such as `.Service.Name` or `$x.Name`: a variable followed by field names. `variable` is "" for the
+    current value (`.`), and `$` is the root context.
     """
 
     variable: str
@@ -52,9 +52,9 @@ Operand = Constant | Reference | Call | Group
 
 @dataclass(frozen=True, slots=True)
 class Pipeline:
-    """A chain of commands, each of which receives the previous result as its last argument.
+    """A Go template pipeline (`a | b`): a chain of commands, each of which receives the previous result as its last argument.
 
-    `variables` are the variables that it declares, or assigns if `assigns` is set.
+    `variables` are the variables that it declares (`$x :=`), or assigns (`$x =`) if `assigns` is set.
     """
 
     text: str
@@ -157,7 +157,9 @@ class _Parser:
 
 
 _ENDED = Action("end", ())
-"""Stand-in for the `{{end}}` action of a block when a nested `{{else if}}` has already consumed it."""
+"""A stand-in `{{end}}` for the Go template parser. `{{if}} ... {{else if}} ... {{end}}` is parsed as two nested blocks, and the
+inner one consumes the only real `{{end}}`.
+"""
 
 
 class _PipelineParser:
