@@ -69,7 +69,7 @@ def root(tmp_path: Path) -> Path:
     return root
 
 
-def test_directory_source_detects_an_in_place_save_before_the_periodic_poll(root: Path) -> None:
+def test_watched_stack_directory_notices_a_file_saved_in_place_before_the_periodic_poll(root: Path) -> None:
     async def scenario(watched: Followed) -> None:
         quickest = SWEEP_SECONDS
         for number in range(2, 6):  # take the fastest of several runs, since the machine may be busy
@@ -82,7 +82,7 @@ def test_directory_source_detects_an_in_place_save_before_the_periodic_poll(root
     run_scenario(root, scenario)
 
 
-def test_directory_source_detects_a_save_by_rename(root: Path) -> None:
+def test_watched_stack_directory_notices_a_file_saved_by_renaming_a_temporary_file(root: Path) -> None:
     async def scenario(watched: Followed) -> None:
         for number in (2, 3):
             (root / ".shop.yaml.swp").write_text(a_stack_file(f"app:{number}"))
@@ -192,7 +192,7 @@ def test_directory_source_watches_the_target_of_a_symlinked_directory(root: Path
     run_scenario(root, scenario)
 
 
-def test_directory_source_detects_a_swapped_root_symlink(tmp_path: Path) -> None:
+def test_watched_stack_directory_notices_when_it_is_a_symlink_that_is_pointed_elsewhere(tmp_path: Path) -> None:
     for number in (1, 2):
         write(tmp_path / f"release-{number}", {"shop.yaml": a_stack_file(f"app:{number}")})
     root = tmp_path / "current"
@@ -222,7 +222,7 @@ def test_directory_source_detects_a_kubernetes_style_swap_of_the_data_symlink(tm
     run_scenario(root, scenario)
 
 
-def test_deleted_source_directory_is_an_error_until_it_is_recreated(root: Path) -> None:
+def test_deleting_the_watched_stack_directory_is_a_sync_error_until_it_is_recreated(root: Path) -> None:
     async def scenario(watched: Followed) -> None:
         shutil.rmtree(root)
         await watched.reports("source.unreadable")
@@ -236,7 +236,7 @@ def test_deleted_source_directory_is_an_error_until_it_is_recreated(root: Path) 
     run_scenario(root, scenario)
 
 
-def test_source_directory_is_picked_up_once_it_is_created(tmp_path: Path) -> None:
+def test_watched_stack_directory_that_does_not_exist_yet_is_deployed_once_it_is_created(tmp_path: Path) -> None:
     async def scenario(watched: Followed) -> None:
         assert watched.cluster.reports[-1].error_code == "source.unreadable"
         write(tmp_path / "fresh", {"shop.yaml": a_stack_file("app:1")})
@@ -246,7 +246,7 @@ def test_source_directory_is_picked_up_once_it_is_created(tmp_path: Path) -> Non
 
 
 @pytest.mark.needs("git")
-def test_git_checkout_in_a_directory_source_is_detected_and_prunes_nothing(tmp_path: Path) -> None:
+def test_git_checkout_inside_the_watched_stack_directory_is_noticed_and_removes_no_stacks(tmp_path: Path) -> None:
     stacks = [f"s{number:02d}" for number in range(40)]
     repository = Repository(tmp_path / "work")
     repository.commit({f"{name}/stack.yaml": a_stack_file("app:1") for name in stacks})

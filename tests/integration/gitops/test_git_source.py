@@ -95,7 +95,7 @@ def test_git_source_does_not_check_out_files(repository: Repository) -> None:
     assert not list((repository.path.parent / "mirrors").rglob("shop.yaml"))
 
 
-def test_git_source_reads_the_newest_commit_and_reuses_the_snapshot_if_the_ref_is_unchanged(repository: Repository) -> None:
+def test_polling_git_reads_the_newest_commit_and_reuses_the_result_if_the_ref_has_not_moved(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
     source = a_source(repository)
     first, same, newest = poll_after_steps(
@@ -163,7 +163,7 @@ def test_git_source_fetches_an_annotated_tag_only_once(repository: Repository) -
     assert second is first
 
 
-def test_git_source_path_limits_stack_discovery_but_not_referenced_files(repository: Repository) -> None:
+def test_only_stacks_under_the_configured_git_path_load_but_they_may_use_files_outside_it(repository: Repository) -> None:
     repository.commit(
         {
             "mkdocs.yaml": "no: stack",
@@ -209,7 +209,7 @@ def test_git_source_rejects_a_stack_file_over_the_size_limit(repository: Reposit
     assert [problem.code for problem in poll(a_source(repository)).problems] == ["spec.file.too_large"]
 
 
-def test_git_fetch_failure_is_an_error_and_never_an_empty_source(repository: Repository) -> None:
+def test_git_fetch_failure_is_an_error_and_never_treated_as_a_repository_without_stacks(repository: Repository) -> None:
     assert code_of(a_source(repository)) == "source.ref.missing"
     repository.commit({"shop.yaml": a_stack_file()})
     assert code_of(a_source(repository, ref="nope")) == "source.ref.missing"

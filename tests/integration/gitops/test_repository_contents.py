@@ -80,7 +80,7 @@ def test_stack_is_kept_when_its_directory_becomes_a_symlink_within_the_repositor
     assert not cluster.pruned[-1]
 
 
-def test_git_source_path_may_be_a_symlink(repository: Repository, mirrors: Path) -> None:
+def test_repository_directory_to_deploy_from_may_be_a_symlink(repository: Repository, mirrors: Path) -> None:
     four_stacks(repository)
     (repository.path / "live").symlink_to("prod")
     repository.commit({})
@@ -263,7 +263,7 @@ def test_unsupported_git_version_is_reported(tmp_path: Path, monkeypatch: pytest
     assert caught.value.code == "source.git.old"
 
 
-def test_bind_mount_archive_is_identical_from_the_working_tree_and_from_its_commit(
+def test_bind_mounted_files_pack_to_the_same_archive_from_a_git_working_tree_and_its_commit(
     repository: Repository, mirrors: Path
 ) -> None:
     """Cover symlinks, executables and hidden files too."""

@@ -74,7 +74,7 @@ def pid(engine: PrivateDockerd, name: str) -> int:
     return int(engine.inspect(name)["State"]["Pid"])
 
 
-def test_matching_compose_containers_are_adopted_and_released_without_a_restart(
+def test_running_compose_containers_are_taken_over_as_tasks_and_handed_back_without_a_restart(
     engine: PrivateDockerd, node: RunningNode, project: ComposeProject, file: Path, port: int
 ) -> None:
     web, db = pid(engine, "shop-web-1"), pid(engine, "shop-db-1")
@@ -110,7 +110,7 @@ def test_matching_compose_containers_are_adopted_and_released_without_a_restart(
     assert node.containers() == []
 
 
-def test_adopted_container_is_restarted_updated_and_removed_like_any_task(
+def test_container_taken_over_from_compose_is_restarted_updated_and_removed_like_any_task(
     engine: PrivateDockerd, node: RunningNode, project: ComposeProject, file: Path
 ) -> None:
     assert node.cli("apply", "-f", file, "--in-place", "--yes").code == 0
@@ -124,7 +124,7 @@ def test_adopted_container_is_restarted_updated_and_removed_like_any_task(
     node.eventually(lambda: not node.containers(), "no containers")
 
 
-def test_apply_without_in_place_adopts_no_containers(
+def test_apply_takes_over_no_running_containers_without_the_in_place_option(
     engine: PrivateDockerd, node: RunningNode, project: ComposeProject, file: Path
 ) -> None:
     file.write_text(file.read_text().replace("ports:", "x-ports:"))

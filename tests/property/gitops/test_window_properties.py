@@ -21,7 +21,9 @@ moments = st.integers(1_735_689_600, 1_861_920_000).map(lambda second: Instant(s
 
 
 @given(st.lists(windows, min_size=1, max_size=3), moments)
-def test_next_opening_is_the_earliest_time_a_deploy_window_is_open(found: list[DeployWindow], now: Instant) -> None:
+def test_computed_next_deploy_time_is_the_earliest_moment_inside_a_deploy_window(
+    found: list[DeployWindow], now: Instant
+) -> None:
     opens = next_opening(found, now)
     assert opens is not None
     assert now <= opens <= now + 8 * DAY

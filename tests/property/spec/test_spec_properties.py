@@ -50,7 +50,7 @@ def check_outcome(data: bytes) -> None:
 @TIMES
 @given(st.binary(max_size=200))
 @example(b"\xff\xfe\x00")
-def test_loader_accepts_or_cleanly_rejects_arbitrary_bytes(data: bytes) -> None:
+def test_stack_file_parser_accepts_or_cleanly_rejects_arbitrary_bytes(data: bytes) -> None:
     check_outcome(data)
 
 
@@ -60,7 +60,7 @@ def test_loader_accepts_or_cleanly_rejects_arbitrary_bytes(data: bytes) -> None:
 @example("a: &b *b")
 @example("!!map []")
 @example("<<: [<<]")
-def test_loader_accepts_or_cleanly_rejects_arbitrary_text(text: str) -> None:
+def test_stack_file_parser_accepts_or_cleanly_rejects_arbitrary_text(text: str) -> None:
     check_outcome(text.encode())
 
 
@@ -105,7 +105,7 @@ def mutated(draw: st.DrawFn) -> bytes:
 
 @settings(TIMES, max_examples=300)
 @given(mutated())
-def test_loader_accepts_or_cleanly_rejects_a_corrupted_valid_file(data: bytes) -> None:
+def test_stack_file_parser_accepts_or_cleanly_rejects_a_corrupted_valid_file(data: bytes) -> None:
     check_outcome(data)
 
 
@@ -147,7 +147,7 @@ def documents(draw: st.DrawFn) -> Any:
 
 @TIMES
 @given(documents())
-def test_loader_accepts_or_cleanly_rejects_any_document(document: Any) -> None:
+def test_stack_file_parser_accepts_or_cleanly_rejects_any_yaml_document(document: Any) -> None:
     check_outcome(as_yaml(document))
 
 
@@ -167,7 +167,7 @@ def in_long_form(document: StackDocument) -> str:
 
 @settings(TIMES, max_examples=100)
 @given(documents())
-def test_rendered_canonical_form_loads_to_the_same_spec(document: Any) -> None:
+def test_stack_printed_in_canonical_form_loads_back_to_the_same_spec(document: Any) -> None:
     around = LoadContext(FILE, None, LongFormFiles(SIDE_FILES, directory="/srv/shop"), ENVIRONMENT)
     try:
         written = load_document(as_yaml(document), around)

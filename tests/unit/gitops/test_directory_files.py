@@ -27,7 +27,7 @@ def root(tmp_path: Path) -> Path:
     return root
 
 
-def test_directory_files_reads_paths_anywhere_inside_the_source(root: Path) -> None:
+def test_stack_file_may_reference_files_anywhere_inside_the_gitops_directory(root: Path) -> None:
     files = DirectoryFiles(root, "shop")
     assert files.read("web.env") == b"B=2"
     assert files.read("./web.env") == b"B=2"
@@ -39,17 +39,17 @@ def test_base_of_relative_bind_mounts_is_the_stack_file_directory(root: Path) ->
 
 
 @pytest.mark.parametrize("path", ["../../outside.env", "/etc/hostname", "link.env", "out/outside.env"])
-def test_directory_files_rejects_a_path_outside_the_source(root: Path, path: str) -> None:
+def test_stack_file_cannot_reference_a_file_outside_the_gitops_directory(root: Path, path: str) -> None:
     (root / "shop" / "link.env").symlink_to(root.parent / "outside.env")
     (root / "shop" / "out").symlink_to(root.parent)
     assert code_of(DirectoryFiles(root, "shop"), path) == "spec.file.escapes"
 
 
-def test_directory_files_rejects_an_absolute_path_even_inside_the_source(root: Path) -> None:
+def test_stack_file_cannot_reference_an_absolute_path_even_inside_the_gitops_directory(root: Path) -> None:
     assert code_of(DirectoryFiles(root, "shop"), str(root / "common.env")) == "spec.file.escapes"
 
 
-def test_directory_files_follows_a_symlink_inside_the_source(root: Path) -> None:
+def test_file_referenced_by_a_stack_may_be_a_symlink_within_the_gitops_directory(root: Path) -> None:
     (root / "shop" / "link.env").symlink_to("../common.env")
     assert DirectoryFiles(root, "shop").read("link.env") == b"A=1"
 
@@ -64,13 +64,13 @@ def test_symlinked_stack_directory_may_contain_its_referenced_files(root: Path) 
     assert code_of(files, "../outside.env") == "spec.file.escapes"
 
 
-def test_directory_reader_reads_any_path_when_confinement_is_off(root: Path) -> None:
+def test_stack_file_may_reference_any_path_when_not_confined_to_its_directory(root: Path) -> None:
     files = DirectoryFiles(root, "shop", confined=False)
     assert files.read("../../outside.env") == b"SECRET=1"
     assert files.read(str(root.parent / "outside.env")) == b"SECRET=1"
 
 
-def test_directory_files_reports_missing_and_non_regular_files_without_blocking(root: Path) -> None:
+def test_reading_a_missing_or_non_regular_file_for_a_stack_fails_without_blocking(root: Path) -> None:
     os.mkfifo(root / "pipe")
     files = DirectoryFiles(root)
     assert code_of(files, "nothing") == "spec.file.missing"
@@ -80,7 +80,7 @@ def test_directory_files_reports_missing_and_non_regular_files_without_blocking(
     assert code_of(files, "a\0b") == "spec.file.missing"
 
 
-def test_directory_files_stops_reading_at_the_size_limit(root: Path) -> None:
+def test_reading_a_file_for_a_stack_stops_at_the_size_limit(root: Path) -> None:
     with (root / "huge").open("wb") as file:
         file.truncate(1 << 40)  # a sparse file that would take very long to read in full
     assert code_of(DirectoryFiles(root), "huge") == "spec.file.too_large"
@@ -132,7 +132,7 @@ def test_directory_walk_skips_hidden_and_excluded_directories(root: Path) -> Non
     assert DirectoryTree(root, exclude=(root / "data",)).paths() == []
 
 
-def test_missing_source_directory_is_an_error_not_an_empty_source(tmp_path: Path) -> None:
+def test_missing_gitops_directory_is_an_error_and_not_treated_as_having_no_stacks(tmp_path: Path) -> None:
     with pytest.raises(StackdError) as caught:
         DirectoryTree(tmp_path / "gone").paths()
     assert caught.value.code == "source.unreadable"
@@ -153,7 +153,7 @@ def test_unreadable_subdirectory_is_an_error_not_an_empty_directory(root: Path, 
     assert caught.value.code == "source.unreadable"
 
 
-def test_source_path_that_is_a_file_is_an_error(tmp_path: Path) -> None:
+def test_gitops_directory_path_that_names_a_file_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(StackdError) as caught:
         DirectoryTree(tmp_path / "file").paths()

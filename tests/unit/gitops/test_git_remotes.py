@@ -50,7 +50,7 @@ def test_unsafe_or_malformed_remote_url_is_rejected(url: str) -> None:
 
 
 @pytest.mark.parametrize("url", ["/srv/git/infra", "infra", "file:///srv/git/infra"])
-def test_local_repository_url_requires_allow_local(url: str) -> None:
+def test_git_repository_on_the_local_host_is_rejected_unless_explicitly_allowed(url: str) -> None:
     with pytest.raises(StackdError) as caught:
         validate_remote(url, allow_local=False)
     assert caught.value.code == "source.url.bad"

@@ -75,7 +75,7 @@ class Repository:
 HTML = "stacks/shop/html"
 
 
-def test_bind_mount_archive_of_a_directory_includes_exactly_its_files() -> None:
+def test_archive_of_a_git_directory_for_a_bind_mount_includes_exactly_its_files() -> None:
     files = {f"{HTML}/index.html": "hello", f"{HTML}/.well-known/x": "y", f"{HTML}2/other": "no", "stacks/shop/stack.yaml": ""}
     assert Repository().packed(files) == {".well-known/x": "y", "index.html": "hello"}
 
@@ -135,7 +135,7 @@ def test_error_in_archiving_a_bind_mount_names_the_offending_path(files: dict[st
     assert not repository.shelf.kept
 
 
-def test_bind_mounted_directory_is_archived_again_only_if_changed_or_evicted() -> None:
+def test_bind_mounted_git_directory_is_archived_again_only_if_it_changed_or_the_archive_is_gone() -> None:
     repository, blobs = Repository(), Blobs({f"{HTML}/index.html": "hello"})
     first = repository.pack({f"{HTML}/index.html": "hello"})
     packer = GitTree(blobs.entries, blobs, "stacks", repository.packing).files("shop").packer

@@ -138,7 +138,7 @@ def test_error_in_a_file_shared_by_stacks_is_reported_once(tmp_path: Path) -> No
     assert [str(problem.position) for problem in read(tmp_path).problems] == [".env:1:1"]
 
 
-def test_include_and_extends_cannot_escape_the_source(tmp_path: Path) -> None:
+def test_include_and_extends_cannot_read_files_outside_the_gitops_directory(tmp_path: Path) -> None:
     write(tmp_path, {"outside.yml": a_stack_file(), "source/a/stack.yaml": "include: [../parts/db.yml, ../../outside.yml]"})
     write(tmp_path, {"source/parts/db.yml": "services: {db: {image: x, extends: {file: /x.yml, service: x}}}"})
     assert [(str(problem.position), problem.code) for problem in read(tmp_path / "source").problems] == [
@@ -157,18 +157,18 @@ def test_recently_written_stack_file_is_reread_even_with_the_same_mtime(tmp_path
     assert reader.read(DirectoryTree(tmp_path), "source").digest != first.digest
 
 
-def test_source_digest_depends_only_on_stack_content(tmp_path: Path) -> None:
+def test_version_hash_of_a_gitops_directory_depends_only_on_the_content_of_its_stacks(tmp_path: Path) -> None:
     write(tmp_path, {"one/a.yaml": a_stack_file(), "two/a.yaml": a_stack_file(), "two/readme.md": "more"})
     backdate(tmp_path / "two")
     assert read(tmp_path / "one").digest == read(tmp_path / "two").digest
 
 
-def test_source_digest_depends_on_the_hash_key(tmp_path: Path) -> None:
+def test_version_hash_of_a_gitops_directory_differs_with_another_hash_key(tmp_path: Path) -> None:
     write(tmp_path, {"a.yaml": a_stack_file()})
     assert read(tmp_path, b"one").digest != read(tmp_path, b"two").digest
 
 
-def test_renaming_a_stack_file_changes_the_source_digest(tmp_path: Path) -> None:
+def test_renaming_a_stack_file_changes_the_version_hash_of_its_gitops_directory(tmp_path: Path) -> None:
     write(tmp_path, {"a.yaml": a_stack_file()})
     before = read(tmp_path).digest
     (tmp_path / "a.yaml").rename(tmp_path / "b.yaml")

@@ -31,12 +31,12 @@ stacks:
 """
 
 
-def test_published_settings_schema_equals_the_bundled_one() -> None:
+def test_published_json_schema_for_stackd_yaml_equals_the_one_in_the_package() -> None:
     assert COPY.read_text("utf-8") == schema_text("settings")
     Draft7Validator.check_schema(json.loads(schema_text("settings")))
 
 
-def test_stack_deploy_rule_overrides_directory_and_top_level_rules() -> None:
+def test_rule_for_one_stack_in_stackd_yaml_overrides_directory_and_top_level_rules() -> None:
     settings = read_settings(SETTINGS.encode())
     shop = settings.rules_for("shop", "prod/shop/stack.yaml")
     assert (shop.needs_approval, shop.notify, len(shop.windows), shop.prunes) == (True, ("ops_chat", "on_call"), 1, True)
@@ -45,7 +45,7 @@ def test_stack_deploy_rule_overrides_directory_and_top_level_rules() -> None:
     assert settings.rules_for("blog", "production/blog.yaml").windows == (), "folders match whole path components"
 
 
-def test_empty_source_settings_give_the_default_rules() -> None:
+def test_stackd_yaml_without_settings_gives_the_default_deploy_rules() -> None:
     assert read_settings(b"# nothing yet\n") is NO_SETTINGS
     assert read_settings(b"{}").rules_for("shop", "shop.yaml") == StackRules()
     assert NO_SETTINGS.rules_for("shop", "shop.yaml") == StackRules()
@@ -71,7 +71,9 @@ def test_empty_source_settings_give_the_default_rules() -> None:
         ("approval: [", "1:12", "invalid YAML", None),
     ],
 )
-def test_source_settings_error_has_position_message_and_hint(text: str, place: str, message: str, hint: str | None) -> None:
+def test_error_in_stackd_yaml_has_a_position_a_message_and_a_hint(
+    text: str, place: str, message: str, hint: str | None
+) -> None:
     with pytest.raises(SpecErrors) as raised:
         read_settings(text.encode())
     (problem,) = raised.value.problems
@@ -81,7 +83,7 @@ def test_source_settings_error_has_position_message_and_hint(text: str, place: s
     assert (hint or "") in (problem.hint or "")
 
 
-def test_all_source_settings_errors_are_reported_at_once() -> None:
+def test_all_errors_in_stackd_yaml_are_reported_at_once() -> None:
     with pytest.raises(SpecErrors) as raised:
         read_settings(b"approval: no\nwindows:\n- {days: funday, from: '1:00', to: '02:00'}\nprune: never\n")
     assert [problem.position.line for problem in raised.value.problems if problem.position] == [1, 3, 3, 4]
@@ -91,7 +93,7 @@ def read(root: Path, reader: StackReader | None = None) -> ReadResult:
     return (reader or StackReader({})).read(DirectoryTree(root), "source")
 
 
-def test_settings_file_is_loaded_and_not_treated_as_a_stack(tmp_path: Path) -> None:
+def test_stackd_yaml_is_loaded_as_settings_and_not_treated_as_a_stack(tmp_path: Path) -> None:
     write(tmp_path, {"shop.yaml": a_stack_file()})
     plain = read(tmp_path)
     write(tmp_path, {".stackd.yaml": "approval: manual"})
@@ -101,7 +103,7 @@ def test_settings_file_is_loaded_and_not_treated_as_a_stack(tmp_path: Path) -> N
     assert found.digest != plain.digest, "the settings are part of the source digest"
 
 
-def test_invalid_settings_file_is_a_source_error_until_fixed(tmp_path: Path) -> None:
+def test_invalid_stackd_yaml_is_a_gitops_sync_error_until_fixed(tmp_path: Path) -> None:
     write(tmp_path, {"shop.yaml": a_stack_file(), ".stackd.yaml": "approval: mostly"})
     reader = StackReader({})
     assert [problem.code for problem in read(tmp_path, reader).problems] == ["source.settings.value"]
@@ -117,7 +119,9 @@ def test_invalid_settings_file_is_a_source_error_until_fixed(tmp_path: Path) -> 
         ({"stacks": {"shop": {}}, "folders": {"prod/": {}}}, ""),
     ],
 )
-def test_settings_for_an_unknown_stack_or_folder_cause_a_warning(tmp_path: Path, settings: dict[str, Any], hint: str) -> None:
+def test_rules_in_stackd_yaml_for_an_unknown_stack_or_directory_cause_a_warning(
+    tmp_path: Path, settings: dict[str, Any], hint: str
+) -> None:
     write(tmp_path, {"prod/shop/stack.yaml": a_stack_file(), ".stackd.yaml": json.dumps(settings)})
     found = read(tmp_path)
     assert not found.problems

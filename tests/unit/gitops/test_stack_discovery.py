@@ -9,7 +9,7 @@ def names(*paths: str, root_name: str = "infra") -> dict[str, str]:
     return {file.path: file.name for file in found}
 
 
-def test_yaml_file_in_the_source_root_is_a_stack_named_after_the_file() -> None:
+def test_yaml_file_in_the_repository_root_is_a_stack_named_after_the_file() -> None:
     assert names("shop.yaml", "blog.yml") == {"shop.yaml": "shop", "blog.yml": "blog"}
 
 
@@ -21,7 +21,7 @@ def test_stack_file_in_a_subdirectory_is_named_after_the_directory() -> None:
     }
 
 
-def test_stack_yaml_in_the_root_is_named_after_the_source() -> None:
+def test_stack_yaml_in_the_repository_root_is_named_after_the_repository() -> None:
     assert names("stack.yaml") == {"stack.yaml": "infra"}
 
 

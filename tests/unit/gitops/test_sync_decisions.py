@@ -13,11 +13,11 @@ def owned(*names: str) -> dict[str, str]:
     return {name: f"{name}.yaml" for name in names}
 
 
-def test_sync_deploys_the_stacks_in_the_source() -> None:
+def test_gitops_sync_deploys_the_stacks_in_the_repository() -> None:
     assert decide(owned(), a_snapshot("a", "b")) == SyncDecision(deploy=True)
 
 
-def test_sync_prunes_a_stack_removed_from_the_source() -> None:
+def test_gitops_sync_removes_a_stack_that_was_deleted_from_the_repository() -> None:
     assert decide(owned("a", "b"), a_snapshot("a")) == SyncDecision(deploy=True, prune=("b",))
 
 
@@ -42,7 +42,7 @@ def test_sync_prunes_exactly_half_the_stacks_without_approval() -> None:
     assert decide(owned("a", "b", "c", "d"), a_snapshot("a", "b")).prune == ("c", "d")
 
 
-def test_sync_replaces_a_renamed_single_stack() -> None:
+def test_renaming_the_only_stack_in_a_repository_replaces_it_without_approval() -> None:
     assert decide(owned("a"), a_snapshot("b")) == SyncDecision(deploy=True, prune=("a",))
 
 
@@ -51,7 +51,7 @@ def test_approve_prune_removes_the_stacks_that_awaited_approval() -> None:
     assert decide(owned("a"), a_snapshot(), approve_prune=True) == SyncDecision(deploy=True, prune=("a",))
 
 
-def test_sync_does_nothing_for_an_empty_source_without_stacks() -> None:
+def test_gitops_sync_does_nothing_if_the_repository_has_no_stacks_and_none_are_deployed() -> None:
     assert decide(owned(), a_snapshot()) == SyncDecision(deploy=False)
 
 

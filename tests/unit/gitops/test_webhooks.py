@@ -35,7 +35,7 @@ def test_webhook_signature_is_verified_for_each_git_host_header(headers: dict[st
     assert not is_valid(wrong)
 
 
-def test_webhook_signature_is_invalid_for_a_changed_body_or_a_bad_first_header() -> None:
+def test_webhook_is_rejected_if_the_body_changed_or_the_first_signature_header_is_wrong() -> None:
     assert not is_valid({"x-hub-signature-256": f"sha256={DIGEST}"}, body=b"Hello, World?")
     assert not is_valid({"x-hub-signature-256": DIGEST})
     assert not is_valid({"x-hub-signature-256": "sha256=0", "x-gitlab-token": SECRET})

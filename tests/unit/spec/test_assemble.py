@@ -124,7 +124,7 @@ def test_error_in_an_override_file_points_to_that_file() -> None:
     ]
 
 
-def test_source_map_covers_base_and_override_files() -> None:
+def test_file_position_of_a_key_is_found_in_both_base_and_override_files() -> None:
     sources = load("services: {web: {image: a, user: x}}", "services:\n  web:\n    image: b\n").sources
     assert str(sources.position("services.web.image")) == "more/override0.yaml:3:12"
     assert str(sources.position("services.web.user")) == "shop/stack.yaml:1:34"
@@ -171,7 +171,7 @@ def test_extends_resolves_paths_relative_to_the_base_file() -> None:
     assert [mount.source for mount in web.task.container.mounts] == ["/abs", "/srv/shop/common/html", "/home/ann/x"]
 
 
-def test_watched_paths_of_a_stack_include_extended_files_and_their_env_files() -> None:
+def test_files_used_by_extends_and_their_env_files_are_listed_for_change_detection() -> None:
     files = {"base.yaml": "services: {app: {image: a, env_file: app.env}}", "app.env": "A=1"}
     loaded = load("services: {web: {extends: {file: base.yaml, service: app}}}", files=files)
     assert loaded.side_files == (".env", "app.env", "base.yaml")
@@ -483,7 +483,7 @@ def test_top_level_x_stackd_of_an_override_applies_to_all_services() -> None:
     assert [(each.task.executor, each.task.fence) for each in (a, b, c)] == [("", True), ("", False), ("docker", True)]
 
 
-def test_extends_merges_x_stackd_and_keeps_base_only_settings() -> None:
+def test_extends_merges_x_stackd_and_keeps_settings_that_only_the_base_service_has() -> None:
     text = """
         services:
           a: {image: x, restart: on-failure, tmpfs: /t, x-stackd: {fence: true}}

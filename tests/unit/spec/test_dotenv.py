@@ -101,13 +101,13 @@ def test_dotenv_can_activate_profiles() -> None:
     assert [service.name for service in services] == ["debug", "web"]
 
 
-def test_explicit_variable_files_replace_dotenv_and_later_ones_win() -> None:
+def test_explicitly_given_env_files_are_used_instead_of_dotenv_and_later_ones_win() -> None:
     named = (FileText(b"TAG=1\nCOLOUR=red", "one.env"), FileText(b"TAG=$TAG.2", "two.env"))
     container = load({".env": "TAG=9\nSET=9"}, named).spec.services[0].task.container
     assert (container.image, container.env) == ("nginx:1.2", ("COLOUR=red", "SET=outside"))
 
 
-def test_dotenv_is_among_the_watched_paths_of_a_stack_even_if_missing() -> None:
+def test_dotenv_file_is_listed_for_change_detection_even_if_it_does_not_exist() -> None:
     assert ".env" in load({}, environment={"COLOUR": "x"}).side_files
     assert ".env" in load({".env": "COLOUR=x"}).side_files
 

@@ -30,20 +30,20 @@ def test_plaintext_secret_is_not_marked_as_encrypted() -> None:
     assert secret.encrypted == ""
 
 
-def test_hash_suffix_selects_one_key_of_a_sops_file() -> None:
+def test_secret_file_path_with_a_hash_sign_suffix_selects_one_key_of_a_sops_file() -> None:
     stack = loaded("secrets: {db: {file: 'db.yaml#password'}}", db_yaml=SEALED)
     assert stack.spec.secrets[0].encrypted == "shop/db.yaml#password"
     assert "db.yaml" in stack.side_files
 
 
-def test_existing_file_with_a_hash_in_its_name_takes_precedence() -> None:
+def test_hash_sign_in_a_secret_file_path_is_literal_if_a_file_with_that_name_exists() -> None:
     files = DictFiles({"db.yaml#1": b"x", "db.yaml": SEALED})
     text = b"services: {web: {image: x, secrets: [db]}}\nsecrets: {db: {file: 'db.yaml#1'}}\n"
     (secret,) = load_stack(text, LoadContext("shop.yaml", "shop", files, {})).spec.secrets
     assert (secret.data, secret.encrypted) == (b"x", "")
 
 
-def test_key_selector_on_an_unencrypted_file_is_an_error() -> None:
+def test_selecting_one_key_of_a_secret_file_is_an_error_unless_it_is_sops_encrypted() -> None:
     with pytest.raises(SpecErrors, match="is not encrypted") as caught:
         loaded("secrets: {db: {file: 'db.yaml#password'}}", db_yaml=b"password: x\n")
     assert str(caught.value.position) == "shop/stack.yaml:2:22"

@@ -20,7 +20,7 @@ def test_in_memory_file_reader_rejects_a_path_outside_its_directory(path: str) -
     assert caught.value.code == "spec.file.escapes"
 
 
-def test_path_inside_normalizes_a_relative_path() -> None:
+def test_relative_path_that_stays_inside_its_base_directory_is_normalized() -> None:
     assert path_inside("./a//b/../c") == "a/c"
 
 

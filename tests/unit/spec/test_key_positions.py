@@ -17,7 +17,7 @@ services:
 """
 
 
-def test_key_positions_cover_the_service_and_each_of_its_settings() -> None:
+def test_stack_file_line_is_recorded_for_a_service_and_each_of_its_settings() -> None:
     stack = load(TEXT)
     places = {
         (place.service, place.key): (place.file, place.line) for place in key_positions(stack.spec, stack.sources.position)

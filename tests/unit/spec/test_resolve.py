@@ -151,7 +151,7 @@ def test_service_with_only_an_image_gets_all_defaults() -> None:
         ("", "stack.yaml", None, "folder"),
     ],
 )
-def test_stack_name_comes_from_the_name_key_then_the_caller_then_the_path(
+def test_stack_name_comes_from_the_name_key_then_a_given_default_then_the_file_path(
     text: str, file: str, given: str | None, expected: str
 ) -> None:
     assert load(text + service_file(), file=file, name=given, directory="/home/folder").spec.name == expected

@@ -109,7 +109,7 @@ def test_json_schema_lists_exactly_the_keys_that_the_stack_parser_accepts(known:
     assert set(schema["properties"]) == known.known | set(known.ignored)
 
 
-def test_schema_replica_limits_match_replicas_max() -> None:
+def test_json_schema_has_the_same_replica_limit_as_the_code() -> None:
     for section in (
         DEPLOY["replicas"],
         *(DEPLOY[name]["properties"]["parallelism"] for name in ("update_config", "rollback_config")),

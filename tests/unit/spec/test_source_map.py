@@ -44,7 +44,7 @@ def sources() -> SourceMap:
         ("services.web.ports.7", (11, 5)),
     ],
 )
-def test_source_map_resolves_a_path_to_its_value_or_nearest_ancestor(
+def test_key_path_is_located_at_its_value_in_the_stack_file_or_at_its_nearest_ancestor(
     sources: SourceMap, path: str, place: tuple[int, int]
 ) -> None:
     position = sources.position(path)
@@ -52,7 +52,7 @@ def test_source_map_resolves_a_path_to_its_value_or_nearest_ancestor(
     assert (position.file, position.line, position.column) == ("shop/stack.yaml", *place)
 
 
-def test_source_map_finds_mounts_and_devices_by_target() -> None:
+def test_mounts_and_devices_are_located_in_the_stack_file_by_their_container_path() -> None:
     sources = load("""\
 services:
   web:
@@ -72,7 +72,7 @@ volumes:
     assert devices == [15, 31]
 
 
-def test_source_map_returns_none_for_a_path_not_in_the_file(sources: SourceMap) -> None:
+def test_key_path_that_is_not_in_the_stack_file_has_no_position(sources: SourceMap) -> None:
     assert sources.position("volumes.data") is None
     assert sources.position("") is None
 
@@ -87,7 +87,9 @@ def test_source_map_returns_none_for_a_path_not_in_the_file(sources: SourceMap) 
         ("services.web.user", (4, 3)),
     ],
 )
-def test_source_map_returns_the_position_of_a_key(sources: SourceMap, path: str, place: tuple[int, int]) -> None:
+def test_key_itself_can_be_located_in_the_stack_file_instead_of_its_value(
+    sources: SourceMap, path: str, place: tuple[int, int]
+) -> None:
     position = sources.key(path)
     assert position is not None
     assert (position.line, position.column) == place
@@ -98,7 +100,7 @@ def test_position_includes_the_source_line_and_underline_length(sources: SourceM
     assert position == Position("shop/stack.yaml", 7, 25, 5, "      com.example.tier: front")
 
 
-def test_source_map_finds_anchored_and_top_level_values_in_a_large_file() -> None:
+def test_anchored_and_top_level_values_are_located_in_a_large_stack_file() -> None:
     sources = load(EVERY_KEY).sources
     assert str(sources.position("services.web.stop_grace_period")) == "shop/stack.yaml:4:22"
     assert str(sources.position("configs.site.file")) == "shop/stack.yaml:71:16"
@@ -116,7 +118,7 @@ def test_formatted_problem_shows_the_source_line_and_hint() -> None:
     )
 
 
-def test_format_problems_includes_every_problem() -> None:
+def test_formatted_report_includes_every_stack_file_error() -> None:
     found = problems_of("services: {a: {}, b: {}}")
     assert format_problems(found).count("spec.image.missing") == 2
     assert format_problems([]) == ""
@@ -146,7 +148,7 @@ def test_long_source_line_is_cropped_around_the_error() -> None:
     assert marked == "XYZ"
 
 
-def test_problem_record_includes_all_fields_even_if_empty() -> None:
+def test_json_form_of_a_stack_file_error_includes_all_fields_even_if_empty() -> None:
     assert problem_record(Problem("c", "m")) == {
         "file": "",
         "line": 0,

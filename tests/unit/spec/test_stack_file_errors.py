@@ -381,7 +381,7 @@ def test_config_and_secret_cannot_have_the_same_target() -> None:
     assert problem_of(text, files={"a": b"1", "b": b"2"}).code == "spec.mount.duplicate"
 
 
-def test_spec_errors_string_shows_the_first_error_and_counts_the_rest() -> None:
+def test_exception_for_several_stack_file_errors_shows_the_first_and_counts_the_rest() -> None:
     with pytest.raises(SpecErrors) as caught:
         load("services: {web: {imag: x}}")
     assert str(caught.value).startswith(

@@ -49,7 +49,7 @@ def test_quoted_scalars_are_strings_and_standard_yaml_tags_apply() -> None:
     assert tree_of(text) == {"a": "1", "b": "true", "c": "2", "d": 3, "e": 4.0, "f": "5", "g": "6\n", "h": True, "i": None}
 
 
-def test_reset_tag_does_not_leak_to_later_nodes_through_id_reuse() -> None:
+def test_reset_tag_is_not_applied_to_a_later_yaml_node_that_reuses_a_python_object_id() -> None:
     """The parser drops nodes tagged `!reset`. A later node that reuses the same `id` must not be treated as tagged."""
     taken = "{gone: !reset {a: {b: 1}, c: [1, 2]}, a: !reset [1], b: !reset 1}"
     tree = tree_of(
@@ -189,7 +189,7 @@ def test_yaml_merge_key_bomb_is_rejected() -> None:
     assert problem_of(text).code == "spec.limit.values"
 
 
-def test_aliases_of_a_long_string_count_by_length_toward_the_value_limit() -> None:
+def test_yaml_aliases_of_a_long_string_count_by_length_toward_the_expansion_limit() -> None:
     services = "\n".join(f"  s{n}: {{image: x, command: *a}}" for n in range(1000))
     assert problem_of(f"x-a: &a {'a' * 100_000}\nservices:\n{services}\n").code == "spec.limit.values"
 

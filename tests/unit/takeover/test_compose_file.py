@@ -44,17 +44,17 @@ def move(text: str, directory: str = "/srv/shop", **environment: str) -> tuple[s
     return moved_text, [note.subject for note in notes]
 
 
-def test_relocation_makes_bind_paths_absolute_and_keeps_everything_else() -> None:
+def test_moving_a_compose_file_makes_bind_mount_paths_absolute_and_keeps_everything_else() -> None:
     text, notes = move(FILE)
     assert text == MOVED
     assert notes == ["bind /srv/shop/html", "bind /srv/shared/x", "bind /srv/shop/conf", "bind /etc/hosts"]
 
 
-def test_relocation_fails_for_a_relative_bind_path_from_a_variable() -> None:
+def test_moving_a_compose_file_fails_if_a_relative_bind_mount_path_comes_from_a_variable() -> None:
     with pytest.raises(RelocationError, match=r"\./data on line 1"):
         move("services: {web: {image: a, volumes: ['${DATA}:/data']}}", DATA="./data")
 
 
-def test_relocation_fails_for_a_path_that_would_need_quoting() -> None:
+def test_moving_a_compose_file_fails_if_a_rewritten_path_would_need_quoting() -> None:
     with pytest.raises(RelocationError, match=r"cannot make the path .* absolute"):
         move(FILE, directory="/srv/my: shop #1")

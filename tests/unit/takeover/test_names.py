@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.takeover.names import KeyAllocator, folder_of
 
 
-def test_imported_object_with_the_stack_prefix_gets_a_short_key_and_no_name() -> None:
+def test_imported_docker_object_drops_its_stack_prefix_in_the_file_and_needs_no_name_key() -> None:
     keys = KeyAllocator("shop", "shop")
     assert (keys.key("shop_data"), keys.explicit_name("shop_data")) == ("data", None)
 
@@ -16,7 +16,7 @@ def test_imported_objects_with_colliding_keys_get_unique_keys() -> None:
     assert (keys.explicit_name("shop_front"), keys.explicit_name("front")) == (None, "front")
 
 
-def test_imported_names_cannot_escape_the_directory() -> None:
+def test_names_imported_from_docker_cannot_form_paths_outside_the_output_directory() -> None:
     assert folder_of("../../etc") == "etc"
     assert folder_of("..") == "stack"
     assert KeyAllocator("shop", "shop").key("shop_../../.ssh/keys") == "ssh_keys"

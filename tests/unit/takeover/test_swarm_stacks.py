@@ -42,7 +42,7 @@ def test_import_keeps_the_image_tag_and_notes_the_digest() -> None:
     assert stack.notes[0].hint.endswith(f"image: nginx:1@{DIGEST}")
 
 
-def test_import_uses_the_running_image_if_it_differs_from_the_stack_label() -> None:
+def test_import_uses_the_running_image_if_it_differs_from_the_one_in_the_original_stack_file() -> None:
     stack = found(a_service("shop_web", image="nginx:2", declared="nginx:1"))["shop"]
     assert stack.document["services"]["web"]["image"] == "nginx:2"
     assert "its stack file specified nginx:1" in notes(stack)["service shop_web"]
@@ -54,7 +54,7 @@ def test_swarm_services_without_a_stack_are_imported_into_a_stack_named_loose() 
     assert "stack loose" in notes(stack)
 
 
-def test_import_notes_the_host_that_has_a_volume() -> None:
+def test_import_from_swarm_tells_the_user_which_host_holds_the_data_of_a_volume() -> None:
     mount = {"Type": "volume", "Source": "shop_data", "Target": "/data", "VolumeOptions": {"Labels": None}}
     stack = found(a_service("shop_db", Mounts=[mount]), places={"shop_db": ["w1"]})["shop"]
     assert notes(stack)["volume shop_data"] == "its data is on w1"
