@@ -11,7 +11,7 @@ from stackd.base.records import Pairs, Record
 PASSWORD = "RESTIC_PASSWORD"
 KEY_ID, KEY, REGION = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION"
 VARIABLES = frozenset({KEY_ID, KEY, REGION, "AWS_SESSION_TOKEN"})
-"""Allowed S3 environment variables, under the names that restic and other tools read."""
+"""Environment variables that a user may set for a backup repository on S3, under the names that restic and other tools read."""
 
 MAX_BYTES = 64 * 1024
 """Maximum size of each credential (password, SSH key, known hosts, CA certificate), in bytes."""
@@ -41,7 +41,9 @@ class Repository(Record):
 
     @property
     def parts(self) -> tuple[str, ...]:
-        """Return the display names of the backup repository's credentials that are set."""
+        """Return labels, such as "password" or "ssh key", for the kinds of credentials that this backup repository has, without
+        their values.
+        """
         named = {"password": self.password, "S3 key": self.variables, "ssh key": self.ssh_key, "CA certificate": self.authority}
         return tuple(name for name, value in named.items() if value)
 
@@ -65,7 +67,9 @@ def parse_sftp_location(location: str) -> SftpDestination | None:
 
 
 def check_repository(repository: Repository) -> None:
-    """Validate a repository's location and credentials. Raises StackdError `backup.target.*`."""
+    """Check that a backup repository has a valid directory, SFTP or S3 location and the credentials that this kind of location
+    needs. Raises StackdError `backup.target.*`.
+    """
     location = repository.location
     is_sftp, is_s3 = parse_sftp_location(location) is not None, bool(_S3.fullmatch(location))
     if not (is_sftp or is_s3 or (repository.is_directory and location.isprintable())):

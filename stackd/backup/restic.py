@@ -64,12 +64,14 @@ use, because files may be deleted during the backup.
 """
 
 _UNKNOWN_PARENT_TEXT = "no matching ID"
-"""Text of restic's error when the parent snapshot has been removed."""
+"""Text in restic's error message when the earlier snapshot that an incremental backup builds on (`--parent`) has been
+removed.
+"""
 
 
 class SnapshotResult(Record):
-    """Result of a backup: the snapshot ID, the volume's size and the bytes added to the repository. `changed` is True if the
-    snapshot differs from its parent or has no parent.
+    """Result of a backup: the snapshot ID, the volume's size and the bytes added to the repository. `changed` is True if files
+    differ from the earlier snapshot that the backup was based on, or if there was none.
     """
 
     snapshot: str
@@ -79,7 +81,9 @@ class SnapshotResult(Record):
 
 
 def is_installed() -> bool:
-    """Return True if restic and setpriv are installed on this host."""
+    """Return True if this host has the programs needed for backups: restic, and setpriv, which makes restic exit with the
+    daemon.
+    """
     return all(map(shutil.which, (RESTIC, _EXIT_WITH_PARENT[0])))
 
 
@@ -150,9 +154,10 @@ class Restic:
         gently: bool = False,
         heed: Callable[[float], None] = lambda _share: None,
     ) -> SnapshotResult:
-        """Create a snapshot of a directory, stored under the directory's own name.
+        """Back up a volume's directory as a restic snapshot, stored under the directory's own name.
 
-        `label` identifies the volume (restic's `--host`). `on_progress` receives the completed fraction.
+        `label` identifies the volume (restic's `--host`). `parent` is an earlier snapshot to compare with. `gently` lowers
+        restic's CPU priority and memory use and tolerates unreadable files. `heed` receives the completed fraction.
         """
         if not folder.is_dir():  # restic 0.14 would report success without creating a snapshot
             raise StackdError("backup.volume.missing", f"volume directory {folder} does not exist")
@@ -204,7 +209,7 @@ class Restic:
         )
 
     async def restore(self, snapshot: str, target: Path) -> None:
-        """Restore a snapshot into a new directory."""
+        """Restore the files of a restic snapshot into the new directory `target`."""
         await self._run("restore", snapshot, "--target", str(target))
 
     async def forget(self, *snapshots: str) -> None:
@@ -212,7 +217,9 @@ class Restic:
         await self._run("forget", *snapshots)
 
     async def prune(self) -> None:
-        """Delete data that no snapshot references. This is slow and locks the repository exclusively."""
+        """Run `restic prune` to delete backup data that no snapshot references. This is slow and locks the repository
+        exclusively.
+        """
         await self._run("prune", low_priority=True)
 
     async def _run(

@@ -15,10 +15,10 @@ from stackd.base.time import HOUR, SECOND, Instant
 from stackd.spec.stack import Keep
 
 CONSISTENT_TAG = "whole"
-"""Tag of consistent snapshots, which were taken while no task wrote to the volume."""
+"""restic tag that marks a snapshot as consistent: it was taken while no task wrote to the volume."""
 
 NODE_TAG_PREFIX = "node:"
-"""Prefix of the snapshot tag that holds the node name."""
+"""Prefix of the restic tag that records which node took a snapshot."""
 
 
 class Snapshot(Record):
@@ -36,7 +36,9 @@ class Snapshot(Record):
 
 
 def restorable_snapshots(snapshots: Iterable[Snapshot]) -> list[Snapshot]:
-    """Return the snapshots that are safe to restore, newest first."""
+    """Return the snapshots of a volume that are safe to restore, newest first: those taken while no task was writing, and those
+    with exactly the same files as such a snapshot.
+    """
     found = list(snapshots)
     contents = {snapshot.tree for snapshot in found if CONSISTENT_TAG in snapshot.tags}
     return sorted((snapshot for snapshot in found if snapshot.tree in contents), key=lambda snapshot: snapshot.at, reverse=True)
@@ -49,8 +51,8 @@ backup.
 
 
 def select_expired_snapshots(snapshots: Iterable[Snapshot], keep: Keep, now: Instant, zone: tzinfo = UTC) -> list[str]:
-    """Return the IDs of snapshots to remove: those of aborted backups, and those outside the `keep` policy. Day boundaries use
-    `zone`.
+    """Return the IDs of a volume's snapshots to delete: leftovers of aborted backups, and those that the retention policy
+    `keep` (last, daily, weekly, monthly) no longer covers. Days begin at midnight in the time zone `zone`.
     """
     found = list(snapshots)
     restorable = restorable_snapshots(found)

@@ -1,4 +1,6 @@
-"""Entry point of the layer unpacker: `python -I -S .../images/__main__.py FOLDER DIGEST yes|no < LAYER`. See unpack.py."""
+"""Entry point of the subprocess that unpacks one image layer: `python -I -S .../images/__main__.py FOLDER DIGEST yes|no <
+LAYER`. `yes` preserves file ownership. See unpack.py.
+"""
 
 import os
 import sys

@@ -47,7 +47,7 @@ class _DockerManifestEntry(msgspec.Struct, frozen=True, rename="pascal"):
 def load(
     store: ImageStore, file: BinaryIO, platform: Platform, name: str, on_progress: ProgressCallback, *, persistent: bool = True
 ) -> tuple[Image, ...]:
-    """Add the images in an archive to the store.
+    """Add the images in a `docker save` or OCI tar archive to this node's image store, and return them.
 
     `name`, if given, overrides the name in the archive. `persistent` marks the images as impossible to fetch again, which
     protects them from pruning. Raises StackdError with image.archive.bad or image.archive.nameless, and the errors of
@@ -97,7 +97,7 @@ def _peek_magic(file: BinaryIO) -> bytes:
 
 
 class ImageArchive:
-    """An open image archive."""
+    """Reader for the container images in an open tar archive, in `docker save` or OCI layout format."""
 
     def __init__(self, tar: tarfile.TarFile, space_guard: DiskSpaceGuard) -> None:
         self._tar = tar
@@ -135,8 +135,8 @@ class ImageArchive:
             raise _invalid_archive("index.json and manifest.json are both missing")
 
     def own_names(self) -> Iterator[str]:
-        """Yield every image name in the archive as written. `docker load` tags images with the names from both index.json and
-        manifest.json.
+        """Yield every image name that the archive declares, without normalizing it. Both index.json and manifest.json are read,
+        because `docker load` tags images with the names from both.
         """
         if "index.json" in self._members:
             for one in parse_json(self._read("index.json"), Manifest, "the archive's index").manifests:

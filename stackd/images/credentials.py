@@ -1,4 +1,5 @@
-"""Registry credentials and TLS trust: the cluster's login if there is one, otherwise the node's Docker configuration.
+"""Lookup of the credentials and CA certificates for an image registry: those stored in the cluster by `stackd registry login`
+if there are any, otherwise those in the node's Docker configuration.
 
 Files are read again for each pull, so a changed password takes effect immediately.
 """
@@ -72,8 +73,8 @@ def docker_config_dir() -> Path:
 
 
 def find_credentials(registry: str, folder: Path, cluster_login: RegistryLogin | None = None) -> RegistryCredentials:
-    """Return the credentials for a registry: the cluster's login if given, otherwise those from config.json or its credential
-    helper.
+    """Return the credentials for an image registry. Prefer `cluster_login`, which `stackd registry login` stored for all nodes;
+    otherwise use Docker's config.json in `folder` or the credential helper that it names.
     """
     if cluster_login is not None and (cluster_login.user or cluster_login.token):
         return RegistryCredentials(cluster_login.user, cluster_login.password, cluster_login.token)
@@ -114,10 +115,10 @@ def _query_helper(helper: str, registry: str) -> RegistryCredentials | None:
 
 
 def registry_tls_context(registry: str, folder: Path, ca_pem: str = "") -> ssl.SSLContext:
-    """Return the TLS context for a registry.
+    """Return the TLS context for connecting to an image registry.
 
-    It trusts the system CAs, the CA of the cluster's login and Docker's `certs.d/HOST:PORT/*.crt`, and uses any client
-    certificate in that directory. Raises StackdError("image.registry.certificate").
+    It trusts the system CAs, `ca_pem` and Docker's `certs.d/HOST:PORT/*.crt`, and uses any client certificate in that
+    directory. Raises StackdError("image.registry.certificate").
     """
     context = tls_context(ca_pem)
     for certificates in (_SYSTEM_CERTIFICATES / registry, folder / "certs.d" / registry):

@@ -24,7 +24,9 @@ class DiskSpaceGuard:
         self.reserve(_CHECK_INTERVAL_BYTES)
 
     def reserve(self, size: int) -> None:
-        """Check free space before writing `size` bytes. Raises OSError(ENOSPC)."""
+        """Count `size` bytes that are about to be written, and periodically check that 2% of the disk would stay free. Raises
+        OSError(ENOSPC) if not.
+        """
         self._bytes += size
         self._entries += 1
         if self._bytes < _CHECK_INTERVAL_BYTES and self._entries < _CHECK_INTERVAL_WRITES:

@@ -31,19 +31,21 @@ class RegistryLogin(Record):
 
     @property
     def parts(self) -> tuple[str, ...]:
-        """Return the display names of the registry credentials that are set."""
+        """Return labels, such as "password" or "token", for the kinds of credentials that this registry login has, without
+        their values.
+        """
         named = {"password": self.password, "token": self.token, "CA certificate": self.authority}
         return tuple(name for name, value in named.items() if value)
 
 
 class RegistryLogins:
-    """The registry logins that this node last received from a manager."""
+    """In-memory copy of the image registry credentials that this node last received from a manager."""
 
     def __init__(self) -> None:
         self._by_registry: dict[str, RegistryLogin] = {}
 
     def replace_all(self, logins: tuple[RegistryLogin, ...]) -> None:
-        """Replace all registry logins of this node."""
+        """Replace the image registry credentials that this node holds with the complete list that a manager sent."""
         self._by_registry = {one.registry: one for one in logins}
 
     def find(self, image: str) -> RegistryLogin | None:
@@ -68,7 +70,9 @@ def normalize_registry(text: str) -> str:
 
 
 def check_login(login: RegistryLogin) -> None:
-    """Validate a registry login. Raises StackdError `registry.*`."""
+    """Check that an image registry login has a valid host name and well-formed credentials, without contacting the registry.
+    Raises StackdError `registry.*`.
+    """
     if not _HOST.fullmatch(login.registry):
         raise StackdError(
             "registry.name.bad", f'invalid registry name "{login.registry}"', hint="use the form HOST or HOST:PORT"

@@ -31,7 +31,8 @@ CopyLayer = Callable[[Descriptor, BinaryIO], None]
 
 
 def resolve_image(name: str, top: Descriptor, platform: Platform, read: ReadBlob, copy: CopyLayer) -> ImageSource:
-    """Resolve a manifest or index to the image for one platform.
+    """Select the image for `platform` from the OCI manifest or index `top`, and return its metadata with a function that
+    fetches its layers. `read` fetches manifests and configs, and `copy` writes a layer to a file.
 
     Raises StackdError with image.malformed, image.platform or image.damaged, and the errors of `read`.
     """
@@ -79,7 +80,9 @@ def verify_digest(data: bytes, descriptor: Descriptor, name: str) -> bytes:
 def copy_verified(
     chunks: Iterable[bytes], file: BinaryIO, descriptor: Descriptor, name: str, space_guard: DiskSpaceGuard
 ) -> None:
-    """Write chunks to a file. Raises StackdError("image.damaged") if their size or digest doesn't match the descriptor."""
+    """Write the chunks of an image layer to a file. Raises StackdError("image.damaged") if their size or digest doesn't match
+    the layer's OCI descriptor.
+    """
     digest, left = hashlib.sha256(), descriptor.size
     for chunk in chunks:
         left -= len(chunk)

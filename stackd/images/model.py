@@ -98,7 +98,9 @@ class ImageConfig(msgspec.Struct, frozen=True):
 
 
 class ImageSettings(Record):
-    """The runtime defaults of an image that executors support."""
+    """The container defaults from an image's config (entrypoint, command, environment and so on) that stackd applies when it
+    runs the image.
+    """
 
     entrypoint: tuple[str, ...] = ()
     command: tuple[str, ...] = ()
@@ -111,11 +113,11 @@ class ImageSettings(Record):
 
 
 class Image(Record):
-    """An image in this node's store.
+    """Metadata of a container image stored on this node.
 
-    `name` is in Docker's display form. `digest` is the manifest or index digest, or "" if the image was never in a registry.
-    `id` is the config digest. `layers` are diff IDs without `sha256:`, bottom layer first. `is_loaded` means that the image
-    came from a file and cannot be pulled again.
+    `name` is in the short form that Docker displays. `digest` is the manifest or index digest, or "" if the image was never in
+    a registry. `id` is the config digest. `layers` are diff IDs without `sha256:`, bottom layer first. `is_loaded` means that
+    the image came from a file and cannot be pulled again.
     """
 
     name: str
@@ -136,7 +138,9 @@ def parse_json(data: bytes, kind: type[T], what: str) -> T:
 
 
 def extract_settings(config: ImageConfig) -> ImageSettings:
-    """Convert an image config to stackd's image settings."""
+    """Extract the container defaults that stackd supports, such as entrypoint, environment and health check, from an OCI image
+    config.
+    """
     declared = config.config or ContainerDefaults()
     return ImageSettings(
         entrypoint=declared.entrypoint or (),
@@ -190,7 +194,9 @@ def parse_platform(text: str, machine: str) -> Platform:
 
 
 def select_manifest(manifests: Iterable[Descriptor], wanted: Platform, name: str) -> Descriptor:
-    """Return the index entry for a platform, preferring the newest compatible variant. Raises StackdError("image.platform")."""
+    """Return the manifest for the `wanted` platform from a multi-platform image index, preferring the newest compatible CPU
+    variant. Raises StackdError("image.platform").
+    """
     known = [(one.platform, one) for one in manifests if one.platform is not None and one.platform.os != "unknown"]
     compatible = [
         (platform.variant, one)

@@ -23,8 +23,8 @@ class ImageReference(NamedTuple):
 
 
 def normalize_image_name(text: str) -> str:
-    """Normalize an image name to Docker's display form, dropping the tag if there is a digest. Raises
-    StackdError("spec.image.bad").
+    """Normalize an image name to the short form that Docker displays, such as `nginx:latest`, dropping the tag if there is a
+    digest. Raises StackdError("spec.image.bad").
     """
     name, at, digest = image_with_tag(text).partition("@")
     return f"{_without_tag(name)}@{digest}" if at else name

@@ -32,7 +32,7 @@ from stackd.images.store import ImageStore, ProgressCallback
 from stackd.util.http import Redirects, opener
 
 _ADDRESSES = {DEFAULT_REGISTRY: f"registry-1.{DEFAULT_REGISTRY}"}
-"""API hosts of registries whose host differs from their name."""
+"""Host names to connect to for registries whose API is not served at the name used in image references, such as Docker Hub."""
 
 _MANIFEST_MEDIA_TYPES = ", ".join(
     (
@@ -69,10 +69,11 @@ def pull(
     folder: Path | None = None,
     login: RegistryLogin | None = None,
 ) -> Image:
-    """Pull an image from its registry into the store.
+    """Pull an image from its registry into this node's image store.
 
-    `login` is the cluster's login. `folder` is the node's Docker configuration directory, by default the current user's. Raises
-    StackdError with image.registry.*, and the errors of `resolve_image` and `ImageStore.add`.
+    `login` holds the credentials stored in the cluster for that registry, if any. `folder` is the node's Docker configuration
+    directory, by default the current user's. Raises StackdError with image.registry.*, and the errors of `resolve_image` and
+    `ImageStore.add`.
     """
     name, reference = normalize_image_name(name), parse_reference(name)
     folder = folder or docker_config_dir()
@@ -137,7 +138,9 @@ class RegistryClient:
         self._opener = opener(tls=tls, use_proxy=not self._is_loopback, redirects=Redirects.NO_DOWNGRADE)
 
     def ping(self) -> None:
-        """Authenticate against `/v2/`. Without credentials, only check that the registry is reachable."""
+        """Check that the image registry accepts this client's credentials by requesting `/v2/`. Without credentials, only check
+        that the registry is reachable.
+        """
         try:
             self._get("").close()
         except StackdError as error:
@@ -145,7 +148,9 @@ class RegistryClient:
                 raise
 
     def fetch_root_descriptor(self) -> Descriptor:
-        """Fetch the manifest or index that the reference currently points to, and return its descriptor."""
+        """Fetch the manifest or multi-platform index that the image's tag or digest currently points to, and return its OCI
+        descriptor.
+        """
         with self._get(f"{self._reference.repository}/manifests/{self._reference.version}") as response:
             data = response.read(MAX_MANIFEST_BYTES + 1)
         digest = f"sha256:{hashlib.sha256(data).hexdigest()}"
@@ -199,8 +204,8 @@ class RegistryClient:
     # HTTP
 
     def _get(self, path: str, start: int = 0, method: str = "GET") -> Any:
-        """Send a request, authenticating if challenged, and return the response. `start` is the first byte of a Range
-        request.
+        """Request `/v2/PATH` from the image registry, authenticating and retrying after a 401, and return the response. `start`
+        is the first byte of a Range request.
         """
         try:
             return self._open(path, start, method)
@@ -241,7 +246,9 @@ class RegistryClient:
         return self._is_loopback and self._scheme == "https" and is_tls
 
     def _authorize(self, challenge: str) -> str:
-        """Return the `Authorization` header for a challenge: Basic credentials, or a bearer token from the token server."""
+        """Return the `Authorization` header that answers a registry's `WWW-Authenticate` challenge: Basic credentials, or a
+        bearer token fetched from the server that the challenge names.
+        """
         bearer = re.search(r"(?i)\bbearer\s+(.*)", challenge)
         if bearer is None:
             if not self._login.basic:

@@ -38,7 +38,7 @@ CLAIM_FILE = "image"
 """Name of the file in a task directory that records the task's image."""
 
 EXIT_FILE = "exit"
-"""Name of the file that exists in a task directory once the task has exited."""
+"""Name of the file that appears in a task's state directory once the task has exited."""
 
 _PENDING_LAYERS_FILE = "needs"
 _FULL = "image.no_room"
@@ -51,7 +51,7 @@ ProgressCallback = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class ImageSource:
-    """An image that can be added to the store.
+    """An image's metadata together with a function that fetches its layers from a registry or an archive.
 
     `fetch` writes the layer with the given index to a file, without decompressing it. Up to `concurrency` threads may call it
     at once. It raises StackdError and OSError.
@@ -71,8 +71,8 @@ class ImageClaim(Record):
 
 @dataclass(frozen=True, slots=True)
 class StoredImage:
-    """A stored image with its size and usage. `exited_tasks` have exited but still exist, so a rollback may need the image
-    again.
+    """An image on this node with its size, time of last use and the tasks that use it. `exited_tasks` have exited but have not
+    been removed, so a rollback may need the image again.
     """
 
     image: Image
@@ -87,9 +87,10 @@ _decode_claim = decoder(ImageClaim).decode
 
 
 class ImageStore:
-    """Image store in the directory `place`, which is created if missing.
+    """A node's container images, unpacked under the directory `place`, which is created if missing.
 
-    `tasks` is the parent of the task directories. `has_users` preserves the file ownership of images, which requires root.
+    `tasks` holds one directory per task, in which a file records the image that the task uses. `has_users` preserves the owners
+    of the images' files, which requires root.
     """
 
     def __init__(self, place: Path, tasks: Path, *, has_users: bool = True) -> None:
@@ -138,10 +139,10 @@ class ImageStore:
     # Adding
 
     def add(self, source: ImageSource, on_progress: ProgressCallback) -> Image:
-        """Fetch an image's missing layers and store the image.
+        """Fetch and unpack the layers of an image that this node doesn't have yet, and record the image under its name.
 
-        Raises StackdError with image.layer.damaged, image.layer.refused or image.no_room (Retry.LATER), and the errors of the
-        image's `fetch`.
+        Raises StackdError with image.layer.damaged, image.layer.refused or image.no_room (Retry.LATER), and the errors of
+        `source.fetch`.
         """
         image = source.image
         try:
@@ -173,7 +174,9 @@ class ImageStore:
             shutil.rmtree(place)
 
     def _add_layers(self, source: ImageSource, place: Path, on_progress: ProgressCallback) -> None:
-        """Fetch and unpack the missing layers. On the first error, wait for running downloads and raise it."""
+        """Fetch and unpack, in parallel, the image layers that this node doesn't have yet. On the first error, wait for running
+        downloads and raise it.
+        """
         layers = source.image.layers
         missing = [layers.index(layer) for layer in dict.fromkeys(layers) if not (self._layers / layer).exists()]
 
@@ -205,8 +208,8 @@ class ImageStore:
                 sync_directory(self._layers)
 
     def claim(self, image: Image, directory: Path, task: str) -> None:
-        """Protect an image from removal while the task's directory exists. Raises NotFound("image.unknown") if the image was
-        just removed.
+        """Record in a task's `directory` that the task uses an image, which protects the image from removal while that
+        directory exists. Raises NotFound("image.unknown") if the image was just removed.
         """
         with self._locked():
             if not all((self._layers / layer).exists() for layer in image.layers):
@@ -216,7 +219,7 @@ class ImageStore:
                 os.utime(file)
 
     def claimed_image(self, directory: Path) -> Image | None:
-        """Return the image claimed by the task in `directory`, or None."""
+        """Return the image that a task uses, as recorded in the task's state `directory`, or None."""
         claim = _read_claim(directory / CLAIM_FILE)
         return claim.image if claim else None
 
@@ -254,7 +257,7 @@ class ImageStore:
         return tuple(removed), self.collect_garbage()
 
     def collect_garbage(self) -> int:
-        """Remove unreferenced layers and return the number of bytes freed."""
+        """Delete the layers that no stored image, task or running download needs, and return the number of bytes freed."""
         freed = 0
         with self.scratch("removing unused layers") as trash, self._locked():
             needed = {layer for image in self._images() for layer in image.layers}

@@ -51,7 +51,9 @@ _PR_SET_PDEATHSIG = 1
 
 
 class UnsafeLayerError(Exception):
-    """The layer contains an entry that images must not have."""
+    """An image layer can't be unpacked safely, for example because it contains a device file or a path that escapes its
+    root.
+    """
 
 
 class DigestMismatchError(Exception):
@@ -178,7 +180,9 @@ class LayerExtractor:
                 file.write(data)
 
     def _make_folder(self, path: str) -> None:
-        """Create a directory. If it replaces a whiteout, mark it opaque so that lower layers stay hidden."""
+        """Create a directory of the layer being unpacked. If it replaces an overlayfs whiteout, mark it opaque so that the
+        deleted files of lower layers stay hidden.
+        """
         was_removed = os.path.lexists(path) and stat.S_ISCHR(os.lstat(path).st_mode)
         _clear(path)
         os.mkdir(path, 0o755)
@@ -186,7 +190,9 @@ class LayerExtractor:
             self._mark_opaque(path)
 
     def _add_whiteout(self, path: str) -> None:
-        """Apply a whiteout: hide `path` in lower layers, but keep this layer's own entry regardless of entry order."""
+        """Hide the lower image layers' version of `path` with an overlayfs whiteout or opaque directory. If this layer has its
+        own file at that path, keep it, regardless of the order of the tar entries.
+        """
         if not os.path.lexists(path):
             os.mknod(path, stat.S_IFCHR, 0)
         elif os.path.isdir(path) and not os.path.islink(path):
@@ -224,7 +230,8 @@ def to_absolute_path(name: str) -> str:
 
 
 def unpack(folder: str, digest: str, has_users: str = "yes") -> str:
-    """Unpack the layer on stdin into `folder` and return the result line.
+    """Unpack the image layer on stdin into `folder` and verify its digest. Return a status line for the parent process: `done
+    BYTES`, or `damaged`, `refused` or `no-room` with a reason.
 
     If `has_users` is "no", run in a new user namespace in which root owns all files.
     """

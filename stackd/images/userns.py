@@ -50,8 +50,8 @@ _REASONS = {
 
 
 def _try_mounts(directory: str) -> int:
-    """Test whether the mounts that a rootless task needs work in new namespaces. Return the number of the check that failed, or
-    0.
+    """Test the steps that a rootless container needs: (1) creating namespaces, (2) mounting overlayfs, (3) mounting /proc.
+    Return the number of the step that failed, or 0.
     """
     try:
         enter(CLONE_NEWNS | CLONE_NEWPID)

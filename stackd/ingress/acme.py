@@ -26,7 +26,7 @@ from stackd.base.time import SECOND, Instant
 from stackd.util.http import Redirects, opener, tls_context
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
-"""Default ACME directory, used only by clusters that configure an email address but no directory."""
+"""Directory URL of Let's Encrypt. It is used only by clusters that configure an ACME email address but no other ACME server."""
 
 TIMEOUT_SECONDS = 20.0
 MAX_RESPONSE_BYTES = 1024 * 1024
@@ -62,8 +62,8 @@ class Order:
 
 @dataclass(frozen=True, slots=True)
 class Challenge:
-    """An ACME challenge. `ingress.acme_challenges` builds the proof from `key_authorization`. `error` says why validation
-    failed.
+    """An ACME challenge, which proves control of a host name. The HTTP response, TLS certificate or DNS record that answers it
+    is derived from `key_authorization`. `error` says why validation failed.
     """
 
     url: str
@@ -88,7 +88,9 @@ def validity_period(chain: bytes) -> tuple[Instant, Instant]:
 
 
 def ari_certificate_id(chain: bytes) -> str:
-    """Return the ARI identifier of a chain's leaf certificate (RFC 9773, 4.1), or "" if it has no authority key identifier."""
+    """Return the ID under which a chain's leaf certificate is known to ACME Renewal Information (ARI; RFC 9773, 4.1), or "" if
+    the certificate has no authority key identifier.
+    """
     found = x509.load_pem_x509_certificates(chain)[0]
     try:
         signer = found.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value.key_identifier
@@ -119,8 +121,8 @@ class AcmeClient:
         return self._account
 
     def order(self, host: str, previous_chain: bytes = b"") -> Order:
-        """Create a certificate order for a host name. An order that replaces the `previous_chain` is exempt from many rate
-        limits.
+        """Ask the ACME server for a new certificate for a host name, and return the order. `previous_chain` is the certificate
+        being renewed, if any; naming it exempts the order from many rate limits.
         """
         payload: dict[str, Any] = {"identifiers": [{"type": "dns", "value": host}]}
         replaces = (
@@ -165,7 +167,9 @@ class AcmeClient:
         self._post(challenge.url, {})
 
     def finalize(self, order: Order, host: str, key_pem: bytes) -> None:
-        """Finalize an order by submitting a CSR for the given key."""
+        """Finalize an ACME order by submitting a certificate signing request for `host`, signed with the private key
+        `key_pem`.
+        """
         request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
         request = request.add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
         signed = request.sign(_load(key_pem), hashes.SHA256()).public_bytes(serialization.Encoding.DER)

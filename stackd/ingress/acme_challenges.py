@@ -26,7 +26,9 @@ _VALIDITY = timedelta(days=7)
 
 
 def challenge_for(host: str, acme: Acme) -> str:
-    """Return the ACME challenge type for a host name, or "" for a wildcard without a DNS hook: wildcards require dns-01."""
+    """Return the ACME challenge type to use for a host name. Wildcards require dns-01, so return "" for a wildcard if the user
+    has configured no program that creates DNS records.
+    """
     if host.startswith("*"):
         return DNS_01 if acme.hook else ""
     return acme.challenge or HTTP_01
@@ -65,7 +67,9 @@ def make_challenge_certificate(host: str, key_authorization: str) -> bytes:
 
 
 def is_challenge_certificate(certificate: bytes, key_authorization: str) -> bool:
-    """Return True if a DER certificate is the tls-alpn-01 response for this key authorization."""
+    """Return True if a DER certificate answers an ACME tls-alpn-01 challenge, that is, contains the digest of the challenge's
+    `key_authorization`.
+    """
     return _DER_OCTET_STRING + _digest(key_authorization) in certificate
 
 

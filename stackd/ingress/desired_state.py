@@ -1,4 +1,5 @@
-"""Desired state of an ingress node: HTTP routes, their backend tasks and their TLS certificates.
+"""Desired state of a node that runs the cluster's HTTP reverse proxy (an ingress node): HTTP routes, their backend tasks and
+their TLS certificates.
 
 Managers derive it from the replicated state and send it only to ingress nodes, which keep private keys in memory and never on
 disk.
@@ -14,7 +15,9 @@ from stackd.engine.state.values import Attachment
 
 
 class RouteBackend(Record):
-    """A backend task of a route, with its address on a network that the ingress proxy is also attached to."""
+    """A task to which the ingress proxy forwards HTTP requests, with the task's address on a network that the proxy is also
+    attached to.
+    """
 
     task: TaskId
     address: str
@@ -41,7 +44,9 @@ class IngressRoute(Record):
 
 
 class HostCertificate(Record):
-    """The TLS certificate chain and private key of a host name, as PEM. An empty `pem` deletes the certificate."""
+    """The TLS certificate chain and private key of a host name, as PEM, sent to nodes that run the ingress proxy. An empty
+    `pem` tells them to delete the certificate.
+    """
 
     host: str
     pem: bytes
@@ -59,13 +64,14 @@ class ChallengeResponse(Record):
 
 
 class NodeIngress(Record, tag="node-entry"):
-    """The desired state of an ingress node, or an update to it.
+    """Message in which a manager tells a node which HTTP routes and TLS certificates its ingress proxy should serve, in full or
+    as an update.
 
-    - `ports`: the HTTP and HTTPS ports, or None if the node serves nothing.
-    - `attachments`: the proxy's own addresses on the networks of the backend tasks.
-    - `complete`: `sites` and `chains` are full lists; otherwise they hold only the changes.
-    - `answers`: the responses to all pending ACME challenges.
-    - `by_tls`: ACME servers validate with tls-alpn-01 on the HTTPS port.
+      - `ports`: the HTTP and HTTPS ports, or None if the node serves nothing.
+      - `attachments`: the proxy's own addresses on the networks of the backend tasks.
+      - `complete`: `sites` (routes) and `chains` (certificates) are full lists; otherwise they hold only the changes.
+      - `answers`: the responses to all pending ACME challenges.
+      - `by_tls`: ACME servers validate with tls-alpn-01 on the HTTPS port.
     """
 
     ports: tuple[int, int] | None

@@ -1,4 +1,4 @@
-"""Propagation check for dns-01 TXT records.
+"""Check that the TXT record for an ACME dns-01 challenge has reached a domain's name servers.
 
 It queries the zone's authoritative name servers, because recursive resolvers cache negative responses. Only short UDP queries
 are implemented (RFC 1035). All calls block.

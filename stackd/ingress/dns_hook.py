@@ -1,5 +1,5 @@
-"""The user's dns-01 hook, run as `PROGRAM present NAME TEXT` to add a TXT record and `PROGRAM cleanup NAME TEXT` to remove
-it.
+"""Runs the DNS hook: a program that the user supplies to answer ACME dns-01 challenges. It is called as `PROGRAM present NAME
+TEXT` to add a TXT record and `PROGRAM cleanup NAME TEXT` to remove it.
 """
 
 from __future__ import annotations
@@ -14,20 +14,22 @@ from pathlib import Path
 from stackd.base.errors import StackdError
 
 HOOK_TIMEOUT_SECONDS = 300.0
-"""Timeout for the DNS hook. Some hooks wait until the record has reached all name servers."""
+"""Timeout for the user's program that adds or removes ACME TXT records. Some such programs wait until the record has reached
+all name servers.
+"""
 
 _MAX_OUTPUT_CHARS = 200
 
 
 class HookFailed(StackdError):
-    """The DNS hook couldn't be run, timed out or exited with an error."""
+    """The user's program that adds or removes ACME TXT records couldn't be run, timed out or exited with an error."""
 
     def __init__(self, message: str) -> None:
         super().__init__("entry.hook.failed", message)
 
 
 def hook_problem(program: str) -> str:
-    """Return the reason why the DNS hook can't be run on this host, or "" if it can.
+    """Return the reason why the user's program for creating ACME TXT records can't be run on this host, or "" if it can.
 
     Only root and the daemon's user may have write access to the program.
     """
@@ -45,7 +47,9 @@ def hook_problem(program: str) -> str:
 
 
 async def run(program: str, *args: str) -> None:
-    """Run the DNS hook. Raises HookFailed, with the hook's last line of output if it exits with an error."""
+    """Run the user's program that adds or removes the TXT record of an ACME dns-01 challenge. Raises HookFailed, with the
+    program's last line of output if it exits with an error.
+    """
     if problem := hook_problem(program):
         raise HookFailed(f"cannot run DNS hook {program} on the leader: {problem}")
     try:

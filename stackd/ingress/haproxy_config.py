@@ -12,7 +12,9 @@ from collections.abc import Sequence
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
 
 BACKENDS = 400
-"""Number of preallocated HAProxy backends. Each routed service port uses one, and each costs 15 KB."""
+"""Number of empty backends declared in haproxy.cfg, so that routes can be added without a reload. Each service port with an
+HTTP route uses one, and each costs 15 KB.
+"""
 
 MAX_CONNECTIONS = 8_000
 """Maximum number of concurrent client connections. HAProxy reserves file descriptors for them at startup."""
@@ -32,7 +34,9 @@ CHROOT = "empty"
 """Name of the empty directory that HAProxy chroots into."""
 
 READY = "."
-"""Key in the HTTPS map that marks the routes as loaded. Until it is set, HAProxy responds with 503 instead of 404."""
+"""Special key that stackd adds to HAProxy's map of HTTPS hosts once all routes are loaded. Until then, HAProxy responds with
+503 instead of 404.
+"""
 
 _NOBODY = 65534
 
@@ -109,7 +113,8 @@ frontend proof
   tcp-request inspect-delay 5s
   tcp-request content reject if WAIT_END
 """
-"""Extra frontend for tls-alpn-01. It inspects each TLS ClientHello and sends ACME servers to the challenge certificates.
+"""Extra HAProxy frontend for ACME tls-alpn-01 challenges. It inspects each TLS ClientHello and sends ACME servers to the
+challenge certificates.
 
 Both abstract sockets are in the proxy's own network namespace. An ACME server disconnects after the handshake. Each HTTPS
 client takes an extra hop and counts twice against MAX_CONNECTIONS, so this frontend exists only if tls-alpn-01 is in use.
@@ -123,9 +128,10 @@ def backend_name(number: int) -> str:
 def render_config(
     folder: str, plain: Sequence[int], secure: Sequence[int], ports: tuple[int, int], *, by_tls: bool = False
 ) -> str:
-    """Return the contents of haproxy.cfg.
+    """Return the contents of haproxy.cfg for an ingress proxy whose files are in `folder`.
 
-    `plain` and `secure` are descriptors of sockets that listen on the HTTP and HTTPS `ports`. `by_tls` enables tls-alpn-01.
+    `plain` and `secure` are file descriptors of sockets that listen on the HTTP and HTTPS `ports`. `by_tls` enables ACME
+    tls-alpn-01 challenges.
     """
     outside = [f"  bind fd@{number}" for number in secure]
     inside = ["  bind abns@names accept-proxy"] if by_tls else outside
@@ -157,6 +163,8 @@ def render_config(
 
 
 def config_description(ports: tuple[int, int], *, by_tls: bool = False) -> str:
-    """Return the description string by which a restarted daemon recognizes a running HAProxy with the same configuration."""
+    """Return the value of HAProxy's `description` setting: the ports and a hash of the configuration. A restarted daemon
+    compares it to decide whether it can keep the running HAProxy.
+    """
     text = render_config("", (0,), (1,), ports, by_tls=by_tls)
     return f"stackd {ports[0]} {ports[1]} {hashlib.sha256(text.encode()).hexdigest()[:16]}"

@@ -42,8 +42,8 @@ _WILDCARD = "_"
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----", re.DOTALL)
 _FINGERPRINT = re.compile(r"SHA1 FingerPrint: ([0-9A-F]+)")
 _CHECKS = "check inter 30s fastinter 500ms downinter 1s fall 2 rise 1 observe layer4 error-limit 1 on-error fastinter"
-"""Health check options. Managers decide which tasks get requests, so only unreachable tasks are checked often: some servers log
-every check.
+"""HAProxy health check options for backend tasks. Managers already decide which tasks get requests, so only unreachable tasks
+are checked often: some applications log every check.
 """
 
 _POOL = "pool-max-conn -1 pool-purge-delay 10ms"
@@ -59,15 +59,17 @@ a command, ten times as long on a busy host.
 """
 
 CERTIFICATES_PER_BATCH = 100
-"""Number of certificates loaded into HAProxy per connection. The responses aren't read meanwhile, so they must fit the socket's
-buffer.
+"""Number of TLS certificates loaded into HAProxy over one connection to its runtime API. HAProxy's responses are read only
+after all commands are sent, so they must fit the socket's buffer.
 """
 
 _SUCCESS_RESPONSES = ("", "New server registered.")
 """HAProxy's responses to a successful command."""
 
 _WORD_BYTES = 2_000
-"""Maximum length of an argument, so that a command fits HAProxy's buffer even if every character is escaped."""
+"""Maximum length of an argument of an HAProxy runtime API command, so that the command fits HAProxy's buffer even if every
+character is escaped.
+"""
 
 _NAMED_ROUTES = 3
 """Maximum number of HTTP routes that are listed by name in a warning about routes that HAProxy can't serve."""
@@ -81,7 +83,9 @@ class CommandRejected(StackdError):
 
 
 class ServicePort(NamedTuple):
-    """A service port and protocol. Each one is assigned an HAProxy backend."""
+    """The destination of an HTTP route: a service, a port, and whether it speaks HTTP/2. Each destination is assigned one
+    HAProxy backend.
+    """
 
     service: str
     port: int
@@ -90,9 +94,9 @@ class ServicePort(NamedTuple):
 
 @dataclass(slots=True)
 class HaproxyState:
-    """The current state of HAProxy.
+    """The routes, backend servers and certificates that are currently loaded in the running HAProxy.
 
-    - `routes`: the backend for each route key.
+    - `routes`: the backend for each host name and path.
     - `servers`: the active servers of each backend; `draining`: the (backend, server) pairs that finish their requests.
     - `secure`: the hosts that redirect to HTTPS; `fingerprints`: the certificate fingerprint of each host.
     - `http_challenges`: the http-01 responses by token; `tls_challenges`: the tokens of the tls-alpn-01 certificates.
@@ -128,7 +132,9 @@ class HaproxyRuntime:
         return {name: value for name, colon, value in lines if colon}
 
     def read(self, *, chains: bool = True) -> None:
-        """Read the current state from HAProxy. Certificates are optional, because each needs its own command."""
+        """Refresh the cached routes, backend servers and certificates by querying HAProxy. `chains=False` skips the hosts' TLS
+        certificates, which take one command each.
+        """
         known = self._state.fingerprints
         self._pems = {}
         self._state = HaproxyState(routes=_parse_map(self._send(f"show map {self._folder}/{ROUTE_MAP}")))
@@ -144,7 +150,8 @@ class HaproxyRuntime:
         self._state.fingerprints = {host: self._fingerprint(host) for host in hosts} if chains else known
 
     def apply(self, wanted: NodeIngress) -> str:
-        """Apply the desired state to HAProxy. Once this returns, removed tasks get no new requests.
+        """Update the running HAProxy to the wanted HTTP routes, backend tasks and certificates. Once this returns, removed
+        tasks get no new requests.
 
         A route that HAProxy can't serve doesn't affect the others. Returns a description of such routes, or "".
         """
@@ -182,12 +189,14 @@ class HaproxyRuntime:
         return ""
 
     def _is_served(self, site: IngressRoute) -> bool:
-        """Return True if HAProxy has a route and all of its servers."""
+        """Return True if an HTTP route and all of its backend tasks are loaded in HAProxy."""
         backend_id = self._state.routes.get(_route_key(site))
         return backend_id is not None and _servers_of(site).keys() <= self._state.servers.get(backend_id, set())
 
     def remove_drained(self) -> None:
-        """Delete the draining servers that have no active requests. Their idle connections are closed at once."""
+        """Delete the HAProxy backend servers that were draining and have finished their requests. Their idle connections are
+        closed at once.
+        """
         if not self._state.draining:
             return
         busy = {
@@ -201,11 +210,15 @@ class HaproxyRuntime:
                 self._state.draining.discard((backend_id, name))
 
     def exceeds_backends(self, wanted: NodeIngress) -> bool:
-        """Return True if the routes need more backends than HAProxy has preallocated."""
+        """Return True if the wanted HTTP routes lead to more service ports than the fixed number of backends in HAProxy's
+        configuration.
+        """
         return len({_target(site) for site in wanted.sites}) > BACKENDS
 
     def _assign_backends(self, sites: Iterable[IngressRoute]) -> dict[ServicePort, str]:
-        """Assign a backend to each service port: its current one if it has one, otherwise a free one."""
+        """Choose one of HAProxy's preallocated backends for each service port that the HTTP routes lead to. A port keeps its
+        current backend if it has one, and otherwise gets a free one.
+        """
         found: dict[ServicePort, str] = {}
         taken: set[str] = set()
         targets = dict.fromkeys(map(_target, sites))
@@ -301,7 +314,9 @@ class HaproxyRuntime:
         self._state.fingerprints.pop(host, None)
 
     def _sync_challenge_certificates(self, wanted: Mapping[str, ChallengeResponse]) -> None:
-        """Load and unload tls-alpn-01 challenge certificates to match `wanted`, which is keyed by token."""
+        """Make HAProxy serve exactly the temporary certificates that answer the pending ACME tls-alpn-01 challenges in
+        `wanted`, which is keyed by challenge token.
+        """
         for token in self._state.tls_challenges - wanted.keys():
             self._unload(CHALLENGE_CERTIFICATES, self._path(token))
             self._state.tls_challenges.discard(token)
@@ -323,7 +338,9 @@ class HaproxyRuntime:
                 self._abort_load(self._path(token), is_new=True)
 
     def _load(self, crt_list: str, path: str, pem: bytes, *, is_new: bool) -> None:
-        """Load a certificate and, if it is new, add it to a crt-list. Raises CommandRejected."""
+        """Load a TLS certificate into the running HAProxy and, if it is new, add it to the certificate list `crt_list`. Raises
+        CommandRejected.
+        """
         begin, end = self._load_commands(crt_list, path, pem, is_new=is_new)
         self._expect(begin, "ransaction")
         self._expect(end, "Success")
@@ -345,7 +362,9 @@ class HaproxyRuntime:
             self._send(f"del ssl cert {path}")
 
     def _path(self, host: str) -> str:
-        """Return HAProxy's name for the certificate of a host, escaped for a command. No such file exists."""
+        """Return the file path under which HAProxy knows a host's TLS certificate, escaped for a runtime API command. The
+        certificate is only in HAProxy's memory, so no such file exists.
+        """
         return f"{self._folder}/{_escape(host.replace('*', _WILDCARD))}.pem"
 
     def _list_certificates(self, crt_list: str) -> list[str]:
@@ -382,7 +401,7 @@ class HaproxyRuntime:
             raise CommandRejected(command.partition("\n")[0], response)
 
     def _send(self, command: str) -> str:
-        """Send a command and return the response. Raises OSError if HAProxy isn't listening."""
+        """Send a command to HAProxy's runtime API socket and return the response. Raises OSError if HAProxy isn't listening."""
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(SOCKET_TIMEOUT_SECONDS)
             connection.connect(str(self._folder / SOCKET))
@@ -404,7 +423,9 @@ def _is_word(text: str) -> bool:
 
 
 def _escape(word: str) -> str:
-    """Escape a string that `_is_word` accepts, so that HAProxy reads it as one command argument."""
+    """Escape backslashes and semicolons, so that HAProxy's runtime API reads a string without spaces as one command
+    argument.
+    """
     return word.replace("\\", "\\\\").replace(";", "\\;")
 
 
@@ -416,7 +437,9 @@ def _describe_failure(sites: Sequence[IngressRoute], reason: str) -> str:
 
 
 def _route_key(site: IngressRoute) -> str:
-    """Return the map key of a route: its host and path. The trailing slash keeps /api from matching /apix."""
+    """Return the key of an HTTP route in HAProxy's routing map: the host name and path. The trailing slash keeps /api from
+    matching /apix.
+    """
     return f"{site.host}{site.path.rstrip('/')}/"
 
 

@@ -43,10 +43,11 @@ def check_reachable(
     challenge: str,
     resolve: Resolve = addresses_of,
 ) -> None:
-    """Raise DnsNotReady unless the host serves our challenge response or resolves to an ingress node.
+    """Check, before ordering a certificate, that a host name leads to this cluster. Raises DnsNotReady unless the name resolves
+    to one of `ingress_addresses` or serves the expected ACME challenge response.
 
-    The address alone is enough, because some routers don't support hairpin NAT. Loopback, link-local, unspecified and multicast
-    addresses are never contacted.
+    A matching address is enough, because some routers don't support hairpin NAT. Loopback, link-local, unspecified and
+    multicast addresses are never contacted.
     """
     found = resolve(host)
     if (
@@ -72,7 +73,9 @@ def _is_local(text: str) -> bool:
 
 
 def _serves_challenge(host: str, address: str, token: str, key_authorization: str, challenge: str) -> bool:
-    """Return True if `address` serves our challenge response, requested in the way that the ACME server would."""
+    """Return True if the server at `address` gives the expected response to an ACME challenge for `host`, when requested in the
+    way that the ACME server would.
+    """
     return (
         _serves_tls_challenge(host, address, key_authorization)
         if challenge == TLS_ALPN_01

@@ -31,10 +31,14 @@ from stackd.util.retry import Backoff
 log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_SECONDS = 2.0
-"""Interval between drift checks of HAProxy when no update arrives."""
+"""Interval at which HAProxy's actual routes are compared with the desired ones, to repair external changes, when no update
+arrives.
+"""
 
 DRAIN_CHECK_SECONDS = 0.02
-"""First delay before draining servers are checked for remaining requests. The delay then doubles."""
+"""Initial delay before checking whether the tasks removed from HAProxy have finished their requests. The delay doubles with
+each check.
+"""
 
 START_TIMEOUT_SECONDS = 10.0
 STOP_TIMEOUT_SECONDS = 5.0
@@ -42,14 +46,16 @@ STOP_TIMEOUT_SECONDS = 5.0
 BACKLOG = 4096
 
 NAMESPACE = "namespace"
-"""Name of the file that holds the proxy's network namespace, in the proxy's directory."""
+"""Name of the file, in HAProxy's state directory, on which its network namespace is bind-mounted."""
 
 _PATH = ":/usr/local/sbin:/usr/sbin:/sbin"
 _NO_IPV6 = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
 
 class IngressHost(Protocol):
-    """The host operations that the ingress reconciler depends on."""
+    """The operating system operations needed to run HAProxy as the ingress proxy: managing its network namespace, and finding
+    the process that occupies a port.
+    """
 
     def connect(self, attachments: Sequence[Attachment]) -> Path | None:
         """Attach the ingress proxy's network namespace to exactly these networks. Return its path, or None if the host can't
@@ -58,7 +64,7 @@ class IngressHost(Protocol):
         ...
 
     def remove(self, folder: Path) -> None:
-        """Remove the directory and the network namespace of a proxy that has exited."""
+        """Remove the state directory and the network namespace of an ingress proxy (HAProxy) that has exited."""
         ...
 
     def inside(self, namespace: Path, function: Callable[[], Any]) -> Any:
@@ -66,7 +72,9 @@ class IngressHost(Protocol):
         ...
 
     def remove_orphans(self, end: Callable[[Path], None]) -> None:
-        """Remove the proxies left behind by deleted nodes on this host. `end` stops the proxy in a given directory."""
+        """Remove the HAProxy ingress proxies that were left on this host by stackd nodes that have since been deleted. `end`
+        stops the proxy that uses a given directory.
+        """
         ...
 
     def port_owner(self, port: int) -> str:
@@ -97,7 +105,7 @@ class IngressReconciler:
         self._connected: tuple[Attachment, ...] | None = None
         self._folder: Path | None = None
         self._listeners: tuple[tuple[int, int], bool] | None = None
-        """The ports of the running proxy, and whether it serves tls-alpn-01 challenges."""
+        """The HTTP and HTTPS ports of the running HAProxy, and whether it answers ACME tls-alpn-01 challenges."""
         self._thread = ReconcilerThread[tuple[float, NodeIngress]]("entry", self._reconcile, self._idle)
 
     def open(self) -> None:
@@ -112,7 +120,9 @@ class IngressReconciler:
         return self._apply_seconds.percentile(quantile)
 
     def barrier(self) -> Future[None]:
-        """Return a future that completes when all updates so far have been applied to HAProxy, or have failed."""
+        """Return a future that completes when all HTTP route and certificate updates submitted so far have been applied to
+        HAProxy, or have failed.
+        """
         return self._thread.barrier()
 
     def close(self) -> None:
@@ -152,8 +162,9 @@ class IngressReconciler:
         return CHECK_INTERVAL_SECONDS if self._desired.ports is not None else None
 
     def _try_apply(self, *, has_changed: bool, is_check: bool) -> None:
-        """Reconcile HAProxy and record any failure. Route updates get their own pass, so that callers waiting for one aren't
-        delayed by a drift check.
+        """Start, update or stop HAProxy to match the desired HTTP routes, and store any failure in `warning`. The slower check
+        for external changes (`is_check`) runs separately from route updates, so that it doesn't delay callers who wait for an
+        update.
         """
         try:
             if self._desired.ports is None or not self._desired.sites:
@@ -173,7 +184,9 @@ class IngressReconciler:
         self.warning = warning
 
     def _apply(self, desired: NodeIngress, ports: tuple[int, int], *, has_changed: bool, is_check: bool) -> str:
-        """Bring HAProxy and its networks to the desired state. Return the reason why that isn't possible, or ""."""
+        """Attach HAProxy to the networks of its backend tasks, start it if necessary and load the desired routes. Return the
+        reason why that isn't possible, or "".
+        """
         program = find_haproxy()
         if program is None:
             return "haproxy is not installed (on Debian: apt-get install haproxy)"
@@ -197,7 +210,9 @@ class IngressReconciler:
         return self._route_failure
 
     def _find_or_start(self, program: str, folder: Path, ports: tuple[int, int], *, by_tls: bool) -> bool:
-        """Adopt or start an HAProxy with the right configuration and ports. Return True if it wasn't known before."""
+        """Reuse the running HAProxy if it has the right configuration and ports, and otherwise start a new one. Return True if
+        it was just started or discovered, so that its routes must be loaded.
+        """
         runtime = self._runtime or HaproxyRuntime(folder)
         is_known = self._runtime is not None
         if self._child is not None and self._child.poll() is not None:
@@ -302,8 +317,8 @@ class IngressReconciler:
 
 
 def _is_in_namespace(pid: str, namespace: Path) -> bool:
-    """Return True if a process is in the network namespace at this path. The namespace may have been recreated since it
-    started.
+    """Return True if a process is in the network namespace mounted at this path. This detects a namespace that was recreated
+    after the process started.
     """
     try:
         return Path("/proc", pid, "ns", "net").stat().st_ino == namespace.stat().st_ino

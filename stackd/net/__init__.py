@@ -1,4 +1,4 @@
 """Networking on a node: applies the desired networks, DNS names and published ports to the kernel.
 
-It deals with endpoints, addresses and ports, and doesn't run tasks.
+It deals with the tasks' network interfaces, addresses and ports, and doesn't run tasks.
 """

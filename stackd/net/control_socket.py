@@ -1,5 +1,5 @@
-"""The Unix socket `control`, on which stackd's helper processes (task monitors, port relays, the fallback DNS server) accept
-requests, each in its own directory.
+"""The Unix socket named `control` on which each of stackd's helper processes accepts requests, in its own directory. The
+helpers include the supervisors of tasks, the userspace proxies for published ports and the standby DNS server.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ CONTROL = "control"
 
 @contextlib.contextmanager
 def control_address(directory: Path) -> Iterator[str]:
-    """Yield a short address for the control socket in `directory`, valid within the block. Raises OSError.
+    """Yield a short /proc/self/fd path to the Unix socket `control` in a helper process's `directory`, valid within the block.
+    Raises OSError.
 
     The real path may exceed the 107-byte limit of Unix socket addresses.
     """

@@ -37,13 +37,13 @@ class NetworkMember(Record):
 
 
 class NetworkService(Record):
-    """A service on a network, with its names, virtual IPs and tasks.
+    """A service on a network, with its DNS names, virtual IPs and tasks, as managers describe it to a node.
 
     `name` is the full name (`shop_web`); `aliases` include the short one (`web`). The virtual IPs are "" with `endpoint_mode:
     dnsrr`, where names resolve to the tasks.
 
-    The result of `merge_update` is always `complete`, with members sorted by ID. Because a large service changes constantly, a
-    message may instead list only the changed `members` and the removed ones in `left`.
+    If `complete`, `members` lists all tasks, sorted by ID. Because a large service changes constantly, a message may instead
+    list only the changed `members` and the removed ones in `left`.
     """
 
     id: ServiceId
@@ -74,8 +74,8 @@ class DesiredNetwork(Record):
     An `internal` network connects its tasks only to each other. `vni` is the VXLAN ID, or 0 if the network doesn't span nodes.
     Traffic of an `encrypted` network crosses nodes over WireGuard.
 
-    The result of `merge_update` is always `complete`. A message may instead be a delta, with the changed services in `services`
-    and the removed ones in `gone`.
+    If `complete`, `services` lists all services on the network. A manager may instead send a delta, with the changed services
+    in `services` and the removed ones in `gone`.
     """
 
     id: NetworkId
@@ -99,13 +99,14 @@ class WireGuardPeer(Record):
 
 
 class NodeNetworks(Record, tag="node-networks"):
-    """An update of a node's networks. Updates apply in order of their generations.
+    """Message in which a manager tells a node about changes to the networks that its tasks use. Messages apply in the order of
+    `generation`.
 
     - `networks`, `dropped`: the changed networks, and those that the node no longer needs.
     - `complete`: `networks` lists all networks that the node needs.
     - `peers`: the nodes of encrypted networks, including this one. None means unchanged.
     - `guests`: the node's standalone containers that are attached to networks. None means unchanged.
-    - `key_round`: the number of key rotations requested so far; sent along with `peers`.
+    - `key_round`: the number of WireGuard key rotations requested so far; sent along with `peers`.
     """
 
     generation: int
@@ -118,8 +119,8 @@ class NodeNetworks(Record, tag="node-networks"):
 
 
 class NetworkObservation(Record):
-    """The observed state of a network on a node: the backends of each virtual IP (`leads`), and descriptions of drift
-    (`faults`).
+    """A node's report on what its kernel has configured for one network: the tasks behind each virtual IP (`leads`), and
+    descriptions of differences from the desired state (`faults`).
     """
 
     network: NetworkId
@@ -132,7 +133,9 @@ DesiredNetworks = Mapping[NetworkId, DesiredNetwork]
 
 
 def merge_update(known: DesiredNetworks, message: NodeNetworks) -> dict[NetworkId, DesiredNetwork]:
-    """Merge `message` into the node's desired networks. Services are sorted by name."""
+    """Return the complete desired state of a node's networks after applying a manager's full or partial update `message` to
+    `known`. Services are sorted by name.
+    """
     after = {} if message.complete else {id: intent for id, intent in known.items() if id not in message.dropped}
     for update in message.networks:
         after[update.id] = update if update.complete else _merge_network(after.get(update.id), update)

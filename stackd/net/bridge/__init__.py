@@ -1,1 +1,1 @@
-"""The node-local bridge network, which gives process tasks outbound access and published ports."""
+"""The node-local Linux bridge, similar to docker0, which gives tasks run without Docker outbound access and published ports."""

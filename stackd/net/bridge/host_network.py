@@ -1,8 +1,9 @@
-"""The node-local bridge network: one bridge per data directory, a veth pair per endpoint, published ports and outbound NAT.
+"""The node-local bridge network for tasks run without Docker: one Linux bridge per stackd daemon, a veth pair per task (an
+endpoint), published ports and outbound NAT.
 
-Ownership is recorded only in the kernel. The bridge's alias names the data directory, the veths are its ports, and the nftables
-table has its name. So a restarted daemon can find everything (`reopen`) and remove leftovers. The bridge is removed with its
-last endpoint.
+Ownership is recorded only in the kernel. The bridge's interface alias names the daemon's data directory, the veths are the
+bridge's ports, and the nftables table is named after the bridge. So a restarted daemon can find everything (`reopen`) and
+remove leftovers. The bridge is removed with its last endpoint.
 
 All operations are idempotent and thread-safe, and take a few milliseconds.
 """
@@ -34,7 +35,9 @@ from stackd.net.ports.sharing import PortRegistry
 log = logging.getLogger(__name__)
 
 _ALIAS_BYTES = 240
-"""Maximum length of the bridge's alias. The kernel stores at most 255 bytes."""
+"""Maximum length of the bridge's interface alias, which records the directory of the daemon that owns it. The kernel stores at
+most 255 bytes.
+"""
 
 _TASK_INTERFACE = "eth0"
 
@@ -43,7 +46,9 @@ class BridgeNetwork:
     """The node-local Linux bridge of one stackd daemon, and the task interfaces (endpoints) attached to it."""
 
     def __init__(self, owner: Path, pools: Sequence[IPv4Network] = ipam.DEFAULT_POOLS) -> None:
-        """Prepare the bridge network of the data directory `owner`. The bridge is created with the first endpoint."""
+        """Set up the management of a Linux bridge for the daemon whose state is in the directory `owner`. The bridge itself is
+        created when the first task needs it.
+        """
         self.publishing = detect_port_backend()
         self._nft = self.publishing.nft
         self._alias = (OWNER_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
@@ -63,9 +68,10 @@ class BridgeNetwork:
         published: Mapping[str, tuple[PublishedPort, ...]],
         closed: Set[str] = frozenset(),
     ) -> None:
-        """Restore exactly `endpoints` and `published` (both by endpoint name) after a restart, and remove our other interfaces.
+        """Take over the existing bridge after a daemon restart, given the addresses (`endpoints`) and published ports of the
+        remaining tasks by veth name. Other veths on the bridge are deleted.
 
-        Endpoints in `closed` get no new connections.
+        The tasks named in `closed` get no new connections.
         """
         with self._lock:
             links = self._netlink.links()
@@ -89,7 +95,9 @@ class BridgeNetwork:
             self._enable_forwarding()
 
     def allocate(self, name: str) -> BridgeEndpoint:
-        """Allocate an address for an endpoint, creating the bridge if needed. Raises TaskFault if no address is free."""
+        """Allocate an IP address on the bridge for the task whose veth is called `name`, creating the bridge if needed. Raises
+        TaskFault if no address is free.
+        """
         with self._lock:
             if name in self._endpoints:
                 return self._endpoints[name]
@@ -101,15 +109,18 @@ class BridgeNetwork:
 
     @property
     def gateway(self) -> IPv4Address:
-        """Return the host's address on the bridge. Requires at least one endpoint."""
+        """Return the host's IP address on the bridge, which tasks use as their default gateway. At least one task must have an
+        address on the bridge.
+        """
         with self._lock:
             assert self._subnet is not None
             return ipam.gateway(self._subnet)
 
     def attach(self, endpoint: BridgeEndpoint, namespace: str, *, routed: bool = True) -> None:
-        """Give a network namespace (a path such as /proc/PID/ns/net) its interface and address.
+        """Connect a task's network namespace (a path such as /proc/PID/ns/net) to the bridge with a veth pair, and assign the
+        task's address.
 
-        With `routed` it also gets a default route; without one it reaches only other endpoints.
+        With `routed` it also gets a default route; without one it reaches only the bridge's subnet.
         """
         with self._lock:
             assert self._bridge is not None
@@ -130,15 +141,18 @@ class BridgeNetwork:
                     inner.add_default_route(index, ipam.gateway(self._subnet))
 
     def reserve(self, name: str, published: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
-        """Reserve ports that nftables will forward to an endpoint; relayed ports are handled elsewhere.
+        """Reserve the published host ports that nftables will forward to the task whose veth is called `name`. Ports served by
+        a userspace proxy are handled elsewhere.
 
-        Return the ports that it doesn't share with another endpoint. Nothing is forwarded to it until `publish`.
+        Return the ports that the task doesn't share with another task. Nothing is forwarded to it until `publish`.
         """
         with self._lock:
             return self._ports.register(name, str(self._endpoints[name].address), published)
 
     def publish(self, name: str) -> None:
-        """Start forwarding new connections to an endpoint, along with the others that share its ports. Raises TaskFault."""
+        """Start forwarding new connections on a task's reserved host ports to that task, in addition to any other tasks that
+        share the ports. `name` is the task's veth. Raises TaskFault.
+        """
         with self._lock:
             assert self._bridge is not None
             changed = self._ports.open(name)
@@ -160,17 +174,21 @@ class BridgeNetwork:
             return self._ports.shares_port(name)
 
     def withdraw(self, name: str) -> None:
-        """Stop forwarding new connections to an endpoint. Existing connections continue."""
+        """Stop forwarding new connections on published ports to the task whose veth is called `name`. Existing connections
+        continue.
+        """
         with self._lock:
             self._update_ports(self._ports.close(name))
 
     def release_ports(self, name: str) -> None:
-        """Release the published ports of an endpoint whose task has stopped."""
+        """Release the published host ports of a stopped task, identified by the name of its veth."""
         with self._lock:
             self._release_ports(name)
 
     def release(self, name: str) -> None:
-        """Remove an endpoint and its ports. Removing the last one also removes the bridge and its rules."""
+        """Detach a task from the bridge: delete its veth `name` and free its address and published ports. Detaching the last
+        task also removes the bridge and its firewall rules.
+        """
         with self._lock:
             if name not in self._endpoints:
                 return
@@ -181,9 +199,10 @@ class BridgeNetwork:
                 self._take_down()
 
     def repair(self) -> list[str]:
-        """Repair external changes to the bridge and its rules, and return a description of each repair.
+        """Undo changes that other programs made to the tasks' Linux bridge and its firewall rules, and return a description of
+        each repair.
 
-        An endpoint's deleted interface isn't recreated. Raises OSError, NftFailed or TaskFault.
+        A task's deleted veth isn't recreated. Raises OSError, NftFailed or TaskFault.
         """
         with self._lock:
             return [*self._repair_bridge(), *self._repair_rules()] if self._bridge is not None else []
@@ -231,7 +250,7 @@ class BridgeNetwork:
             yield f"nftables rules of bridge {self._bridge.name}"
 
     def _listing(self) -> list[str]:
-        """Return the lines of our nftables table, sorted so that comparisons ignore their order."""
+        """Return the lines of the bridge's nftables table, sorted so that comparisons ignore their order."""
         assert self._bridge is not None
         try:
             return sorted(self._nft.run(f"list table ip {self._bridge.name}").splitlines()) if self._nft is not None else []
@@ -267,8 +286,8 @@ class BridgeNetwork:
             )
 
     def _change(self, change: str) -> None:
-        """Apply an incremental change to our table. If that fails, for example after a ruleset flush, reload the whole
-        table.
+        """Apply nft commands to the bridge's nftables table. If that fails, for example because another program flushed the
+        ruleset, reload the whole table.
         """
         if self._nft is None:
             self._load_table()
@@ -328,27 +347,33 @@ class BridgeNetwork:
             self._sync_forwarding()
 
     def _sync_forwarding(self) -> list[str]:
-        """Enable or disable filtered forwarding, and return a description of each repair."""
+        """Enable IP forwarding for stackd's network devices only, or disable it once none is left. Return a description of each
+        external change that was undone.
+        """
         return self._forwarding.sync() if self._is_filtered else []
 
     @property
     def _is_filtered(self) -> bool:
-        """Return True if forwarding can be limited to the bridge. That takes nftables, and an alias that marks it as ours."""
+        """Return True if IP forwarding can be limited to this bridge instead of being enabled host-wide. That requires
+        nftables, and an interface alias that marks the bridge as stackd's.
+        """
         return self._nft is not None and self._alias.startswith(OWNER_ALIAS)
 
     def _sysctls(self) -> tuple[str, ...]:
-        """Return the sysctls that must be enabled.
+        """Return the sysctls that must be enabled for tasks on the bridge to be reachable.
 
-        route_localnet lets replies to clients on 127.0.0.1 arrive over the bridge. The table's first chain prevents its abuse.
+        route_localnet lets replies to clients on 127.0.0.1 arrive over the bridge. The first chain of the bridge's nftables
+        table prevents its abuse.
         """
         assert self._bridge is not None
         localnet = f"net/ipv4/conf/{self._bridge.name}/route_localnet"
         return (localnet,) if self._is_filtered else ("net/ipv4/ip_forward", localnet)
 
     def _load_table(self) -> None:
-        """Reload our nftables table with all published ports.
+        """Replace the bridge's nftables table with the full rules for outbound NAT and all published ports.
 
-        Without nftables, only the masquerade rule is loaded, and an existing table that still forwards to tasks is kept.
+        Without the nftables tools, only the masquerade rule is loaded, over netlink, and an existing table that still forwards
+        ports to tasks is kept.
         """
         assert self._bridge is not None
         assert self._subnet is not None
@@ -369,14 +394,18 @@ class BridgeNetwork:
         self._ports.clear()
 
     def _remove_orphans(self) -> None:
-        """Remove the bridges of deleted data directories, since no daemon is left to do so."""
+        """Remove the bridges of stackd daemons whose state directory has been deleted, since those daemons can no longer do
+        so.
+        """
         for link in self._netlink.links():
             directory = link.alias.removeprefix(OWNER_ALIAS)
             if link.alias.startswith(OWNER_ALIAS + "/") and not os.path.isdir(directory):
                 self._remove(link.name)
 
     def _remove_own(self) -> None:
-        """Remove our bridge. If it was deleted and another daemon's bridge now has its name, leave that one alone."""
+        """Remove this daemon's Linux bridge. If it was already deleted and another daemon's bridge now has the same name, leave
+        that one alone.
+        """
         assert self._bridge is not None
         found = next((link for link in self._netlink.links() if link.name == self._bridge.name), self._bridge)
         if found.alias == self._alias:
@@ -400,7 +429,9 @@ def open_loopback(namespace: str) -> None:
 
 
 def _subnet_containing(address: IPv4Address, pools: Sequence[IPv4Network]) -> IPv4Network:
-    """Return the bridge subnet that contains an endpoint's address."""
+    """Return the bridge's subnet, derived from the address of a task on it and the pools from which bridge subnets are
+    allocated.
+    """
     return IPv4Network((address, ipam.prefix_length(next((p for p in pools if address in p), pools[0]))), strict=False)
 
 

@@ -12,19 +12,21 @@ DEFAULT_POOLS = (IPv4Network("10.213.0.0/16"), IPv4Network("10.214.0.0/16"), IPv
 """Default address pools: private ranges that Docker and common home networks don't use."""
 
 _BRIDGE_PREFIX = 20
-"""Prefix length of a bridge's subnet. A /20 allows 4093 endpoints, and 16 bridges per pool."""
+"""Prefix length of a node-local bridge's subnet. A /20 allows 4093 tasks, and 16 bridges per /16 address pool."""
 
 
 @dataclass(frozen=True, slots=True)
 class BridgeEndpoint:
-    """An attachment to the bridge. `name` is the host side of its veth pair."""
+    """A task's interface on the node-local Linux bridge. `name` is the host side of its veth pair."""
 
     name: str
     address: IPv4Address
 
 
 def choose_subnet(taken: Collection[IPv4Network], pools: Collection[IPv4Network] = DEFAULT_POOLS) -> IPv4Network:
-    """Return the first subnet that overlaps no route of this host. Raises TaskFault if there is none."""
+    """Choose a subnet for the node-local bridge: the first one in `pools` that overlaps none of the host's routes (`taken`).
+    Raises TaskFault if there is none.
+    """
     for pool in pools:
         for subnet in pool.subnets(new_prefix=prefix_length(pool)):
             if not any(subnet.overlaps(other) for other in taken):
@@ -34,7 +36,7 @@ def choose_subnet(taken: Collection[IPv4Network], pools: Collection[IPv4Network]
 
 
 def prefix_length(pool: IPv4Network) -> int:
-    """Return the prefix length of the bridge subnets in a pool."""
+    """Return the prefix length of the subnets into which an address pool is divided, one for each node-local bridge."""
     return max(_BRIDGE_PREFIX, pool.prefixlen)
 
 
@@ -59,5 +61,5 @@ def hardware_address(address: IPv4Address) -> bytes:
 
 
 def bridge_names() -> Iterator[str]:
-    """Yield the candidate bridge names in order of preference."""
+    """Yield the names to try for a new Linux bridge, from `stackd0` to `stackd255`."""
     yield from (f"stackd{number}" for number in range(256))

@@ -1,7 +1,8 @@
-"""Fallback DNS server for a task while the daemon is down. It serves the last saved names and forwards other queries.
+"""Standby DNS server that answers a task's queries while the stackd daemon is down. It serves the names that the daemon last
+saved to disk and forwards other queries.
 
-It runs in the task's monitor, so it avoids imports that cost memory. It omits what a task can briefly do without: reverse
-lookups, TCP and many concurrent queries.
+It runs in the small process that supervises each task, so it avoids imports that cost memory. It omits what a task can briefly
+do without: reverse lookups, TCP and many concurrent queries.
 """
 
 from __future__ import annotations
@@ -23,10 +24,11 @@ _TTL_SECONDS = 1
 
 
 class FallbackDnsServer:
-    """A minimal DNS server for one task, on the socket `listener`.
+    """A minimal DNS server that answers one task's queries on the socket `listener` while the stackd daemon is down.
 
-    `names` is a file with the task's stack (after a dot) and the paths of its networks' table files. Other queries are sent
-    from `upstream` to `resolvers`, by default the host's. Without `upstream` they fail.
+    `names` is a file with the task's stack (after a dot) and the paths of the files that hold its networks' DNS records.
+    Queries for other names are sent from the socket `upstream` to `resolvers`, by default the host's. Without `upstream` they
+    fail.
     """
 
     def __init__(self, listener: socket.socket, names: str, upstream: socket.socket | None, resolvers: Sequence[str]) -> None:
@@ -37,8 +39,8 @@ class FallbackDnsServer:
         self._pending: dict[bytes, tuple[bytes, Any]] = {}
 
     def handle_query(self) -> None:
-        """Respond to the next DNS query or forward it. Never raises, because this runs in the task's monitor process, and the
-        task would die with it.
+        """Respond to a task's next DNS query or forward it. Never raises, because this runs in the process that supervises the
+        task, and the task would die with it.
         """
         try:
             query, client = self._listener.recvfrom(_QUERY_BYTES)
@@ -71,7 +73,7 @@ class FallbackDnsServer:
             self._send(id + response[2:], client)
 
     def _forward(self, upstream: socket.socket, query: bytes, client: Any) -> None:
-        """Forward a query to all resolvers at once. The first response wins."""
+        """Forward a DNS query to all upstream resolvers at once. The client gets the first successful response."""
         id = os.urandom(2)
         if len(self._pending) >= _MAX_PENDING:
             del self._pending[next(iter(self._pending))]
@@ -83,14 +85,16 @@ class FallbackDnsServer:
                 pass  # try the other resolvers
 
     def _servers(self, upstream: socket.socket) -> list[str]:
-        """Return the resolvers that match the socket's address family."""
+        """Return the addresses of the upstream DNS resolvers that match the socket's address family (IPv4 or IPv6)."""
         servers = self._resolvers or [
             fields[1] for fields in _lines("/etc/resolv.conf") if fields[0] == "nameserver" and fields[1:]
         ]
         return [server for server in servers if (":" in server) == (upstream.family == socket.AF_INET6)]
 
     def _find(self, name: str) -> list[str] | None:
-        """Return the addresses of a name, preferring the task's own stack, or None if the name is unknown."""
+        """Look up a name in the DNS records saved on disk and return its addresses, or None if it is unknown. If several stacks
+        use the name, prefer the stack of the task that is asking.
+        """
         found: dict[bool, list[str]] = {}
         (stack,), *table_files = _lines(self._names) or [["."]]
         for (path,) in table_files:

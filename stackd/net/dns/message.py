@@ -51,8 +51,8 @@ class ResponseCode(IntEnum):
 
 
 class DnsQuery(NamedTuple):
-    """A parsed DNS query. `end` is the offset after the question, `max_udp_bytes` the client's limit, and `has_edns` marks
-    EDNS.
+    """A parsed DNS query. `end` is the byte offset after the question section, `max_udp_bytes` is the largest UDP response that
+    the client accepts, and `has_edns` is True if the query uses EDNS.
     """
 
     id: int
@@ -139,7 +139,9 @@ def build_response(
     code: ResponseCode = ResponseCode.NOERROR,
     truncated: bool = False,
 ) -> bytes:
-    """Build the response to `query`, which was parsed from `data`."""
+    """Encode the DNS response to `query` with the given records and response code. `data` is the raw query, from which the
+    question section is copied.
+    """
     flags = _RESPONSE | _RECURSION_AVAILABLE | query.flags & _COPIED_FLAGS | code
     if truncated:
         flags |= _TRUNCATED

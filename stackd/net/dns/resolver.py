@@ -27,7 +27,8 @@ _REVERSE_V4, _REVERSE_V6 = b"\x07in-addr\x04arpa\x00", b"\x03ip6\x04arpa\x00"
 
 
 def resolve_query(data: bytes, view: TaskDnsView, *, stream: bool = False) -> bytes | None:
-    """Return the response to the DNS query `data`: b"" to ignore it, or None if it must be forwarded upstream.
+    """Answer the raw DNS query `data` from the names on a task's networks (`view`). Return the response, b"" to ignore the
+    query, or None if it must be forwarded to an external resolver.
 
     With `stream` (TCP), the UDP size limit doesn't apply. Never raises.
     """
@@ -45,7 +46,7 @@ def resolve_query(data: bytes, view: TaskDnsView, *, stream: bool = False) -> by
 
 
 def error_response(data: bytes, code: ResponseCode = ResponseCode.SERVFAIL) -> bytes:
-    """Build an error response to a query that `resolve_query` has parsed successfully."""
+    """Build a DNS error response, by default SERVFAIL, to the raw query `data`, which must be well-formed."""
     return build_response(data, parse_query(data), code=code)
 
 
@@ -68,7 +69,9 @@ def _address_response(data: bytes, query: DnsQuery, entries: Sequence[DnsEntry],
 
 
 def _shuffled_response(data: bytes, query: DnsQuery, records: Sequence[bytes], limit: int) -> bytes:
-    """Build a response from a random sample of the records that fit. If it is truncated, the client can retry over TCP."""
+    """Build a DNS response with as many records as fit into `limit` bytes, chosen at random. If some are left out, mark it as
+    truncated so that the client can retry over TCP.
+    """
     fitting = min(len(records), max(0, bytes_for_records(query, limit)) // max(map(len, records)))
     return build_response(data, query, random.sample(records, fitting), truncated=fitting < len(records))
 
@@ -134,7 +137,7 @@ def _srv_response(data: bytes, query: DnsQuery, view: TaskDnsView, limit: int) -
 
 @lru_cache(maxsize=256)
 def _port(service: bytes, protocol: str) -> int:
-    """Return the port number for a label such as `_http` or `_8080`, or 0 if it is unknown."""
+    """Return the port number for the first label of a DNS SRV name, such as `_http` or `_8080`, or 0 if it is unknown."""
     text = service[1:].decode("ascii", "replace")
     if text.isascii() and text.isdigit():
         return int(text) if len(text) <= 5 and int(text) <= 0xFFFF else 0

@@ -51,9 +51,10 @@ class DnsServer:
     async def serve(
         self, task: TaskId, namespace: str, view: TaskDnsView, upstream_config: UpstreamConfig = UpstreamConfig()
     ) -> DnsSockets:
-        """Start serving DNS from `view` to the task in `namespace` (a path such as /proc/PID/ns/net).
+        """Open DNS sockets in a task's network `namespace` (a path such as /proc/PID/ns/net), and answer its queries from the
+        names on its networks (`view`).
 
-        Return the sockets, which the caller keeps for a later `resume`. Raises OSError or NftFailed.
+        Return the sockets, which the caller keeps so that a restarted daemon can serve them again. Raises OSError or NftFailed.
         """
         sockets = await asyncio.to_thread(open_sockets, namespace)
         await self.resume(task, sockets, view, upstream_config)
@@ -68,7 +69,9 @@ class DnsServer:
         await handler.open()
 
     def forget(self, task: TaskId) -> None:
-        """Stop serving DNS to a task, if it is known. Until then, its sockets keep its network namespace alive."""
+        """Stop answering a task's DNS queries and close its sockets, which would otherwise keep its network namespace alive. An
+        unknown task is ignored.
+        """
         if handler := self._handlers.pop(task, None):
             handler.close()
 

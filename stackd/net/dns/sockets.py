@@ -21,7 +21,9 @@ PORT = 53
 TABLE = "ip stackd-names"
 
 BYPASS_MARK = 0x5364
-"""Firewall mark of queries that skip our DNAT rule, to reach Docker Engine's resolver at the same address on its networks."""
+"""Firewall mark for DNS queries that stackd forwards from inside a task's namespace. They skip the rule that redirects
+127.0.0.11:53 to stackd, so they can reach Docker Engine's resolver at the same address.
+"""
 
 _BACKLOG = 64
 _SIOCGSKNS = 0x894C
@@ -41,7 +43,8 @@ class DnsSockets:
 
 
 def open_sockets(namespace: str) -> DnsSockets:
-    """Open DNS sockets in a namespace whose loopback is up, and redirect port 53 from any earlier sockets to them.
+    """Open the UDP and TCP sockets for a task's DNS queries in its network namespace, and redirect 127.0.0.11:53 to them,
+    replacing any earlier redirect. The loopback interface must be up.
 
     Blocks for a few milliseconds. Raises OSError or NftFailed.
     """
@@ -49,7 +52,9 @@ def open_sockets(namespace: str) -> DnsSockets:
 
 
 def socket_in_same_namespace(other: socket.socket, family: int, kind: int) -> socket.socket:
-    """Open a socket in the same network namespace as `other`. It is marked so that its queries aren't redirected back to us."""
+    """Open a socket for forwarding DNS queries, in the same network namespace as `other`. Its firewall mark keeps the queries
+    from being redirected back to stackd's own DNS server.
+    """
     namespace = fcntl.ioctl(other, _SIOCGSKNS)
     try:
         made = inside(f"/proc/self/fd/{namespace}", lambda: socket.socket(family, kind))
@@ -85,8 +90,8 @@ def _load_rules(ruleset: str) -> None:
 
 
 def redirect_rules(datagrams: int, stream: int) -> str:
-    """Return the nftables rules that redirect DNS queries to these ports. They replace earlier ones and precede Docker
-    Engine's.
+    """Return the nftables rules that redirect a task's queries for 127.0.0.11:53 to the UDP port `datagrams` and the TCP port
+    `stream`. They replace earlier rules and take precedence over Docker Engine's.
 
     The table is flushed, because deleting it takes ten times as long even if it doesn't exist.
     """

@@ -30,7 +30,9 @@ TASK_TTL_SECONDS = 1
 
 
 class DnsTarget(NamedTuple):
-    """A task or virtual IP that a name resolves to: its canonical name and its packed addresses (b"" for none)."""
+    """A task or virtual IP that a DNS name resolves to: its canonical name and its binary IPv4 and IPv6 addresses (b"" for
+    none).
+    """
 
     name: bytes
     v4: bytes
@@ -42,7 +44,9 @@ class DnsTarget(NamedTuple):
 
 
 class DnsEntry(NamedTuple):
-    """The DNS data for one name of a service. `v4` and `v6` are encoded address records."""
+    """The addresses that one DNS name of a service or of its tasks resolves to. `v4` and `v6` are A and AAAA records, already
+    in wire format.
+    """
 
     service: ServiceId
     stack: str
@@ -88,8 +92,8 @@ class DnsTable:
         self._change(id, entries, {})
 
     def _change(self, id: ServiceId, before: Mapping[bytes, DnsEntry], after: Mapping[bytes, DnsEntry]) -> None:
-        """Replace a service's entries. Each name is swapped atomically, so a concurrent lookup sees the old or the new
-        entry.
+        """Replace a service's DNS names `before` with `after`. Each name is swapped atomically, so a concurrent lookup sees
+        either its old or its new addresses.
         """
         self.version += before != after
         for name in before.keys() | after.keys():
@@ -115,7 +119,9 @@ class DnsTable:
         return self._entries.get(name, ())
 
     def owner(self, address: bytes) -> bytes:
-        """Return the name that owns an address, qualified with the network's name, or b"" if the address is unassigned."""
+        """Return the DNS name of the task or service that has an IP address, for a reverse lookup. The name ends with the
+        network's name. Return b"" if the address is unassigned.
+        """
         target = self._owners.get(address)
         return target.name[:-1] + self.suffix if target else b""
 
@@ -125,7 +131,7 @@ class DnsTable:
 
 
 class NodeDnsTables:
-    """The DNS tables of all networks on a node."""
+    """The DNS names of services and tasks on all networks that a node uses, in one table per network."""
 
     def __init__(self) -> None:
         self._tables: dict[NetworkId, DnsTable] = {}
@@ -141,7 +147,7 @@ class NodeDnsTables:
             self.table(network.id).apply(network)
 
     def table(self, id: NetworkId) -> DnsTable:
-        """Return the table of a network, creating an empty one if the network isn't known yet."""
+        """Return the table of DNS names on a network, creating an empty one if the network isn't known yet."""
         return self._tables.setdefault(id, DnsTable())
 
     def items(self) -> list[tuple[NetworkId, DnsTable]]:
@@ -150,13 +156,17 @@ class NodeDnsTables:
 
 @dataclass(frozen=True, slots=True)
 class TaskDnsView:
-    """The DNS tables visible to a task of `stack`, in order of precedence."""
+    """The DNS names that one task can resolve: the name tables of its networks in order of precedence, and its `stack`, whose
+    services win if a name is ambiguous.
+    """
 
     stack: str
     networks: tuple[DnsTable, ...]
 
     def find(self, name: bytes) -> Sequence[DnsEntry]:
-        """Return the entries for a name, preferring the task's own stack. The result is empty if the name is unknown."""
+        """Look up a DNS name on a task's networks, preferring services in the task's own stack. The result is empty if the name
+        is unknown.
+        """
         return self._find(name, self.networks) or self._find_qualified(name)
 
     def _find(self, name: bytes, networks: Iterable[DnsTable]) -> Sequence[DnsEntry]:
@@ -180,7 +190,9 @@ class TaskDnsView:
         return ()
 
     def owner(self, address: bytes) -> bytes | None:
-        """Return the name that owns an address: b"" if it is unassigned in these networks, or None if it is outside them."""
+        """Return the DNS name for an IP address, for a task's reverse lookup: b"" if the address is on one of the task's
+        networks but unassigned, or None if it is outside them.
+        """
         for network in self.networks:
             if name := network.owner(address):
                 return name
@@ -188,7 +200,9 @@ class TaskDnsView:
 
 
 def _entries(service: NetworkService) -> Iterator[tuple[bytes, DnsEntry]]:
-    """Yield the DNS entries of a service and its tasks. If a name occurs twice, the last entry wins."""
+    """Yield each DNS name of a service and of its tasks, with the addresses that it resolves to. If a name occurs twice, the
+    last one wins.
+    """
     own = [(member, _target(service.task_name(member), member.v4, member.v6)) for member in service.members]
     ready = _entry(service, [target for member, target in own if member.balanced], TASK_TTL_SECONDS)
     virtual = _target(service.name, service.v4, service.v6)

@@ -19,7 +19,9 @@ log = logging.getLogger(__name__)
 
 
 class DnsTableFiles:
-    """The DNS table files in `directory`. Not thread-safe."""
+    """Writer of the files in `directory` that hold each network's DNS names, so that they can still be resolved while the
+    daemon is down. Not thread-safe.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -29,8 +31,8 @@ class DnsTableFiles:
         return self._directory / f"{quote(network, safe='')}.names"
 
     def save(self, network: NetworkId, table: DnsTable) -> None:
-        """Write a network's DNS table to disk if it has changed. Errors such as a full disk are only logged: only the fallback
-        DNS server reads the file.
+        """Write a network's DNS names to disk if they have changed. Errors such as a full disk are only logged, because the
+        file is needed only to answer queries while the daemon is down.
         """
         if self._versions.get(network) == table.version:
             return
@@ -48,7 +50,9 @@ class DnsTableFiles:
 
 
 def _lines(service: NetworkService) -> Iterator[str]:
-    """Yield a service's lines for the on-disk DNS table, with the same naming rules as the in-memory table."""
+    """Yield the lines that describe a service in its network's DNS file: the addresses for its names, for `tasks.NAME`, and for
+    each of its tasks.
+    """
     ready = [member.v4 for member in service.members if member.balanced]
     names = (*service.aliases, service.name)
     yield _line(service.stack, [service.v4] if service.v4 or service.v6 else ready, *names)

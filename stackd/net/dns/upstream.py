@@ -29,9 +29,10 @@ _AVOIDED_SECONDS = 30.0
 
 
 class UpstreamClient:
-    """A client for upstream resolvers in order of preference. `servers` is called for each query.
+    """A client that forwards DNS queries to external resolvers. `servers` returns them in order of preference, and is called
+    for each query.
 
-    If `namespace_socket` is given, queries are sent from its network namespace, which is slightly slower.
+    If the socket `beside` is given, queries are sent from its network namespace, which is slightly slower.
     """
 
     def __init__(self, servers: Callable[[], Sequence[ResolverAddress]], *, beside: socket.socket | None = None) -> None:
@@ -40,7 +41,9 @@ class UpstreamClient:
         self._avoided: dict[ResolverAddress, float] = {}
 
     async def query(self, question: bytes, *, stream: bool = False) -> bytes | None:
-        """Forward a query and return the response, or None on timeout. The response may be truncated unless `stream` is set."""
+        """Forward a DNS query to the external resolvers and return the response, or None if none of them responds in time. The
+        response may be truncated unless `stream` allows a retry over TCP.
+        """
         refusal = None
         failed: set[ResolverAddress] = set()
         try:

@@ -23,7 +23,9 @@ _TYPE_MASK = 0x3FFF
 
 
 def encode(kind: str, flags: int, fields: Mapping[str, object], **attributes: object) -> bytes:
-    """Encode a message of a type such as "RTM_NEWLINK". Fields and attributes have pyroute2's names; None is omitted."""
+    """Encode a netlink message of a type such as "RTM_NEWLINK". Fields and attributes have pyroute2's names; attributes that
+    are None are omitted.
+    """
     number, message_class = _message_types()[kind]
     message = message_class()
     message["header"].update(type=number, flags=flags, sequence_number=1)

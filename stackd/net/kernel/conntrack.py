@@ -87,9 +87,10 @@ def _parse_udp_flow(message: bytes) -> UdpFlow | None:
 
 
 def _delete_request(message: bytes) -> bytes:
-    """Return the request that deletes a dumped entry.
+    """Return the netlink request that deletes the conntrack entry that `message`, from a table dump, describes.
 
-    The original tuple is copied unparsed. It may include a conntrack zone, which pyroute2 can't encode."""
+    The entry's original-direction tuple is copied unparsed. It may include a conntrack zone, which pyroute2 can't encode.
+    """
     original = split_attributes(message, HEADER_BYTES + 4)[_CTA_TUPLE_ORIG]
     return raw_message(
         _CT_DELETE, ACK, message[HEADER_BYTES : HEADER_BYTES + 4] + raw_attribute(_CTA_TUPLE_ORIG | NESTED, original)

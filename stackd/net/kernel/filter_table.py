@@ -13,7 +13,9 @@ from stackd.net.kernel.nftables import Nft, NftFailed, RulesetWatcher, open_nft
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """The contents of a table: the definitions of its sets and chains, and the elements of each set by name."""
+    """The desired contents of an nftables table: the definitions of its sets and chains, and the elements of each set by
+    name.
+    """
 
     definitions: str = ""
     elements: Mapping[str, frozenset[str]] = field(default_factory=dict)
@@ -23,19 +25,23 @@ NO_FILTER = Filter()
 
 
 class FilterTable:
-    """The table with the family and name `table`, such as "inet stackd_members". Not thread-safe."""
+    """Loads one nftables table and restores it after external changes. `table` is its family and name, such as "inet
+    stackd_members". Not thread-safe.
+    """
 
     def __init__(self, table: str) -> None:
         self._table = table
         self._nft: Nft | None = None
         self._watcher: RulesetWatcher | None = None
         self._loaded: Filter | None = None
-        """The filter in the kernel, or None if that is unknown."""
+        """The nftables rules and set elements that are loaded in the kernel, or None if that is unknown."""
         self._listing: list[str] = []
         self._generation = -1
 
     def load(self, wanted: Filter) -> None:
-        """Load a filter, unless it is loaded already. `NO_FILTER` deletes the table. Raises OSError or NftFailed."""
+        """Load rules and set elements into the nftables table, unless they are loaded already. `NO_FILTER` deletes the table.
+        Raises OSError or NftFailed.
+        """
         before = self._loaded
         if wanted == before:
             return
@@ -48,7 +54,9 @@ class FilterTable:
         self._loaded, self._listing, self._generation = wanted, self._list(), self._read_generation()
 
     def repair(self) -> bool:
-        """Restore the filter after an external change, and return True if there was one. Raises OSError or NftFailed."""
+        """Reload the nftables table if another program has changed it, and return True in that case. Raises OSError or
+        NftFailed.
+        """
         loaded = self._loaded
         if loaded is None or loaded == NO_FILTER or not self._has_drifted():
             return False
@@ -57,7 +65,7 @@ class FilterTable:
         return True
 
     def run(self, ruleset: str) -> str:
-        """Apply a ruleset and return its output. Raises NftFailed."""
+        """Run nftables commands and return their output. Raises NftFailed."""
         self._nft = self._nft or open_nft()
         if self._nft is None:
             raise NftFailed("neither libnftables nor the nft command is installed")
@@ -72,7 +80,9 @@ class FilterTable:
         self._nft = self._watcher = None
 
     def _has_drifted(self) -> bool:
-        """Return True if the table differs from what was loaded. It is listed only if the host's ruleset has changed."""
+        """Return True if the kernel's nftables table differs from what was last loaded. To save time, the table is read only if
+        the host's ruleset generation has changed.
+        """
         generation = self._read_generation()
         if generation == self._generation:
             return False
@@ -93,13 +103,13 @@ class FilterTable:
 
 
 def render_table(table: str, wanted: Filter) -> str:
-    """Return the ruleset that replaces a table with a filter, or deletes it for `NO_FILTER`."""
+    """Return the nft commands that replace a table's contents with `wanted`, or delete the table for `NO_FILTER`."""
     created = f"table {table} {{\n{wanted.definitions}}}\n" if wanted.definitions else ""
     return f"add table {table}\ndelete table {table}\n{created}{render_changes(table, NO_FILTER, wanted)}"
 
 
 def render_changes(table: str, before: Filter, after: Filter) -> str:
-    """Return the ruleset that changes a table's set elements from those of `before` to those of `after`."""
+    """Return the nft commands that change a table's set elements from those of `before` to those of `after`."""
     text = ""
     for name, new in after.elements.items():
         old = before.elements.get(name, frozenset())

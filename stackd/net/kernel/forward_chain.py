@@ -40,8 +40,8 @@ def revoke_forwarding(nft: Nft | None, bridge: str) -> None:
 
 
 def _may_drop(nft: Nft | None) -> bool:
-    """Return True if running `iptables` is worthwhile: FORWARD has a drop policy, or there are rules that nftables can't
-    see.
+    """Return True if the host's iptables rules may drop forwarded packets: the FORWARD chain has a drop policy, or nftables
+    can't tell, as with legacy iptables. This check avoids running `iptables` needlessly.
     """
     if nft is None:
         return True

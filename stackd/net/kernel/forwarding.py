@@ -18,7 +18,9 @@ from stackd.net.kernel.netlink import Link, Netlink
 TABLE = "ip stackd_forwarding"
 
 OWNER_ALIAS = "stackd "
-"""Prefix of the aliases of the devices that need forwarding: the node-local bridge and the routing mesh's device."""
+"""Prefix of the interface alias that marks a network device as stackd's and in need of IP forwarding: the node-local bridge and
+the routing mesh's device.
+"""
 
 _SYSCTLS = Path("/proc/sys/net/ipv4")
 
@@ -29,13 +31,16 @@ _lock = threading.Lock()
 
 
 class Forwarding:
-    """The forwarding settings of the caller's network namespace."""
+    """Manages the per-interface IPv4 forwarding sysctls and the nftables filter that let the host route packets for stackd's
+    devices only.
+    """
 
     def __init__(self) -> None:
         self._table = FilterTable(TABLE)
 
     def sync(self) -> list[str]:
-        """Enable forwarding while stackd has devices, and disable it afterwards. Return a description of each repair.
+        """Enable IPv4 forwarding for stackd's network devices while any exist, and disable it afterwards. Return a description
+        of each external change that was undone.
 
         Raises OSError or NftFailed.
         """
@@ -64,9 +69,11 @@ class Forwarding:
 
 
 def build_filter(own: Sequence[Link], filtered: Sequence[Link], masters: Sequence[int]) -> Filter:
-    """Return the filter that forwards packets from the `filtered` interfaces only to our `own` devices.
+    """Return the nftables rules that let packets arriving on the `filtered` host interfaces be forwarded only to stackd's `own`
+    devices. `masters` are the indexes of interfaces that have ports, such as bridges.
 
-    With br_netfilter, frames between the ports of a bridge pass the chain too. They are accepted, since they aren't routed.
+    With br_netfilter, frames between the ports of a bridge pass the forward chain too. They are accepted, since they aren't
+    routed.
     """
     bridged = "".join(
         f'        iif {link.index} oif {link.index} meta iifkind "bridge" accept\n'

@@ -23,16 +23,19 @@ are always in use.
 
 
 class LowDescriptors:
-    """This process's pool of reserved low file descriptors. Thread-safe."""
+    """A pool of file descriptor numbers below 1024, kept for libnftables, whose select(2) call aborts the process on higher
+    ones. Thread-safe.
+    """
 
     def __init__(self) -> None:
         self._reserved: list[int] = []
         self._lock = threading.Lock()
 
     def use(self, open_socket: Callable[[], T], close: Callable[[T], None]) -> T | None:
-        """Call `open_socket` so that the non-blocking netlink socket that it opens gets a low descriptor.
+        """Call `open_socket` so that the non-blocking netlink socket that it opens gets a file descriptor below 1024, as
+        libnftables requires.
 
-        Return its result, or None if no low descriptor is available.
+        Return its result, or None if no such descriptor is available.
         """
         if resource.getrlimit(resource.RLIMIT_NOFILE)[0] <= FD_SETSIZE:
             return open_socket()
@@ -48,14 +51,16 @@ class LowDescriptors:
         return None
 
     def release(self, close: Callable[[], None]) -> None:
-        """Call `close`, then reserve the freed descriptor again before a long-lived file takes it."""
+        """Call `close` to close a libnftables socket, then reserve the freed descriptor number (below 1024) again before a
+        long-lived file takes it.
+        """
         close()
         with self._lock:
             if self._reserved:
                 self._refill()
 
     def _refill(self) -> None:
-        """Refill the pool by opening /dev/null on free low descriptors."""
+        """Reserve free file descriptor numbers below 1024 for libnftables by opening /dev/null on them, up to `KEPT`."""
         while len(self._reserved) < KEPT:
             number = os.open(os.devnull, os.O_RDONLY)
             if number >= FD_SETSIZE:

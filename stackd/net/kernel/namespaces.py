@@ -23,8 +23,8 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def inside(namespace: str, function: Callable[[], T]) -> T:
-    """Call `function` in the network namespace at the path `namespace`. Only the calling thread enters it, and returns
-    afterwards.
+    """Call `function` in the network namespace at the path `namespace` and return its result. Only the calling thread enters
+    the namespace, and it switches back afterwards.
     """
     with _restoring_namespace():
         descriptor = os.open(namespace, os.O_RDONLY)
