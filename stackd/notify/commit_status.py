@@ -1,6 +1,6 @@
 """Commit status requests for the GitHub, GitLab, Gitea and Forgejo APIs. No I/O.
 
-A status is sent only to the repository's own host, regardless of the settings in the repository.
+A status is sent only to the server that hosts the git repository; no settings file in the repository can redirect it.
 """
 
 from __future__ import annotations
@@ -59,7 +59,9 @@ class CommitStatus:
 
 
 def detect_forge(location: str, configured: str) -> Forge:
-    """Return the configured forge type, or else detect it from the repository's host. Raises StackdError("news.forge")."""
+    """Return the type of git hosting service (GitHub, GitLab, Gitea or Forgejo): `configured` if it is set, otherwise detected
+    from the host in the git URL `location`. Raises StackdError("news.forge").
+    """
     if configured:
         return Forge(configured)
     if (known := _KNOWN_HOSTS.get(_split_git_url(location)[1])) is not None:
@@ -69,7 +71,9 @@ def detect_forge(location: str, configured: str) -> Forge:
 
 
 def build_status_request(forge: Forge, location: str, token: str, source: str, status: CommitStatus) -> PostRequest:
-    """Build the request that sets a commit's status. `location` is the repository's git URL."""
+    """Build the API request that shows a commit's deployment status on GitHub, GitLab, Gitea or Forgejo. `location` is the
+    repository's git URL, and `source` is stackd's name for the repository, which labels the status.
+    """
     base, host, path = _split_git_url(location)
     state = _STATE_NAMES[forge][list(Outcome).index(status.outcome)]
     name, description = f"stackd/{source}", plain_line(status.description)[:MAX_DESCRIPTION_LENGTH]
@@ -93,7 +97,9 @@ def build_status_request(forge: Forge, location: str, token: str, source: str, s
 
 
 def is_duplicate_status(error: StackdError) -> bool:
-    """Return True if the forge rejected a status because the commit already has it. Only GitLab does this."""
+    """Return True if the git hosting service rejected a commit status only because the commit already has that status. Only
+    GitLab does this.
+    """
     return error.code == "news.refused" and "Cannot transition status" in error.message
 
 

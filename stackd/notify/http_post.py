@@ -36,7 +36,9 @@ class PostRequest:
 
 
 def send(post: PostRequest, ca_pem: str = "") -> None:
-    """Send a request, also trusting the PEM certificate `ca_pem`. Raises StackdError with news.refused or news.unreachable."""
+    """Send an HTTP POST request with a JSON body, trusting the CA certificate `ca_pem` in addition to the system's. Raises
+    StackdError with news.refused or news.unreachable.
+    """
     host = urlsplit(post.url).hostname or ""
     client = opener(tls=tls_context(ca_pem), use_proxy=host not in _LOOPBACK, redirects=Redirects.NEVER)
     headers = {"Content-Type": "application/json", "User-Agent": "stackd", **post.headers}

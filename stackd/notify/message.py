@@ -16,8 +16,8 @@ MAX_LOG_LINES = 5
 
 @dataclass(frozen=True, slots=True)
 class Notification:
-    """One notification event. `event` is problem, recovered or approval. `commit` is the affected revision, and `next` the
-    suggested action.
+    """A notification about a deployment from git. `event` is problem, recovered, or approval (a change waits to be approved).
+    `commit` is the affected git commit, and `next` the action suggested to the user.
     """
 
     event: str
@@ -32,13 +32,17 @@ class Notification:
 
 
 def title(source: str, notifications: Sequence[Notification]) -> str:
-    """Return the one-line title of a notification."""
+    """Return the one-line title of a chat message about deployments from the git repository named `source`: the first
+    notification's summary, and how many others follow.
+    """
     first, others = notifications[0], len(notifications) - 1
     return plain_line(f"[{source}] {first.what}") + (f", and {others} more" if others else "")
 
 
 def body(notifications: Sequence[Notification]) -> str:
-    """Return the plain-text body of a notification."""
+    """Return the plain-text body of a chat message, with a paragraph per notification: its cause, log lines, suggested action
+    and commit.
+    """
     return "\n\n".join("\n".join(_lines(one, with_what=len(notifications) > 1)) for one in notifications)
 
 

@@ -11,7 +11,9 @@ import re
 from stackd.base.control_characters import escape_controls
 
 _ANGLE_BRACKETS = str.maketrans("<>", "\u2039\u203a")
-"""Replaces angle brackets with single guillemets."""
+"""Translation table that replaces `<` and `>` with similar-looking characters, so that chat services don't interpret them as
+HTML, links or mentions.
+"""
 
 _MARKUP_START = re.compile(r"@(?!sha256:)(?=\S)|\](?=[(\[:])|&(?=#?\w+;)")
 """Matches what chat services interpret: a mention, the target of a Markdown link, or an HTML entity. Image digests stay intact,
@@ -20,10 +22,12 @@ so that they can be copied.
 
 
 def plain_text(text: str) -> str:
-    """Return `text` without control characters, mentions, HTML, or links that hide their target."""
+    """Make untrusted text safe to post in a chat service, by neutralizing control characters, mentions, HTML, and links that
+    hide their target.
+    """
     return _MARKUP_START.sub("\\g<0>\N{ZERO WIDTH SPACE}", escape_controls(text).translate(_ANGLE_BRACKETS))
 
 
 def plain_line(text: str) -> str:
-    """Return `text` as one line of plain text."""
+    """Join untrusted text into one line, and neutralize the mentions, links and HTML that a chat service would interpret."""
     return plain_text(" ".join(text.splitlines()))

@@ -17,7 +17,9 @@ _HTTP_SCHEMES = ("https://", "http://")
 
 
 def deliver(address: str, source: str, notifications: Sequence[Notification]) -> None:
-    """Send a notification to one target. Blocks, so call it from a thread. Raises StackdError `news.*`."""
+    """Send notifications about the git repository named `source` as one message to `address`, an Apprise URL or a JSON webhook.
+    Blocks, so call it from a thread. Raises StackdError `news.*`.
+    """
     service = _find_apprise_service(address)
     if service is None:
         send(PostRequest(address, document(source, notifications)))

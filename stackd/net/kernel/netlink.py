@@ -75,7 +75,7 @@ class NetlinkSocket:
 
     @classmethod
     def inside(cls, namespace: str) -> Self:
-        """Open a socket in the network namespace at the path `namespace`."""
+        """Open a netlink socket in the network namespace at the path `namespace`."""
         return namespaces.inside(namespace, cls)
 
     def __enter__(self) -> Self:
@@ -88,13 +88,17 @@ class NetlinkSocket:
         self._socket.close()
 
     def request(self, kind: str, flags: int, fields: Mapping[str, object], **attributes: object) -> None:
-        """Send one netlink change request, with the arguments of `codec.encode`, and check the kernel's acknowledgement."""
+        """Send one netlink change request of a type such as "RTM_NEWLINK", with header fields and attributes under pyroute2's
+        names. Raises OSError if the kernel rejects it.
+        """
         self.send_batch(encode(kind, flags, fields, **attributes))
 
     def send_batch(self, batch: bytes, *, ignore: Container[int] = ()) -> None:
-        """Send encoded changes, and raise the first error whose errno isn't in `ignore`.
+        """Send encoded netlink change requests to the kernel, and raise OSError for the first failure whose errno isn't in
+        `ignore`.
 
-        The kernel processes the batch during the send, so all acknowledgements are queued when that returns."""
+        The kernel processes the batch during the send, so all acknowledgements are queued when that returns.
+        """
         self._socket.send(batch)
         codes = []
         with suppress(BlockingIOError):
@@ -224,9 +228,9 @@ class Netlink(NetlinkSocket):
         self.request("RTM_NEWLINK", ACK, {"index": index, **_UP}, IFLA_MASTER=bridge)
 
     def add_address(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
-        """Add an address that is usable at once: IPv6 duplicate address detection is skipped.
+        """Add an IP address to an interface so that it is usable at once: IPv6 duplicate address detection is skipped.
 
-        Like `add_veth`, this runs for every task, so the message is hand-written.
+        This runs for every task, so the netlink message is encoded by hand instead of with the slower pyroute2.
         """
         family, flags = (socket.AF_INET, 0) if interface.version == 4 else (socket.AF_INET6, _IFA_F_NODAD)
         header = struct.pack("=BBBxi", family, interface.network.prefixlen, flags, index)
@@ -275,12 +279,14 @@ def dump_request(kind: str, family: int = socket.AF_UNSPEC, **attributes: int) -
 
 @lru_cache(16)
 def _set_up_request(index: int) -> bytes:
-    """Return the request that brings an interface up. Most tasks have the same few indexes."""
+    """Return the netlink request that brings an interface up. It is cached, because the same few interface indexes recur in
+    most tasks' namespaces.
+    """
     return encode("RTM_NEWLINK", ACK, {"index": index, **_UP})
 
 
 def _link(name: str, flags: int) -> bytes:
-    """Encode the header and the name of a new link."""
+    """Encode the `ifinfomsg` header and the name attribute of a netlink request that creates an interface."""
     return struct.pack("=8xII", flags, flags) + raw_attribute(_IFLA_IFNAME, name.encode() + b"\0")
 
 

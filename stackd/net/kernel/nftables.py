@@ -26,7 +26,7 @@ _LIBRARY = "libnftables.so.1"
 _NFT_MSG_NEWGEN, _NFTA_GEN_ID = 0xA0F, 1
 _SOL_NETLINK, _NETLINK_CAP_ACK = 270, 10
 _NEVER = -1
-"""Placeholder for the ruleset generation before our first change."""
+"""Placeholder for the kernel's nftables generation counter, used until stackd has loaded rules for the first time."""
 
 
 class NftFailed(StackdError):
@@ -40,14 +40,14 @@ class Nft(Protocol):
     """Runs nftables transactions, one at a time. Not thread-safe."""
 
     def run(self, ruleset: str) -> str:
-        """Apply `ruleset` and return its output. Raises NftFailed."""
+        """Run the nft commands in `ruleset` as one atomic transaction and return their output. Raises NftFailed."""
         ...
 
     def close(self) -> None: ...
 
 
 def open_nft(namespace: str = "") -> Nft | None:
-    """Open libnftables or the `nft` command, or return None if neither is installed.
+    """Return an object that runs nftables commands through libnftables or the `nft` program, or None if neither is installed.
 
     Rules apply to the caller's network namespace, or to the one at the path `namespace`, which must remain valid.
     """
@@ -109,13 +109,15 @@ class RulesetWatcher(NetlinkSocket):
     def load(self, batch: bytes) -> None:
         """Apply a batch of nftables netlink messages atomically. Raises OSError.
 
-        The watcher's long-lived socket is used, because closing a socket after a change takes the kernel 10 ms.
+        This object's long-lived socket is reused, because closing a socket after a change takes the kernel 10 ms.
         """
         self.send_batch(batch)
 
     @contextmanager
     def changing(self) -> Iterator[None]:
-        """Treat ruleset changes within the block as our own. Earlier external changes are still detected."""
+        """Treat nftables changes made within the `with` block as stackd's own, so that they aren't reported as changes by
+        another program. Earlier external changes are still detected.
+        """
         is_unchanged = self._expected == _NEVER or self._expected == self.generation()
         yield
         if is_unchanged:
@@ -179,9 +181,10 @@ class _Library:
         return output.decode(errors="replace")
 
     def close(self) -> None:
-        """Free the context in a background thread, because that takes the kernel 10 ms after a change.
+        """Free the libnftables context in a background thread, because closing its socket takes the kernel 10 ms after a rule
+        change.
 
-        If many are already being freed, block instead: each context caches a whole table in memory.
+        If many contexts are already being freed, block instead: each one caches a whole table in memory.
         """
         if _closers.acquire(blocking=False):
             threading.Thread(target=self._close, name="nftables", daemon=True).start()

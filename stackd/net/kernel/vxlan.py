@@ -22,7 +22,9 @@ _NTF_SELF, _NUD_PERMANENT = 0x2, 0x80
 _AF_BRIDGE = 7
 
 _BATCH_SIZE = 100
-"""Maximum number of changes in one send. Their acknowledgements must fit into the socket's receive buffer."""
+"""Maximum number of VXLAN forwarding entries changed in one netlink send. The kernel's acknowledgements must fit into the
+socket's receive buffer.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +54,7 @@ class VxlanNetlink(Netlink):
         self.add_link(name, "vxlan", data, IFLA_MTU=mtu, IFLA_NET_NS_FD=namespace)
 
     def entries(self, index: int) -> VxlanEntries:
-        """Return the current static entries of the VXLAN device with this index."""
+        """Return the static forwarding database (FDB) and neighbour entries of the VXLAN device with this interface index."""
         hosts: dict[bytes, str] = {}
         neighbours: dict[str, bytes] = {}
         for family in (_AF_BRIDGE, socket.AF_INET, socket.AF_INET6):
@@ -69,7 +71,9 @@ class VxlanNetlink(Netlink):
         return VxlanEntries(hosts, neighbours)
 
     def update_entries(self, index: int, before: VxlanEntries, after: VxlanEntries) -> int:
-        """Change the entries of a VXLAN device from `before` to `after`. Return the number of entries added or replaced."""
+        """Change the forwarding database (FDB) and neighbour entries of a VXLAN device from `before` to `after`. Return the
+        number of entries added or replaced.
+        """
         delete, replace = ("RTM_DELNEIGH", ACK, index), ("RTM_NEWNEIGH", CREATE_OR_REPLACE, index)
         removed = [_entry(*delete, host, mac, is_fdb=True) for mac, host in before.hosts.items() if mac not in after.hosts]
         removed += [_entry(*delete, ip, mac) for ip, mac in before.neighbours.items() if ip not in after.neighbours]
@@ -82,7 +86,9 @@ class VxlanNetlink(Netlink):
 
 
 def canonical_address(address: str) -> str:
-    """Return an IP address in the canonical form in which entries are read back from the kernel."""
+    """Return an IP address in canonical text form, so that it compares equal to the same address in a neighbour entry read from
+    the kernel.
+    """
     return _format_address(IPv6Address(address).packed if ":" in address else socket.inet_aton(address))
 
 

@@ -37,21 +37,27 @@ from stackd.net.overlay.plan import (
 from stackd.net.overlay.tunnel import DEFAULT_MTU, PORT, Tunnel, hardware_address, inner_mtu
 
 NAMESPACES = Path("/run/stackd/networks")
-"""Directory of the networks' namespaces. The data directory is unsuitable: it may be deleted while they exist, and survives
-reboots.
+"""Directory in which the overlay networks' namespaces are mounted. The daemon's data directory is unsuitable: it may be deleted
+while the namespaces exist, and it survives reboots.
 """
 
 _OWNER = "owner"
-"""Name of the file that holds the path of the owning data directory."""
+"""Name of the file that records which daemon created the overlay network namespaces next to it, as the path of that daemon's
+data directory.
+"""
 
 _BRIDGE = "bridge"
 
 _PROBE_VNI = (1 << 24) - 1
-"""VXLAN ID for probing kernel support. It is the last one that a network would be assigned."""
+"""VXLAN ID of the temporary device that tests whether the kernel supports VXLAN. It is the last ID that a real network would be
+assigned.
+"""
 
 
 class OverlayKernel:
-    """The kernel state of the overlay networks of the data directory `owner`. Not thread-safe."""
+    """Reads and changes the namespaces, bridges and VXLAN devices that make up one daemon's overlay networks. `owner` is that
+    daemon's data directory. Not thread-safe.
+    """
 
     def __init__(self, owner: Path) -> None:
         self._owner = owner
@@ -87,7 +93,9 @@ class OverlayKernel:
                 _remove_directory(self.directory)
 
     def observe(self, endpoints: Mapping[str, OverlayEndpoint]) -> ObservedState:
-        """Read all networks, and the interfaces of these endpoints, from the kernel."""
+        """Read from the kernel the current state of all overlay networks' bridges, and of the interfaces in the given tasks'
+        network namespaces (`endpoints`).
+        """
         names = os.listdir(self.directory) if self.directory.is_dir() else []
         return ObservedState(
             networks={NetworkId(name): self._bridge(NetworkId(name)) for name in sorted(names) if name != _OWNER},
@@ -99,13 +107,15 @@ class OverlayKernel:
         )
 
     def has(self, network: NetworkId) -> bool:
-        """Return True if the overlay network existed in the kernel when it was last used. Asking the kernel would take time
-        proportional to its tasks.
+        """Return True if the overlay network existed in the kernel when it was last used. The answer is cached, because asking
+        the kernel would take time proportional to the number of tasks on the network.
         """
         return network in self._sockets
 
     def apply(self, operation: Operation, endpoints: Mapping[str, OverlayEndpoint]) -> None:
-        """Apply one planned operation to the kernel. Raises OSError."""
+        """Make one change to the overlay networks in the kernel, such as creating a bridge or connecting a task. `endpoints`
+        are the tasks' network namespaces, by name. Raises OSError.
+        """
         match operation:
             case AddNetwork(network=network):
                 self._add(network)
@@ -131,7 +141,9 @@ class OverlayKernel:
         return inside.entries(inside.index(TUNNEL))
 
     def update_vxlan_entries(self, network: NetworkId, before: VxlanEntries, after: VxlanEntries) -> int:
-        """Change a network's VXLAN entries from `before` to `after`. Return the number added or replaced. Raises OSError."""
+        """Change the forwarding entries for remote tasks on a network's VXLAN device from `before` to `after`. Return the
+        number added or replaced. Raises OSError.
+        """
         inside = self._netlink(network)
         return inside.update_entries(inside.index(TUNNEL), before, after)
 
@@ -183,7 +195,9 @@ class OverlayKernel:
             _remove_directory(self.directory)
 
     def _connect(self, veth: Veth, endpoint: OverlayEndpoint) -> None:
-        """Create an endpoint's veth pair. Leftovers with the same names are rare, so they are removed only after a conflict."""
+        """Create the veth pair that connects a task to an overlay network's bridge. Leftover interfaces with the same names are
+        rare, so they are removed only after a conflict.
+        """
         try:
             self._add_veth(veth, endpoint)
         except FileExistsError:
@@ -235,9 +249,10 @@ def _supports_vxlan(namespace: int) -> bool:
 
 
 def remove_orphans() -> None:
-    """Remove the networks of deleted data directories, since no daemon is left to do so.
+    """Remove the overlay networks of stackd daemons whose data directory has been deleted, since those daemons can no longer do
+    so.
 
-    Errors are ignored: either another daemon is creating or removing them, or the next daemon retries.
+    Errors are ignored: either another daemon is creating or removing the networks, or the next daemon to start retries.
     """
     for directory in NAMESPACES.iterdir() if NAMESPACES.is_dir() else ():
         with suppress(OSError):

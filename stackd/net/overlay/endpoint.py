@@ -23,11 +23,15 @@ from stackd.net.overlay.load_balancer_netlink import encode_backend_update
 from stackd.net.overlay.plan import ConfigureInterface, InterfaceState, subnet_of
 
 GATEWAY_INTERFACE = "eth0"
-"""The task's interface for outbound traffic and published ports. The overlay doesn't manage it."""
+"""Name of a task's interface on the node-local bridge, which carries outbound traffic and published ports. The overlay network
+code doesn't manage it.
+"""
 
 
 class OverlayEndpoint:
-    """A handle on a task's network namespace, opened from the path `namespace`."""
+    """An open handle on a task's network namespace at the path `namespace`, for configuring the task's overlay interfaces and
+    load balancer rules.
+    """
 
     def __init__(self, namespace: str) -> None:
         self.descriptor = os.open(namespace, os.O_RDONLY)
@@ -45,7 +49,9 @@ class OverlayEndpoint:
         os.close(self.descriptor)
 
     def interfaces(self) -> dict[str, InterfaceState]:
-        """Return the namespace's overlay interfaces by name: all except loopback and the gateway interface."""
+        """Return the state of the task's overlay network interfaces by name: all of its interfaces except `lo` and `eth0`,
+        which carries outbound traffic.
+        """
         links = {link.index: link for link in self._netlink.links() if link.name not in ("lo", GATEWAY_INTERFACE)}
         addresses, subnets = self._netlink.addresses(), self._netlink.subnets()
         return {
@@ -80,8 +86,8 @@ class OverlayEndpoint:
                     self._netlink.add_subnet_route(index, ip_interface(address))
 
     def load_rules(self, wanted: VipBackends, gate: str = "") -> None:
-        """Load the nftables rules for these virtual IPs, and the filter that isolates the task from others on the node's
-        bridge. Raises NftFailed.
+        """Load into a task's network namespace the nftables rules that balance the `wanted` virtual IPs over their backends.
+        `gate` is an optional chain that blocks traffic from other tasks on the node-local bridge. Raises NftFailed.
         """
         before, previous_chain = self._backends, self._isolation_chain
         if wanted == (before or {}) and gate == previous_chain:
@@ -98,10 +104,10 @@ class OverlayEndpoint:
             self.delete_stale_flows(force=False)
 
     def delete_stale_flows(self, *, force: bool = True) -> None:
-        """Delete the UDP conntrack entries that point to removed backends.
+        """Delete the task's UDP conntrack entries that still lead to backends that were removed from a virtual IP.
 
-        Scanning the table takes milliseconds. So without `force`, it is deferred while the namespace has no UDP socket that
-        could use them.
+        Scanning the conntrack table takes milliseconds. So without `force`, it is deferred while the task has no UDP socket
+        that could use the entries.
         """
         if self._shrunk_vips:
             with suppress(OSError):  # without conntrack access, the entries expire after two minutes
@@ -115,16 +121,16 @@ class OverlayEndpoint:
         self._shrunk_vips = set()
 
     def clear(self) -> None:
-        """Delete our load balancer and DNS tables. Errors are ignored, because leftover rules are harmless without a
-        network.
+        """Delete stackd's nftables tables for load balancing and DNS from a container's network namespace. Errors are ignored,
+        because leftover rules are harmless once the container has left its networks.
         """
         for table in (load_balancer.TABLE, sockets.TABLE):
             with suppress(NftFailed):
                 self._run(f"add table {table}\ndelete table {table}\n")
 
     def repair(self) -> bool:
-        """Reload the virtual IPs and the isolation chain after an external change. Return True if they differed. Raises
-        NftFailed.
+        """Reload a task's nftables rules for load balancing and for isolation from other tasks if another program has changed
+        any rules in its namespace. Return True if they differed. Raises NftFailed.
         """
         if not self._watcher.has_changed():
             return False
@@ -156,8 +162,8 @@ class OverlayEndpoint:
             return ""  # the table was deleted or never loaded
 
     def _run(self, text: str) -> str:
-        """Run a ruleset in a temporary nftables context. A long-lived one would cache the table: megabytes with many
-        services.
+        """Run nft commands in the task's network namespace, using a temporary libnftables context. A long-lived context would
+        cache the table, which takes megabytes with many services.
         """
         nft = open_nft(self._path)
         if nft is None:

@@ -1,8 +1,9 @@
-"""The filter in the host's namespace that protects one data directory's encrypted networks and Docker containers.
+"""The nftables filter in the host's network namespace that keeps other hosts from injecting traffic into a daemon's encrypted
+networks or its Docker containers.
 
 A VXLAN socket listens on all interfaces, so packets with an encrypted network's ID are dropped unless WireGuard delivered them.
-A neighbour can route packets to a container's address, so only replies and connections to published ports are forwarded to it.
-Process tasks have the same rules in their bridge's table (`ports.rules`).
+A host on the same LAN can route packets to a container's address, so only replies and connections to published ports are
+forwarded to it. Tasks run without Docker have the same rules in their bridge's table (`ports.rules`).
 """
 
 from __future__ import annotations
@@ -25,7 +26,12 @@ _PREFIX = "inet stackd_filter_"
 
 
 class HostFilter:
-    """The filter of the networks whose namespaces are in `directory`. Not thread-safe. Errors are logged; `repair` retries."""
+    """Host firewall rules that drop unencrypted VXLAN packets for encrypted networks, and direct connections from other hosts
+    to containers.
+
+    `directory` holds this daemon's network namespaces, and gives the nftables table its name. Not thread-safe. Errors are
+    logged; `repair` retries.
+    """
 
     def __init__(self, directory: Path, wireguard_device: str) -> None:
         self._directory = directory
@@ -38,11 +44,15 @@ class HostFilter:
         self._last_error = ""
 
     def set_networks(self, desired: DesiredNetworks) -> None:
-        """Record the encrypted networks that span nodes."""
+        """Record the VXLAN IDs of the encrypted networks that span nodes, so that the next `load` of the firewall rules drops
+        unencrypted packets for them.
+        """
         self._vnis = frozenset(one.vni for one in desired.values() if one.encrypted and tunnel_of(one))
 
     def add_container(self, name: str, namespace: str, gateway: str) -> None:
-        """Record the addresses of a container on the Docker bridge that has the address `gateway`. Raises OSError."""
+        """Record a container's IP addresses, so that the next `load` of the firewall rules blocks direct connections to them
+        from other hosts. `gateway` is the address of the container's Docker bridge. Raises OSError.
+        """
         if gateway not in self._bridges:
             with Netlink() as host:
                 indexes = {index for index, address in host.addresses() if str(address.ip) == gateway}
@@ -57,7 +67,9 @@ class HostFilter:
         self._containers.pop(name, None)
 
     def load(self) -> None:
-        """Load the filter for what has been recorded. This costs nothing if it is unchanged."""
+        """Load the host's nftables rules that protect the recorded encrypted networks and containers. This costs nothing if
+        they are unchanged.
+        """
         addresses = [address for own in self._containers.values() for address in own]
         try:
             self._table.load(build_filter(self._device, self._vnis, addresses, self._bridges.values()))
@@ -65,7 +77,9 @@ class HostFilter:
             self._log_error(error)
 
     def repair(self) -> list[str]:
-        """Restore the filter after an external change, and return a description of each repair."""
+        """Restore the host's nftables rules that protect encrypted networks and containers if another program has changed them.
+        Return a description of each repair.
+        """
         self.load()
         try:
             return ["packet filter of encrypted networks and containers"] if self._table.repair() else []
@@ -74,8 +88,8 @@ class HostFilter:
             return []
 
     def remove_orphans(self) -> None:
-        """Delete the filters of other data directories that have no networks any more. After an error, the next daemon
-        retries.
+        """Delete the nftables filter tables of other stackd daemons on this host that no longer have any overlay networks.
+        After an error, the next daemon to start retries.
         """
         with suppress(NftFailed):
             for line in self._table.run("list tables").splitlines():
@@ -94,7 +108,9 @@ class HostFilter:
 
 
 def build_filter(device: str, vnis: Collection[int], containers: Collection[str], bridges: Collection[str]) -> Filter:
-    """Return the filter for the encrypted networks `vnis`, and for the addresses of `containers` on Docker's `bridges`."""
+    """Return the nftables rules that accept VXLAN packets with the IDs `vnis` only from the WireGuard `device`, and that block
+    direct connections from other hosts to the addresses of `containers` on Docker's `bridges`.
+    """
     if not containers:
         return Filter(_render_encrypted(device, vnis)) if vnis else NO_FILTER
     local = "".join(f'        iifname "{bridge}" accept\n' for bridge in sorted(set(bridges)))
@@ -120,9 +136,10 @@ def build_filter(device: str, vnis: Collection[int], containers: Collection[str]
 
 
 def _render_encrypted(device: str, vnis: Collection[int]) -> str:
-    """Return the chains for encrypted networks. The VXLAN ID is 12 bytes into the UDP datagram (RFC 7348, section 5).
+    """Return the nftables chains that drop VXLAN packets with the IDs `vnis` unless they arrive through the WireGuard `device`.
 
-    The last rule also drops a first fragment that is too short to have an ID.
+    The VXLAN ID is 12 bytes into the UDP datagram (RFC 7348, section 5). A first fragment that is too short to have an ID is
+    dropped too.
     """
     return f"""\
     chain unencrypted {{

@@ -22,9 +22,11 @@ Key = TypeVar("Key")
 
 @dataclass(frozen=True, slots=True)
 class IsolationFilter:
-    """Isolation settings of a task with `address` in the node-local `subnet`.
+    """The data for the firewall rules that keep other tasks from reaching a task over the node-local bridge, where it has
+    `address` in `subnet`.
 
-    `networks` are the networks that it belongs to, and `unaddressed` those among them on which it has no address.
+    `networks` are the networks that the task belongs to. `unaddressed` are those among them on which it has no address, so that
+    their traffic has to use the bridge.
     """
 
     address: str
@@ -32,7 +34,7 @@ class IsolationFilter:
     networks: frozenset[str] = frozenset()
     unaddressed: frozenset[str] = frozenset()
     gateway: str = ""
-    """The host's address in the subnet, if that is a Docker Engine network."""
+    """The host's address on the task's bridge if Docker Engine manages that bridge, otherwise ""."""
 
 
 def allowed_peers(filters: Mapping[Key, IsolationFilter]) -> dict[Key, tuple[str, ...]]:
@@ -57,7 +59,8 @@ def allowed_peers(filters: Mapping[Key, IsolationFilter]) -> dict[Key, tuple[str
 
 
 def render_chain(isolation: IsolationFilter, interface: str, addresses: Sequence[str]) -> str:
-    """Return the isolation chain for `interface`, the task's interface on the node-local bridge.
+    """Return the nftables chain that drops packets from other tasks on `interface`, a task's interface on the node-local
+    bridge. Packets from the host and from `addresses` are allowed.
 
     The chain is part of the load balancer's table, because a separate table would double the load time. IPv6 isn't filtered on
     a Docker Engine network: it is off unless the user enables it, and the host's address there is unknown.

@@ -24,7 +24,7 @@ TABLE = "inet stackd"
 
 @dataclass(frozen=True, slots=True)
 class LocalTaskStatus:
-    """The node's own knowledge of a local task.
+    """The health and network interfaces of a task on this node, as the node observes them, without waiting for the managers.
 
     `serves`: it is running and healthy. `networks`: those on which it has an interface. `address`: its address on the
     node-local bridge, or "". `hostname`: its host name, if managers don't know it.
@@ -40,7 +40,9 @@ ABSENT = LocalTaskStatus(serves=False, networks=frozenset())
 
 
 def with_local_status(network: DesiredNetwork, local: Mapping[TaskId, LocalTaskStatus]) -> DesiredNetwork:
-    """Return a network as its tasks should see it: the managers' state, adjusted by the status of the local tasks."""
+    """Return the managers' description of a network, corrected with this node's own knowledge of its tasks' health and
+    addresses. DNS and load balancing use the result.
+    """
     services = tuple(_service_with_status(network.id, service, local) for service in network.services)
     return msgspec.structs.replace(network, services=services)
 
@@ -53,10 +55,11 @@ def _service_with_status(
 
 
 def _member_with_status(network: NetworkId, member: NetworkMember, status: LocalTaskStatus) -> NetworkMember:
-    """Adjust a task's network entry by its health and interfaces as this node sees them. Tasks on other nodes are returned
-    unchanged.
+    """Correct the managers' record of a task on a network with the health and interfaces that this node observes. Tasks on
+    other nodes are returned unchanged.
 
-    A task without an interface on the network, like one started by an earlier version, is reached over the node-local bridge.
+    A task without an interface on the network, like one started by an earlier version of stackd, is reached over the node-local
+    bridge.
     """
     if member.host:
         return member
@@ -81,7 +84,9 @@ def vip_backends(network: DesiredNetwork) -> VipBackends:
 
 
 def render_table(vips: VipBackends, gateway_interface: str, gate: str = "") -> str:
-    """Return the ruleset that replaces the whole table, including the task's isolation chain if it has one."""
+    """Return the nft commands that replace a task's whole load balancer table with rules for the virtual IPs `vips`. `gate` is
+    an optional chain that blocks traffic from other tasks on the node-local bridge.
+    """
     return f"""\
 add table {TABLE}
 delete table {TABLE}
@@ -100,10 +105,10 @@ def render_isolation_update(isolation_chain: str) -> str:
 
 
 def _render_vips(vips: VipBackends, gateway_interface: str) -> str:
-    """Return the chains and maps for the virtual IPs.
+    """Return the nftables chains and maps that DNAT each virtual IP to its backend tasks.
 
-    A backend without an interface on the network is reached through `gateway_interface`, with masquerading so that replies
-    return.
+    A backend without an interface on the overlay network is reached through `gateway_interface`, on the node-local bridge, with
+    masquerading so that replies return.
     """
     chains = "".join(_chain_with_rules(address, vips[address]) for address in vips)
     return f"""\
@@ -123,7 +128,8 @@ def _render_vips(vips: VipBackends, gateway_interface: str) -> str:
 
 
 def render_update(before: VipBackends, after: VipBackends) -> str:
-    """Return the ruleset that changes the virtual IPs from `before` to `after`, or "" if they are equal.
+    """Return the nft commands that change a task's load balancer rules from the virtual IPs and backends in `before` to those
+    in `after`, or "" if they are equal.
 
     Neither may be empty, because a table without virtual IPs has no maps to add to.
     """
@@ -151,10 +157,10 @@ def _chain_with_rules(address: str, backends: Sequence[str]) -> str:
 
 
 def _rules(address: str, backends: Sequence[str]) -> Sequence[str]:
-    """Return the rules of one virtual IP's chain.
+    """Return the nftables rules that DNAT a virtual IP to one of its backends, or reject connections if it has none.
 
-    Backends are picked at random: with round robin, every client would start with the same one. The last rule catches packets
-    that are in the chain while it is replaced, as in `ports.rules.render_port`.
+    Backends are picked at random: with round robin, every client would start with the same one. The last rule is a fallback to
+    the first backend, for packets that pass through the chain while it is being replaced.
     """
     if not backends:
         return "meta l4proto tcp reject with tcp reset", "reject"

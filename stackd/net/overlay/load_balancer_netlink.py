@@ -16,8 +16,8 @@ from stackd.net.kernel.codec import NESTED, raw_attribute, raw_message
 from stackd.net.overlay.load_balancer import TABLE, VipBackends, chain_of
 
 MAX_BACKENDS = 1000
-"""Maximum number of backends per virtual IP, because a netlink attribute is limited to 64 KB. Larger services use the text
-form.
+"""Maximum number of backends of a virtual IP that can be updated with raw netlink messages, because a netlink attribute is
+limited to 64 KB. Larger services are updated with nft commands.
 """
 
 _SUBSYSTEM = 10
@@ -27,11 +27,13 @@ _REQUEST, _ACKNOWLEDGED, _CREATE, _APPEND = 0x1, 0x4, 0x400, 0x800
 _BATCH_HEAD, _INET_HEAD = struct.pack("!BBH", 0, 0, _SUBSYSTEM), struct.pack("!BBH", 1, 0, 0)
 
 _MAP = "__map%d"
-"""Name template for an anonymous map. The kernel replaces `%d` with a number."""
+"""Name template for an anonymous nftables map. The kernel replaces `%d` with a number."""
 _ANONYMOUS_CONSTANT_MAP = 0x1 | 0x2 | 0x8
 _INTEGER, _V4, _V6 = 4, 7, 8
 _BYTE_ORDER = struct.pack("=BBIBBI", 0, 4, 1, 1, 4, 2)
-"""Data types of the map's keys and values, and their byte order. The kernel only stores them, for `nft list`."""
+"""User data of an nftables map that describes the byte order of its keys and values. The kernel only stores it, for `nft
+list`.
+"""
 
 _REGISTER, _RANDOM, _DESTINATION = 1, 1, 1
 
@@ -43,9 +45,10 @@ class _Message(NamedTuple):
 
 
 def encode_backend_update(before: VipBackends, after: VipBackends) -> bytes:
-    """Return the netlink batch that changes `before` to `after`, or b"" if the fast path doesn't apply.
+    """Return the nftables netlink messages that change the backends of virtual IPs from `before` to `after`, or b"" if the
+    change needs the slower nft commands.
 
-    It applies if only backends have changed, and each changed virtual IP still has at least one.
+    Netlink is used only if the set of virtual IPs is unchanged, and each changed one has between 1 and MAX_BACKENDS backends.
     """
     if before.keys() != after.keys():
         return b""
@@ -55,7 +58,8 @@ def encode_backend_update(before: VipBackends, after: VipBackends) -> bytes:
 
 @lru_cache(16)
 def _batch(changed: tuple[tuple[str, tuple[str, ...]], ...]) -> bytes:
-    """Encode a batch, which is cached because every namespace with these virtual IPs gets the same one.
+    """Encode the nftables transaction that sets the backends of the `changed` virtual IPs. It is cached, because every task
+    that uses these virtual IPs gets the same one.
 
     Only the last message requests an acknowledgement, which arrives after any errors.
     """
@@ -71,7 +75,9 @@ def _batch(changed: tuple[tuple[str, tuple[str, ...]], ...]) -> bytes:
 
 
 def _chain_messages(number: int, address: str, tasks: Sequence[str]) -> Iterator[_Message]:
-    """Yield the messages that replace the rules in a virtual IP's chain. `number` identifies its map within the batch."""
+    """Yield the netlink messages that rewrite a virtual IP's nftables chain to DNAT to the addresses in `tasks`. `number`
+    identifies the chain's map of backends within the transaction.
+    """
     table, chain = _text(1, TABLE.split()[1]), _text(2, chain_of(address))
     family = 10 if ":" in address else 2
     nat = _expression("nat", _number(1, _DESTINATION), _number(2, family), _number(3, _REGISTER))
@@ -86,7 +92,9 @@ def _chain_messages(number: int, address: str, tasks: Sequence[str]) -> Iterator
 
 
 def _map(number: int, table: bytes, targets: Sequence[bytes]) -> Iterator[_Message]:
-    """Yield the messages that create an anonymous map from 0, 1, 2, ... to the targets."""
+    """Yield the netlink messages that create an anonymous nftables map from 0, 1, 2, ... to the backend addresses `targets`,
+    from which a rule picks at random.
+    """
     length = len(targets[0])
     settings = (
         _number(3, _ANONYMOUS_CONSTANT_MAP),

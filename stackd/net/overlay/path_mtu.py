@@ -23,7 +23,7 @@ SIZES = (8900, 4000, 1500, 1492, 1480, 1472, 1460, 1450, 1440, 1420, 1400, 1380,
 """Common path MTUs to probe. The kernel's own value is probed as well."""
 
 FIRST_WAIT_SECONDS = 0.05
-"""Time to wait for a reply to the largest probe before sending smaller ones."""
+"""Time to wait for a reply to the largest ping of a path MTU measurement before trying smaller ones."""
 
 WAIT_SECONDS = 0.2
 
@@ -100,7 +100,9 @@ def kernel_path_mtu(host: str) -> int:
 
 
 def probe_path_mtus(sizes: Mapping[str, int]) -> dict[str, int]:
-    """Return the largest packet size that each host replies to, up to the given maximum. A silent host gets the maximum."""
+    """Measure the path MTU to each host by pinging it with several packet sizes, up to its value in `sizes`. A host that never
+    replies keeps that value.
+    """
     with ExitStack() as stack:
         echoes = {host: _EchoProbe(host, size) for host, size in sizes.items()}
         for echo in echoes.values():
@@ -144,7 +146,9 @@ class _EchoProbe:
         return self.answered == self.max_size or self.socket is None
 
     def send(self, sizes: Collection[int]) -> None:
-        """Send one echo request per size. The sequence number carries the size, so that replies identify it."""
+        """Send one ICMP echo request of each packet size, to measure the path MTU. The sequence number carries the size, so
+        that a reply shows which size got through.
+        """
         for size in sizes:
             payload_bytes = size - self._version.header_bytes - 8
             head = struct.pack("!BBHHH", self._version.request, 0, 0, self._id, size)

@@ -20,7 +20,9 @@ log = logging.getLogger(__name__)
 
 
 class VxlanPeers:
-    """The VXLAN devices of one node's overlay networks, and their entries for remote tasks."""
+    """Manages the VXLAN devices of one node's overlay networks, and the forwarding entries that tell them which host each
+    remote task is on.
+    """
 
     def __init__(self, kernel: OverlayKernel) -> None:
         self._kernel = kernel
@@ -45,12 +47,16 @@ class VxlanPeers:
         return before != (self._kernel.outer_mtu, self._kernel.version)
 
     def wanted(self, used: Collection[NetworkId]) -> Mapping[NetworkId, Tunnel]:
-        """Return the VXLAN tunnels that are needed when the networks in `used` have local tasks."""
+        """Return the VXLAN parameters of each overlay network that needs a tunnel: it has tasks both on this node (it is in
+        `used`) and on other nodes.
+        """
         found = ((id, tunnel_of(network)) for id, network in self._desired.items() if id in used)
         return {id: tunnel for id, tunnel in found if tunnel is not None}
 
     def sync(self, used: Collection[NetworkId]) -> None:
-        """Update the VXLAN entries, assuming that they haven't changed since the last update."""
+        """Update the VXLAN forwarding entries for tasks on other nodes, on the networks in `used`. The kernel is assumed to
+        still hold the entries that were last written, so external changes aren't detected.
+        """
         wanted = self.wanted(used)
         for id in self._applied.keys() - wanted.keys():
             del self._applied[id]
@@ -67,8 +73,8 @@ class VxlanPeers:
                 self._log_error(id, error)
 
     def reset(self, id: NetworkId) -> bool:
-        """Delete a missing or broken VXLAN device, so that the next `sync` recreates it. Return True if it had been set up
-        before.
+        """Delete whatever is left of a network's broken VXLAN device, so that the next `sync` recreates it. Return True if this
+        daemon had set the device up before.
         """
         self._kernel.apply(RemovePort(id, TUNNEL), {})
         return self._applied.pop(id, None) is not None
@@ -89,7 +95,9 @@ class VxlanPeers:
         return repairs
 
     def faults(self, used: Collection[NetworkId]) -> list[str]:
-        """Describe the VXLAN entries that are missing from the kernel, without changing anything."""
+        """Describe the VXLAN forwarding entries for tasks on other nodes that are missing from the kernel, on the networks in
+        `used`. Nothing is changed.
+        """
         found = []
         for id, tunnel in self.wanted(used).items():
             try:
@@ -105,7 +113,9 @@ class VxlanPeers:
         return found
 
     def _open(self, id: NetworkId, tunnel: Tunnel) -> VxlanEntries:
-        """Return the entries of a VXLAN device left by a previous daemon, or create the device and return no entries."""
+        """Return the forwarding entries of a network's existing VXLAN device, such as one left by a previous daemon. If there
+        is no device, create it and return no entries.
+        """
         try:
             return self._kernel.vxlan_entries(id)
         except OSError:

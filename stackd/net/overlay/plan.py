@@ -26,10 +26,10 @@ NO_TUNNELS: Tunnels = MappingProxyType({})
 
 @dataclass(frozen=True, slots=True)
 class Veth:
-    """The veth pair that connects an endpoint to a network.
+    """The veth pair that connects a task to an overlay network.
 
-    `interface` is the end in the endpoint's namespace, with `addresses` such as "10.0.16.5/20". The other end is a bridge port
-    named after the endpoint.
+    `interface` is the end in the task's network namespace, with `addresses` such as "10.0.16.5/20". `endpoint` identifies the
+    task, and is the name of the other end, a port of the network's bridge.
     """
 
     endpoint: str
@@ -39,7 +39,8 @@ class Veth:
 
 
 def veths_of(name: str, attachments: Sequence[Attachment], first: int = 1) -> tuple[Veth, ...]:
-    """Return a task's veths, one per attachment, named eth<first>, eth<first + 1> and so on. Lower numbers aren't ours.
+    """Return the veth pairs that a task needs, one per network attachment. Its interfaces are named eth<first>, eth<first + 1>
+    and so on; lower numbers belong to other networks, such as the node-local bridge.
 
     With `first=0` they are named after their networks instead, so that each can be added and removed independently.
     """
@@ -56,8 +57,8 @@ def veths_of(name: str, attachments: Sequence[Attachment], first: int = 1) -> tu
 
 @dataclass(frozen=True, slots=True)
 class BridgeState:
-    """The observed state of a network's namespace. `is_up`: the bridge exists and is up. `ports`: whether each port is attached
-    and up.
+    """The observed state of an overlay network's Linux bridge. `is_up`: the bridge exists and is up. `ports`: for each other
+    interface in the bridge's namespace, whether it is attached to the bridge and up.
     """
 
     is_up: bool = False
@@ -66,7 +67,9 @@ class BridgeState:
 
 @dataclass(frozen=True, slots=True)
 class InterfaceState:
-    """The observed state of an endpoint's interface: its addresses and the subnets that are routed through it."""
+    """The observed state of a task's interface on an overlay network: its addresses and the subnets that are routed through
+    it.
+    """
 
     is_up: bool = False
     addresses: frozenset[str] = frozenset()
@@ -75,7 +78,9 @@ class InterfaceState:
 
 @dataclass(frozen=True, slots=True)
 class ObservedState:
-    """The observed kernel state: the networks, and the interfaces by endpoint and name."""
+    """The overlay networks as read from the kernel: the bridge of each network, and the tasks' interfaces, keyed by task and
+    interface name.
+    """
 
     networks: Mapping[NetworkId, BridgeState]
     interfaces: Mapping[tuple[str, str], InterfaceState]
@@ -101,7 +106,7 @@ class RemovePort:
 
 @dataclass(frozen=True, slots=True)
 class JoinBridge:
-    """Add a port to the network's bridge and bring it up."""
+    """Operation that attaches the interface `port` to an overlay network's bridge and brings it up."""
 
     network: NetworkId
     port: str
@@ -117,14 +122,16 @@ class AddTunnel:
 
 @dataclass(frozen=True, slots=True)
 class AddVeth:
-    """Create the veth pair between the bridge and an endpoint, without addresses, replacing any remains of an old pair."""
+    """Operation that creates the veth pair between an overlay network's bridge and a task, without addresses, replacing any
+    remains of an old pair.
+    """
 
     veth: Veth
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigureInterface:
-    """Bring an endpoint's interface up, and add these addresses and the routes to these subnets."""
+    """Operation that brings a task's overlay interface up, and adds these addresses and the routes to these subnets."""
 
     veth: Veth
     addresses: tuple[str, ...]
@@ -135,14 +142,18 @@ Operation = AddNetwork | RemoveNetwork | RemovePort | JoinBridge | AddTunnel | A
 
 
 def plan(veths: Sequence[Veth], observed: ObservedState, tunnels: Tunnels = NO_TUNNELS) -> list[Operation]:
-    """Return the operations that leave the kernel with exactly these veths, their networks and those networks' `tunnels`."""
+    """Return the operations that turn the `observed` overlay networks in the kernel into the desired ones: exactly these tasks'
+    veth pairs, the bridges that they connect to, and those bridges' VXLAN `tunnels`.
+    """
     used = {veth.network for veth in veths}
     wanted = {network: tunnel for network, tunnel in tunnels.items() if network in used}
     return [*additions(veths, observed), *_tunnels(wanted, observed), *_removals(veths, observed, wanted)]
 
 
 def additions(veths: Sequence[Veth], observed: ObservedState) -> Iterator[Operation]:
-    """Yield the operations that create the missing parts of these veths, without removing anything."""
+    """Yield the operations that create whatever the kernel lacks to connect tasks through these veth pairs: bridges,
+    interfaces, addresses and routes. Nothing is removed.
+    """
     yield from _networks(veths, observed)
     for veth in veths:
         yield from _connection(veth, observed)
@@ -155,7 +166,9 @@ def _networks(veths: Sequence[Veth], observed: ObservedState) -> Iterator[Operat
 
 
 def _connection(veth: Veth, observed: ObservedState) -> Iterator[Operation]:
-    """Yield the operations that complete one veth, assuming that its network exists."""
+    """Yield the operations that create whatever is missing from one task's veth connection to an overlay network, assuming that
+    the network's bridge exists.
+    """
     bridge = observed.networks.get(veth.network, BridgeState())
     interface = observed.interfaces.get((veth.endpoint, veth.interface))
     if interface is None or veth.endpoint not in bridge.ports:
@@ -191,7 +204,9 @@ def network_of(operation: Operation) -> NetworkId:
 
 
 def describe_drift(operation: Operation, names: Mapping[str, str] = MappingProxyType({})) -> str:
-    """Describe the drift that an operation would repair. `names` maps endpoint names to the names shown to users."""
+    """Describe for users the fault in an overlay network that `operation` would repair, such as a missing bridge. `names` maps
+    internal interface names to the tasks' display names.
+    """
     match operation:
         case AddNetwork(network=network):
             return f"the bridge of network {network} is missing or down"

@@ -47,24 +47,24 @@ from stackd.util.reconciler import ReconcilerThread
 log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_SECONDS = 2.0
-"""Interval between drift checks of the overlay networks."""
+"""Interval at which the overlay networks in the kernel are compared with their desired state and repaired."""
 
 CHECK_PAUSE_RATIO = 50
-"""Minimum ratio of the pause after a drift check to the check's CPU time, which limits checks to 2 % of a core. Time spent
-waiting, mostly for a core on a busy host, doesn't count.
+"""Minimum ratio of the pause after a check of the overlay networks to the CPU time that the check used, which limits checks to
+2 % of a core. Time spent waiting, mostly for a core on a busy host, doesn't count.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class OverlayMember:
-    """A local task, as the overlay reconciler sees it.
+    """The network settings of a task on this node, as needed to connect it to overlay networks.
 
-    - `name`: the name of its bridge ports.
-    - `veths`: its interfaces. A task started by an earlier version has none.
+    - `name`: the name of its veths on the networks' bridges.
+    - `veths`: its interfaces. A task started by an earlier version of stackd has none.
     - `address`: its address on the node-local bridge.
     - `is_alive`: returns True while its network namespace exists.
-    - `isolation`: its filter for the node-local bridge, or None if it needs none.
-    - `hostname`: "" if managers know it.
+    - `isolation`: its firewall settings against other tasks on the node-local bridge, or None if it needs none.
+    - `hostname`: its host name, or "" if managers know it.
     - `uses_vips`: it connects to the virtual IPs of services.
     """
 
@@ -80,7 +80,9 @@ class OverlayMember:
 
 
 class OverlayReconciler:
-    """Keeps the overlay networks of the data directory `owner` in their desired state. Thread-safe."""
+    """Keeps one daemon's overlay networks in the kernel in their desired state. `owner` is the daemon's data directory.
+    Thread-safe.
+    """
 
     def __init__(
         self,
@@ -88,13 +90,13 @@ class OverlayReconciler:
         on_change: Callable[[DesiredNetworks], None] = lambda _known: None,
         repair_others: Callable[[], Iterable[str]] = tuple,
     ) -> None:
-        """Create the reconciler.
+        """Create the reconciler for the overlay networks of the daemon with the data directory `owner`.
 
-        `on_change` receives the networks, as tasks see them, after each change. `repair_others` is called with each drift
-        check, and returns descriptions of its own repairs.
+        `on_change` receives the networks with their services and tasks after each change. `repair_others` is called with each
+        periodic check of the kernel, to repair other network settings, and returns descriptions of its repairs.
         """
         self.repairs = 0
-        """Number of repairs of external changes so far."""
+        """Number of times that a change made by another program to this node's networks has been undone."""
         self._kernel = OverlayKernel(owner)
         self._vxlan = VxlanPeers(self._kernel)
         self._encryption = WireGuard(owner)
@@ -115,7 +117,9 @@ class OverlayReconciler:
 
     @property
     def key_features(self) -> tuple[str, ...]:
-        """Return the feature flags that announce this host's WireGuard keys to managers, or none if it can't encrypt."""
+        """Return the strings that this node adds to its reported feature list to tell managers its WireGuard public keys. There
+        are none if it can't encrypt.
+        """
         return self._encryption.features
 
     @property
@@ -124,8 +128,8 @@ class OverlayReconciler:
         return self._kernel.has_tunnels
 
     def open(self, members: Iterable[tuple[OverlayMember, str]]) -> None:
-        """Adopt the running tasks (each with its namespace path), load the saved desired state, remove leftovers and start the
-        thread.
+        """Start managing the overlay networks: take over the running tasks (each with its namespace path), load the desired
+        state from disk, remove leftovers of earlier daemons and start the background thread.
 
         Raises OSError or NftFailed if this host doesn't support overlay networks.
         """
@@ -173,11 +177,14 @@ class OverlayReconciler:
             return any(one.balanced if one.host else one.task_id in serving for one in others)
 
     def barrier(self) -> Future[None]:
-        """Return a future that completes when all updates so far have been applied to the kernel, or have failed."""
+        """Return a future that completes when all overlay network updates received from managers so far have been applied to
+        the kernel, or have failed.
+        """
         return self._thread.barrier()
 
     def attach(self, member: OverlayMember, namespace: str) -> None:
-        """Give a task its overlay interfaces and the rules for its virtual IPs. Raises TaskFault.
+        """Connect a task to its overlay networks, and load the rules with which it reaches the virtual IPs of services. Raises
+        TaskFault.
 
         A task that is already attached may change networks; the interfaces that it keeps aren't touched.
         """
@@ -204,8 +211,8 @@ class OverlayReconciler:
                 raise TaskFault("net.attach", f"cannot attach the task to its networks: {reason}", retry=Retry.LATER) from error
 
     def set_networks(self, member: OverlayMember, namespace: str) -> None:
-        """Attach a network namespace to exactly the overlay networks of the member's veth pairs, leaving unchanged ones
-        untouched. Raises OSError.
+        """Connect a network namespace to exactly the overlay networks listed in `member.veths`, without touching the
+        connections that stay the same. Raises OSError.
         """
         with self._lock:
             self._merge_updates()
@@ -219,7 +226,8 @@ class OverlayReconciler:
             self._vxlan.sync(self._used())
 
     def set_serving(self, task_id: TaskId, *, serves: bool) -> None:
-        """Add a task to, or remove it from, load balancing. The change is in effect when this returns.
+        """Add a local task to, or remove it from, the backends of its service's virtual IPs on this node. The change is in
+        effect when this returns.
 
         Every change updates every task's rules, so the caller that gets the lock applies the changes of all waiting callers at
         once.
@@ -233,7 +241,7 @@ class OverlayReconciler:
                 self._update_load_balancers()
 
     def _record_serving(self, task_id: TaskId, serves: bool) -> bool:
-        """Record whether a task is serving. Return True if the load balancer rules need an update."""
+        """Record whether a local task should receive new connections. Return True if the load balancer rules need an update."""
         member = self._members.get(task_id)
         if member is None:
             return False
@@ -255,8 +263,8 @@ class OverlayReconciler:
         } & own
 
     def detach(self, task_id: TaskId) -> None:
-        """Forget a stopped task, whose interfaces are already gone. Release its namespace and remove the networks that are now
-        unused.
+        """Clean up the overlay networks after a task has stopped and its interfaces are gone: close the handle on its network
+        namespace, and remove the networks that no local task uses any more.
         """
         with self._lock:
             member = self._members.pop(task_id, None)
@@ -285,12 +293,16 @@ class OverlayReconciler:
             self.detach(task_id)
 
     def differences(self) -> list[Operation]:
-        """Return the operations that would bring the kernel to the desired state. The list is usually empty."""
+        """Compare the overlay bridges, interfaces and VXLAN devices in the kernel with the desired ones, and return the
+        operations that would make them match. The list is usually empty.
+        """
         with self._lock:
             return plan(self._veths(), self._kernel.observe(self._endpoints), self._vxlan.wanted(self._used()))
 
     def observations(self) -> tuple[NetworkObservation, ...]:
-        """Return the observed state of each network that has local tasks."""
+        """Return a report on each overlay network that has tasks on this node: the backends of its virtual IPs, and any faults
+        found in the kernel.
+        """
         with self._lock:
             self._update_load_balancers()
             used, names = self._used(), {member.name: str(member.id) for member in self._members.values()}
@@ -328,7 +340,9 @@ class OverlayReconciler:
             log.info("cannot find the task's network namespace: task=%s", member.id)
 
     def _connect(self, member: OverlayMember) -> None:
-        """Create a new task's interfaces. The kernel's state is read only if a network has changed since it was last used."""
+        """Create a new task's overlay interfaces, assuming that the networks' bridges are as they were last seen. Only if that
+        fails, read the kernel's state and try again.
+        """
         present = {veth.network: BridgeState(is_up=self._kernel.has(veth.network)) for veth in member.veths}
         try:
             self._add(member, ObservedState(present, {}))
@@ -347,7 +361,9 @@ class OverlayReconciler:
     # Reconciler thread
 
     def _reconcile(self, is_requested: bool) -> None:
-        """Apply pending updates, and run the drift check when it is due, however often updates arrive."""
+        """Apply pending network updates from managers. When the periodic check of the kernel for external changes is due, run
+        it too, so that frequent updates can't postpone it.
+        """
         began, cpu_began = time.monotonic(), time.thread_time()
         is_check_due = began >= self._next_check_at
         try:
@@ -367,12 +383,16 @@ class OverlayReconciler:
                 )
 
     def _idle(self) -> float:
-        """Save the desired state to disk, and return the seconds until the next drift check or WireGuard handshake retry."""
+        """Save the desired overlay networks to disk, and return the seconds until the next check of the kernel or WireGuard
+        handshake retry.
+        """
         self._file.save(self._desired)
         return max(0.0, min(self._next_check_at, self._encryption.retry_at) - time.monotonic())
 
     def _check_drift(self, *, count_repairs: bool = True) -> None:
-        """Compare the whole desired state with the kernel, and repair any drift."""
+        """Compare the overlay networks in the kernel (interfaces, tunnels and nftables rules) with their desired state, and
+        repair any difference.
+        """
         for member in [one for one in self._members.values() if not one.is_alive()]:
             self.detach(member.id)
         for operation in self.differences():
@@ -398,7 +418,9 @@ class OverlayReconciler:
         self._update_load_balancers()
 
     def _repair_rules(self, name: str) -> bool:
-        """Restore an endpoint's load balancer rules after an external change. Return True if they were repaired."""
+        """Restore a task's nftables load balancer rules if another program has changed them. Return True if they were
+        repaired.
+        """
         try:
             if name not in self._endpoints or not self._endpoints[name].repair():
                 return False
@@ -413,7 +435,9 @@ class OverlayReconciler:
         log.warning("repaired an external change to the network: what=%s", what)
 
     def _try_apply(self, operation: Operation) -> bool:
-        """Apply an operation and return True on success. The next drift check retries a failed one."""
+        """Make one change to the overlay networks in the kernel and return True on success. A failure is logged, and the next
+        periodic check retries.
+        """
         try:
             self._kernel.apply(operation, self._endpoints)
         except OSError as error:
@@ -462,9 +486,10 @@ class OverlayReconciler:
             log.warning("failed to retry WireGuard handshakes after a key rotation: error=%s", error)
 
     def _update_load_balancers(self, members: Iterable[OverlayMember] | None = None) -> None:
-        """Update the load balancer rules of `members`, by default of all tasks.
+        """Update the nftables rules that balance virtual IPs in the network namespaces of the tasks `members`, by default of
+        all local tasks.
 
-        For explicit `members`, errors raise OSError or NftFailed. Otherwise they are logged, and the next pass retries.
+        For explicit `members`, errors raise OSError or NftFailed. Otherwise they are logged, and the next update retries.
         """
         own = {
             id: LocalTaskStatus(one.serves, frozenset(veth.network for veth in one.veths), one.address, one.hostname)

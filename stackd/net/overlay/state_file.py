@@ -19,7 +19,9 @@ _decode = decoder(NodeNetworks).decode
 
 
 class NetworkStateFile:
-    """The saved network state of the data directory `owner`."""
+    """The file in the daemon's data directory `owner` that stores the networks last received from managers, for use after a
+    restart.
+    """
 
     def __init__(self, owner: Path) -> None:
         self._path = owner / _FILE
@@ -27,7 +29,9 @@ class NetworkStateFile:
         self._has_failed = False
 
     def read(self) -> DesiredNetworks:
-        """Return the saved networks, or an empty mapping if the file can't be read."""
+        """Return the desired state of this node's networks as last saved to disk, or an empty mapping if the file can't be
+        read.
+        """
         try:
             message: NodeNetworks = _decode(self._path.read_bytes())
         except (OSError, msgspec.DecodeError):
@@ -36,7 +40,9 @@ class NetworkStateFile:
         return self._saved
 
     def save(self, networks: DesiredNetworks) -> None:
-        """Save the networks if they have changed. After an error such as a full disk, the next call retries."""
+        """Write the desired state of this node's networks to disk if it has changed. After an error such as a full disk, the
+        next call retries.
+        """
         if networks is self._saved:
             return
         try:

@@ -40,7 +40,9 @@ def tunnel_of(network: DesiredNetwork) -> Tunnel | None:
 
 
 def vxlan_entries_of(network: DesiredNetwork, version: int) -> VxlanEntries:
-    """Return the forwarding entries for remote tasks whose hosts use this IP version. One VXLAN device can't use both."""
+    """Return the VXLAN forwarding and neighbour entries for a network's tasks on other nodes. Only nodes whose address has this
+    IP version are included, because one VXLAN device can't use both.
+    """
     hosts: dict[bytes, str] = {}
     neighbours: dict[str, bytes] = {}
     for member in _remote_members(network):

@@ -52,7 +52,9 @@ _TUNNEL_DEVICE = Path("/dev/net/tun")
 _DEVICE_TIMEOUT_SECONDS = 3.0
 
 _UNUSED = "unused"
-"""Marker that is stored instead of a key rotation number while a new WireGuard key hasn't been published yet."""
+"""Marker stored instead of the rotation number of a host's first WireGuard key until managers have published that key. An
+unpublished key needs no rotation.
+"""
 
 _DISCARD = 9
 """UDP port of the discard protocol (RFC 863)."""
@@ -67,14 +69,16 @@ again.
 
 
 def tunnel_address(host: str) -> str:
-    """Return a host's IPv6 address inside the WireGuard tunnel."""
+    """Return a host's IPv6 address inside the WireGuard tunnel, derived from its normal IP address `host`."""
     address = ip_address(host)
     number = int(address) if address.version == 4 else int.from_bytes(hashlib.sha256(address.packed).digest()[:8])
     return str(IPv6Address(_PREFIX | number))
 
 
 class WireGuard:
-    """The WireGuard device and keys of the data directory `owner`. Not thread-safe."""
+    """Manages the WireGuard device and keys with which a daemon encrypts overlay traffic between hosts. The keys are stored in
+    its data directory `owner`. Not thread-safe.
+    """
 
     def __init__(self, owner: Path) -> None:
         self.device = f"sdwg{hashlib.sha256(os.fsencode(owner)).hexdigest()[:8]}"
@@ -87,7 +91,7 @@ class WireGuard:
         self._next = ""
         """This host's next WireGuard public key, during a key rotation."""
         self.retry_at = math.inf
-        """The `time.monotonic` time at which `retry_handshakes` is due."""
+        """The `time.monotonic` time at which WireGuard handshakes that haven't completed since a key rotation are retried."""
         self._others: Sequence[WireGuardPeer] = ()
         self._retries_left = 0
 
@@ -114,7 +118,9 @@ class WireGuard:
 
     @property
     def features(self) -> tuple[str, ...]:
-        """Return the feature flags that report this host's keys and rotation state to managers."""
+        """Return the strings that this node adds to its reported feature list to tell managers its WireGuard public keys and
+        its progress in a key rotation.
+        """
         if not self.key:
             return ()
         next_key = (f"{network_keys.NEXT}{self._next}",) if self._next else ()
@@ -124,9 +130,10 @@ class WireGuard:
         return (f"{network_keys.KEY}{self.key}", *next_key, *((ready,) if ready else ()), *done)
 
     def sync(self, peers: Sequence[WireGuardPeer], key_round: int = 0) -> None:
-        """Configure the device for `peers`, which include this host, or delete it if there are no other peers.
+        """Configure the WireGuard device for `peers`, which include this host, or delete the device if there are no other
+        peers. Also advance this host's key rotation.
 
-        `key_round` is the number of key rotations requested so far. Raises OSError.
+        `key_round` is the number of key rotations that users have requested so far. Raises OSError.
         """
         local = next((peer for peer in peers if peer.key in (self.key, self._next)), None)
         others = [peer for peer in peers if peer is not local]
@@ -151,7 +158,8 @@ class WireGuard:
             self._trigger_handshakes(others)
 
     def retry_handshakes(self) -> None:
-        """Restart the handshake with each peer that hasn't completed one since our key rotation. Raises OSError.
+        """Restart the WireGuard handshake with each peer that hasn't completed one since this host rotated its key. Raises
+        OSError.
 
         All hosts learn of new keys at the same moment, so two often start a handshake simultaneously. Both then fail, and
         WireGuard waits five seconds before the next unless the peer is removed and added again.
@@ -171,8 +179,8 @@ class WireGuard:
             self._trigger_handshakes(silent)
 
     def _trigger_handshakes(self, peers: Sequence[WireGuardPeer]) -> None:
-        """Send each peer an empty packet to trigger a handshake now. Otherwise a host that only responds waits until the old
-        key expires.
+        """Send each peer an empty packet, to trigger a WireGuard handshake right after a key rotation. Otherwise a host that
+        only answers requests would wait until the old session key expires.
         """
         with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sender:
             for peer in peers:
@@ -203,7 +211,9 @@ class WireGuard:
             self._next = _public_key(self._next_file)
 
     def _round(self) -> int:
-        """Return the number of the key rotation for which the current WireGuard key was generated."""
+        """Return how many cluster-wide key rotations had been requested when this host's current WireGuard key came into use,
+        or 0 if that is unknown.
+        """
         try:
             text = self._round_file.read_text()
         except FileNotFoundError:
@@ -235,7 +245,9 @@ def _public_key(path: Path) -> str:
 
 
 def _peer_section(peer: WireGuardPeer) -> str:
-    """Return the `wg` configuration for a peer. Its next key may already complete handshakes, but carries no traffic."""
+    """Return the `[Peer]` configuration of `wg` for another host. During a key rotation, that host's next key is added as a
+    second peer, which may complete handshakes but carries no traffic.
+    """
     host = f"[{peer.host}]" if ":" in peer.host else peer.host
     text = f"[Peer]\nPublicKey = {peer.key}\nEndpoint = {host}:{PORT}\nAllowedIPs = {tunnel_address(peer.host)}/128\n"
     return text + (f"[Peer]\nPublicKey = {peer.next}\nEndpoint = {host}:{PORT}\n" if peer.next else "")

@@ -16,9 +16,10 @@ _PROBE_SUBNET = IPv4Network("192.0.2.0/24")
 
 @dataclass(frozen=True, slots=True)
 class PortBackend:
-    """The mechanism for publishing ports on this host.
+    """The mechanism for publishing ports on this host: nftables DNAT rules or a userspace proxy.
 
-    `nft` loads the rules. If it is None, the relay is used and `reason` says why. `has_egress`: tasks can reach other machines.
+    `nft` loads the rules. If it is None, the proxy is used and `reason` says why. `has_egress` is True if tasks can reach other
+    machines.
     """
 
     nft: Nft | None
@@ -27,21 +28,25 @@ class PortBackend:
 
     @property
     def limitations(self) -> str:
-        """Describe the limitations of this mechanism for tasks, or return "" if there are none."""
+        """Describe what tasks lose because this host publishes ports through a userspace proxy, such as seeing client
+        addresses. Return "" if it uses nftables.
+        """
         if self.nft is not None:
             return ""
         lost = "" if self.has_egress else ", and cannot reach other machines because the kernel does not support NAT"
         return f"tasks see this host's address instead of the client's address{lost}"
 
     def needs_relay(self, host_ip: str) -> bool:
-        """Return True if a port published on `host_ip` needs the relay. The rules are IPv4-only, because tasks have only IPv4
-        addresses.
+        """Return True if a port published on `host_ip` needs a userspace proxy: nftables is unavailable, or the address is
+        IPv6. The DNAT rules cover only IPv4, because tasks have only IPv4 addresses on the bridge.
         """
         return self.nft is None or ":" in host_ip
 
 
 def detect_port_backend() -> PortBackend:
-    """Detect nftables and probe every feature that our rules need. The kernel may lack some, or deny them in a container."""
+    """Choose how this host publishes ports: with nftables if the kernel accepts a trial of stackd's rules, otherwise with a
+    userspace proxy. The kernel may lack some features, or deny them in a container.
+    """
     nft = open_nft()
     if nft is None:
         return _relay("neither libnftables nor the nft command is installed")

@@ -36,7 +36,9 @@ class DockerDnat:
         self._table = OwnedTable(f"ip {table}")
 
     def load(self, forwards: Sequence[DnatTarget]) -> None:
-        """Replace all DNAT rules with `forwards`. A failure is only logged, because clients then use the relay."""
+        """Replace all DNAT rules from host ports to Docker containers with `forwards`. A failure is only logged, because
+        clients then reach the containers through the userspace proxy that listens on each port.
+        """
         try:
             if self._table.is_available:
                 self._table.replace(table(self._name, forwards) if forwards else "")
@@ -47,7 +49,9 @@ class DockerDnat:
 
 
 def table(name: str, forwards: Sequence[DnatTarget]) -> str:
-    """Return the nftables definition of the DNAT table."""
+    """Return the definition of the nftables table `name`, which forwards connections from other machines on host ports to the
+    Docker containers in `forwards`.
+    """
     rules = f"""\
 table ip {name} {{
 {ports.MAPS}\

@@ -1,4 +1,5 @@
-"""Manages the userspace relays for published ports: one process per group of tasks that share ports.
+"""Manages relays: userspace proxies that forward published ports to tasks. There is one relay process per group of tasks that
+share ports.
 
 A relay outlives the daemon, which finds it again by its control socket. It exits when its last port is released, and is
 restarted if it dies. All operations are idempotent and thread-safe.
@@ -43,7 +44,9 @@ class PortUnusable(Exception):
 
 
 class RelayManager:
-    """Manages the relay processes that forward published ports to tasks. Their directory is created for the first relay."""
+    """Starts and configures the userspace proxy processes (relays) that forward published ports to tasks. `directory` holds
+    their control sockets, and is created when the first one starts.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -53,7 +56,8 @@ class RelayManager:
         self._is_closed = False
 
     def reserve(self, name: str, address: str, published: Sequence[PublishedPort]) -> None:
-        """Bind these ports for a task, or share them with other tasks. The task gets no clients until `publish`.
+        """Have a userspace proxy bind a task's published host ports, or share them with the tasks that already hold them. The
+        task gets no clients until `publish`.
 
         On failure, the task keeps the ports that it had before. Raises PortUnusable or TaskFault.
         """
@@ -71,8 +75,8 @@ class RelayManager:
                 raise
 
     def set_address(self, name: str, address: str) -> None:
-        """Set a task's address if it wasn't known when its ports were reserved. The port-forwarding relay receives it with its
-        next configuration.
+        """Record a task's IP address if it wasn't known when its published ports were reserved. The userspace proxy for those
+        ports receives it with the next configuration update.
         """
         with self._lock:
             self._ports.set_address(name, address)
@@ -84,23 +88,27 @@ class RelayManager:
             self._sync_task(name)
 
     def shares_port(self, name: str) -> bool:
-        """Return True if another task holds one of this task's ports."""
+        """Return True if another task shares one of this task's published host ports."""
         with self._lock:
             return self._ports.shares_port(name)
 
     def withdraw(self, name: str) -> None:
-        """Stop sending new clients to a task. Existing connections continue."""
+        """Stop forwarding new clients of published ports to the task `name`. Existing connections continue."""
         with self._lock:
             if self._ports.close(name):
                 self._try_sync(self._groups(self._ports.published(name), name))
 
     def release_ports(self, name: str) -> None:
-        """Release the ports of a task that has stopped."""
+        """Release the published host ports of a stopped task, so that the userspace proxy closes those that no other task
+        shares.
+        """
         with self._lock:
             self._drop(name)
 
     def restore(self, name: str, address: str, published: Sequence[PublishedPort], *, is_open: bool) -> None:
-        """Record the ports of a running task after a daemon restart. Call this before `reopen`."""
+        """Record the published ports of a running task after a daemon restart, without contacting the userspace proxy that
+        serves them. `is_open` means that the task gets new clients. Call this for all tasks before `reopen`.
+        """
         with self._lock:
             self._ports.register(name, address, published)
             if is_open:
@@ -141,12 +149,15 @@ class RelayManager:
 
     @staticmethod
     def _groups(published: Sequence[PublishedPort], name: str) -> frozenset[str]:
-        """Return the names of the task groups that share these published ports. Each group has one relay process."""
+        """Return the names of the userspace proxy processes that serve a task's published ports: one per group of tasks that
+        share a port, or the task's own `name` for exclusive ports.
+        """
         return frozenset(port.group or name for port in published)
 
     def _members(self) -> Iterator[tuple[str, HostPort, str]]:
-        """Yield the port-sharing group, host port and target address of each task's published ports. The target is "" until the
-        task has an address.
+        """Yield, for each published port of each task, the name of the proxy process that serves it, the host port and the
+        task's `ADDRESS:PORT`. The last is "" until the task has an address, and starts with `!` if the task gets no new
+        clients.
         """
         for name, port, target, is_open in self._ports.members():
             # unlike nftables, the relay distinguishes "" from 0.0.0.0

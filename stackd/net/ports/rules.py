@@ -1,9 +1,10 @@
 """nftables rules for published ports and outbound NAT, as text. No I/O.
 
-Each bridge has a table with the same name. Each port has a chain that sends a new connection to a random endpoint; existing
-connections keep theirs. A map finds the chain, so changing one port doesn't affect others. Remote clients keep their source
+Each bridge has a table with the same name. Each port has a chain that sends a new connection to a random task; existing
+connections keep their task. A map finds the chain, so changing one port doesn't affect others. Remote clients keep their source
 address. Clients on this host (including 127.0.0.1) or on the same bridge are masqueraded, so that replies take the same path
-back. Nothing else is forwarded to the bridge except replies, so a neighbour can't reach an endpoint by routing to its address.
+back. Nothing else is forwarded to the bridge except replies, so another host on the LAN can't reach a task by routing to its
+address.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ class HostPort(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PublishedPort:
-    """A mapping from the host port `published` (on `host_ip`, or all addresses) to the port `target` of an endpoint.
+    """A mapping from the host port `published` (on `host_ip`, or all addresses) to the port `target` of a task.
 
-    Endpoints with the same `group` share the host port. An empty group makes it exclusive.
+    Tasks with the same `group` share the host port. An empty group makes it exclusive.
     """
 
     published: int
@@ -47,7 +48,7 @@ class PublishedPort:
 
 @dataclass(frozen=True, slots=True)
 class PortTarget:
-    """The address and port of an endpoint that a host port is forwarded to."""
+    """The IP address and port of a task that a published host port is forwarded to."""
 
     address: str
     port: int
@@ -70,7 +71,9 @@ LOOKUPS = """\
 
 
 def render_table(bridge: str, subnet: IPv4Network) -> str:
-    """Return the ruleset that replaces a bridge's table with one that has no published ports."""
+    """Return the nft commands that recreate a bridge's nftables table with its base rules for outbound NAT and filtering, and
+    no published ports yet.
+    """
     return f"""\
 {drop_table(bridge)}\
 table ip {bridge} {{
@@ -107,10 +110,12 @@ table ip {bridge} {{
 
 
 def render_port(bridge: str, host_port: HostPort, targets: Sequence[PortTarget], excluded_subnets: Sequence[str] = ()) -> str:
-    """Return the ruleset that forwards new connections on a host port to `targets`, or stops forwarding if there are none.
+    """Return the nft commands that forward new connections on a host port to a random one of `targets`, or stop forwarding if
+    there are none.
 
-    Clients in `excluded_subnets` aren't forwarded. The last rule catches packets that are in the chain while it is replaced.
-    They continue with the old rules, whose map the kernel has already emptied, and would otherwise be refused.
+    Clients in `excluded_subnets` aren't forwarded. The last rule is a fallback to the first target, for packets that are in the
+    port's chain while it is replaced. They continue with the old rules, whose map the kernel has already emptied, and would
+    otherwise be refused.
     """
     chain = f"ip {bridge} {_chain(host_port)}"
     if not targets:
@@ -129,7 +134,9 @@ def render_port(bridge: str, host_port: HostPort, targets: Sequence[PortTarget],
 
 
 def drop_table(bridge: str) -> str:
-    """Return the ruleset that deletes a bridge's table, whether or not it exists."""
+    """Return the nft commands that delete the nftables table named after a bridge. They succeed even if the table doesn't
+    exist.
+    """
     return f"add table ip {bridge}\ndelete table ip {bridge}\n"
 
 

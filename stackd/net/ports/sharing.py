@@ -1,7 +1,7 @@
-"""Tracks which endpoints hold each host port, and which of them accept new connections. No I/O.
+"""Tracks which tasks hold each published host port, and which of them accept new connections. No I/O.
 
-Endpoints in the same group share a port. An endpoint is closed before it stops: it keeps its ports and connections, but gets no
-new connections. Callers apply this state to nftables or to a relay.
+Tasks in the same group share a port. Before a task stops, it is marked as closed: it keeps its ports and connections, but gets
+no new connections. Callers apply this state to nftables or to a userspace proxy.
 """
 
 from __future__ import annotations
@@ -20,37 +20,41 @@ class _Holder:
 
 
 class PortRegistry:
-    """The published ports of each endpoint, in order of registration."""
+    """In-memory record of the host ports that each task publishes, and of whether the task accepts new connections. Tasks are
+    kept in order of registration.
+    """
 
     def __init__(self) -> None:
         self._holders: dict[str, _Holder] = {}
 
     def register(self, name: str, address: str, published: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
-        """Register an endpoint's ports. A new endpoint gets no connections until it is opened.
+        """Record the IP address and published ports of the task `name`. A new task gets no connections until `open` is called.
 
-        Return the ports that it doesn't share with another endpoint; the caller must check that those are free.
+        Return the ports that it doesn't share with another task; the caller must check that those are free on the host.
         """
         before = self._holders.get(name)
         self._holders[name] = _Holder(address, tuple(published), is_open=before is not None and before.is_open)
         return tuple(port for port in published if not self._is_shared(name, port))
 
     def set_address(self, name: str, address: str) -> None:
-        """Change the address of an endpoint."""
+        """Change the IP address to which the published ports of the task `name` are forwarded."""
         if name in self._holders:
             self._holders[name].address = address
 
     def open(self, name: str) -> tuple[HostPort, ...]:
-        """Let an endpoint accept new connections. Return the host ports whose targets changed."""
+        """Mark a task as accepting new connections on its published ports. Return the host ports whose forwarding must be
+        updated.
+        """
         return self._set_open(name, is_open=True)
 
     def close(self, name: str) -> tuple[HostPort, ...]:
-        """Stop new connections to an endpoint. Return the host ports whose targets changed."""
+        """Mark a task as no longer accepting new connections on its published ports. Return the host ports whose forwarding
+        must be updated.
+        """
         return self._set_open(name, is_open=False)
 
     def drop(self, name: str) -> tuple[HostPort, ...]:
-        """Remove an endpoint and its published ports from the registry. Return the host ports whose forwarding targets
-        changed.
-        """
+        """Forget a task and its published ports. Return the host ports whose forwarding must be updated."""
         changed = self.close(name)
         self._holders.pop(name, None)
         return changed
@@ -59,12 +63,12 @@ class PortRegistry:
         self._holders.clear()
 
     def published(self, name: str) -> tuple[PublishedPort, ...]:
-        """Return the ports that an endpoint holds."""
+        """Return the ports that the task `name` publishes on the host."""
         holder = self._holders.get(name)
         return holder.published if holder is not None else ()
 
     def targets(self, host_port: HostPort) -> tuple[PortTarget, ...]:
-        """Return the targets for new connections to a host port."""
+        """Return the address and port of each task that currently accepts new connections on a published host port."""
         return tuple(
             PortTarget(holder.address, port.target)
             for holder in self._holders.values()
@@ -74,19 +78,21 @@ class PortRegistry:
         )
 
     def shares_port(self, name: str) -> bool:
-        """Return True if another endpoint holds one of this endpoint's ports."""
+        """Return True if another task publishes one of the same host ports as the task `name`."""
         host_ports = {port.host_port for port in self.published(name)}
         others = (holder for other, holder in self._holders.items() if other != name)
         return any(port.host_port in host_ports for holder in others for port in holder.published)
 
     def members(self) -> Iterator[tuple[str, PublishedPort, PortTarget, bool]]:
-        """Yield the endpoint name, port, target and open state for every port of every endpoint."""
+        """Yield, for every published port of every task: the task's name, the port mapping, the address that it forwards to,
+        and whether the task accepts new connections.
+        """
         for name, holder in self._holders.items():
             for port in holder.published:
                 yield name, port, PortTarget(holder.address, port.target), holder.is_open
 
     def host_ports(self) -> Iterator[HostPort]:
-        """Return the distinct host ports that have at least one endpoint that accepts new connections."""
+        """Return the distinct published host ports on which at least one task accepts new connections."""
         open_ports = (port.host_port for holder in self._holders.values() if holder.is_open for port in holder.published)
         return iter(dict.fromkeys(open_ports))
 

@@ -15,14 +15,18 @@ from stackd.net.ports.rules import ANY_ADDRESS, HostPort
 
 @dataclass(frozen=True, slots=True)
 class PortRedirect:
-    """A redirect from a host port to the local `port` on which stackd listens."""
+    """A redirect from a host port that Docker Swarm still holds during a migration to the local `port` on which stackd serves
+    it meanwhile.
+    """
 
     host_port: HostPort
     port: int
 
 
 class SwarmRedirects:
-    """The nftables table of port redirects. Thread-safe."""
+    """The nftables table that redirects new connections from host ports that Docker Swarm still holds to stackd's listeners,
+    during a migration from Swarm. Thread-safe.
+    """
 
     def __init__(self, table: str) -> None:
         self._name = table
@@ -34,13 +38,17 @@ class SwarmRedirects:
         return self._table.is_available
 
     def load(self, redirects: Iterable[PortRedirect]) -> None:
-        """Replace all redirects with the given ones. Raises NftFailed."""
+        """Replace all nftables redirects from ports that Docker Swarm holds to stackd's listeners with the given ones. Raises
+        NftFailed.
+        """
         wanted = tuple(dict.fromkeys(redirects))
         self._table.replace(table(self._name, wanted) if wanted else "")
 
 
 def table(name: str, redirects: Iterable[PortRedirect]) -> str:
-    """Return the nftables definition of the redirect table."""
+    """Return the definition of the nftables table `name`, which redirects new connections from host ports to other local
+    ports.
+    """
     rules = "".join(f"        {_rule(one)}\n" for one in redirects)
     return f"""\
 table inet {name} {{

@@ -27,8 +27,8 @@ _IP_PKTINFO = 8
 
 
 class UdpForwarder:
-    """Forwards datagrams between the clients of `listener` and the tasks. A client keeps its task as long as the task
-    exists.
+    """Userspace proxy for one published UDP port: forwards datagrams between the clients of the socket `listener` and the tasks
+    behind the port. A client stays with the same task as long as that task exists.
     """
 
     def __init__(self, loop: EpollLoop, listener: socket.socket, targets: RoundRobinTargets) -> None:
@@ -43,7 +43,9 @@ class UdpForwarder:
         loop.watch(listener.fileno(), select.EPOLLIN, self._from_clients)
 
     def expire(self, now: float) -> None:
-        """Remove the clients that have been idle for too long."""
+        """Forget the UDP clients that have been idle for IDLE_TIMEOUT_SECONDS, and close the sockets that forwarded their
+        datagrams.
+        """
         while self._clients:
             client, (_, used) = next(iter(self._clients.items()))
             if now - used < IDLE_TIMEOUT_SECONDS:
@@ -51,7 +53,9 @@ class UdpForwarder:
             self._remove_client(client)
 
     def drop_stale_clients(self) -> None:
-        """Remove the clients whose task is gone, so that their next datagram goes to another task."""
+        """Forget the UDP clients whose datagrams were forwarded to a task that is gone, so that their next datagram goes to
+        another task.
+        """
         for client, (task, _) in list(self._clients.items()):
             if task.getpeername() not in self._targets:
                 self._remove_client(client)

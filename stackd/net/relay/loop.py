@@ -10,13 +10,15 @@ if TYPE_CHECKING:
 
     Handler = Callable[[int], object]
     Target = tuple[str, int]
-    """The address and port of a task that the relay forwards to."""
+    """The address and port of a task to which the userspace proxy forwards a published port."""
 
 MAX_BUFFERED_BYTES = 64 << 20
-"""Approximate limit on the total bytes buffered for slow receivers."""
+"""Approximate limit on the total bytes that the port-forwarding proxy buffers for slow receivers."""
 
 _MAX_READ_BYTES, _MIN_READ_BYTES = 256 << 10, 4 << 10
-"""Largest and smallest read size. The size shrinks as the number of connections grows."""
+"""Largest and smallest number of bytes that the proxy reads from a socket at once. The size shrinks as the number of
+connections grows, to limit memory use.
+"""
 
 
 class EpollLoop:

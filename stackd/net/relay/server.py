@@ -1,4 +1,5 @@
-"""The relay process for a group of tasks that share ports. It outlives the daemon, and exits after the last task.
+"""The userspace proxy process (relay) that forwards published ports to a group of tasks that share them. It outlives the
+daemon, and exits after the last task.
 
 The daemon sends the complete configuration over a Unix socket, as lines `PROTOCOL PORT ADDRESS TARGET...`. ADDRESS is `-` for
 all host addresses. A TARGET is `ADDRESS:PORT`, prefixed with `!` if it gets no new clients. The response is `ok PID`, or
@@ -26,7 +27,9 @@ if TYPE_CHECKING:
     RelayConfig = dict[Key, tuple[list[Target], list[Target]]]
 
 LINGER_SECONDS = 2.0
-"""Time allowed for delivering the last task's remaining data to its clients before the relay exits."""
+"""Time for which the port-forwarding proxy keeps running after its last task is gone, to deliver that task's remaining data to
+clients.
+"""
 
 _EXPIRY_INTERVAL_SECONDS = 10.0
 _REQUEST_TIMEOUT_SECONDS = 1.0
@@ -45,7 +48,9 @@ def main(control: socket.socket) -> None:
 
 
 class RelayServer:
-    """The published ports and the control socket of one relay process."""
+    """A userspace proxy that forwards published host ports to tasks, and receives its configuration from the daemon on a
+    control socket.
+    """
 
     def __init__(self, control: socket.socket) -> None:
         self._loop = EpollLoop(raise_file_limit())

@@ -1,4 +1,4 @@
-"""One published port of a relay, shared by several tasks: its listening sockets and its clients."""
+"""One published host port in the userspace proxy, possibly shared by several tasks: its listening sockets and its clients."""
 
 from __future__ import annotations
 
@@ -24,7 +24,9 @@ class RelayPort:
     """
 
     def __init__(self, loop: EpollLoop, streams: set[TcpStream], protocol: str, port: int, host_ip: str) -> None:
-        """Bind the port. TCP connections are added to `streams`, because they can outlive it. Raises OSError."""
+        """Bind a published host port for the userspace proxy. Accepted TCP connections are added to the caller's set `streams`,
+        because they can outlive the port. Raises OSError.
+        """
         self._loop = loop
         self._streams = streams
         self._targets = RoundRobinTargets()
@@ -46,7 +48,9 @@ class RelayPort:
             raise
 
     def set_targets(self, open: Sequence[Target], closing: Sequence[Target]) -> None:
-        """Send new clients to the `open` tasks. The `closing` tasks keep their existing clients."""
+        """Set the tasks that this published port forwards to. New clients go to the `open` tasks; the `closing` tasks, which
+        are about to stop, only keep their existing clients.
+        """
         self._targets.replace(open, closing)
         for datagrams in self._datagrams:
             datagrams.drop_stale_clients()

@@ -1,4 +1,6 @@
-"""The relay's listening sockets: binding, starting and stopping to listen, and accepting clients."""
+"""The listening sockets of the userspace proxy for published ports: binding, starting and stopping to listen, and accepting
+clients.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +27,8 @@ _BACKLOG = 4096
 _ACCEPT_AT_ONCE = 64
 
 _KEEPALIVE = ((socket.TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 15), (socket.TCP_KEEPCNT, 5))
-"""TCP keepalive settings: idle seconds, interval and probe count. The relay must detect dead clients, because tasks only see
-the relay.
+"""TCP keepalive settings for client connections: idle seconds, interval and probe count. The port-forwarding proxy must detect
+dead clients itself, because tasks only see their connection to the proxy.
 """
 
 
@@ -73,7 +75,9 @@ def start_listening(listener: socket.socket) -> None:
 
 
 def stop_listening(listener: socket.socket) -> None:
-    """Refuse TCP clients but keep the port, even against sockets with SO_REUSEADDR."""
+    """Make a TCP socket refuse new clients while it stays bound to its port, so that no other socket can take the port, even
+    with SO_REUSEADDR.
+    """
     _set_reuse_address(listener, False)
     listener.shutdown(socket.SHUT_RDWR)
 
@@ -84,7 +88,9 @@ def _set_reuse_address(listener: socket.socket, enabled: bool) -> None:
 
 
 def accept_clients(listener: socket.socket, loop: EpollLoop) -> Iterator[socket.socket]:
-    """Yield queued clients, counting two descriptors for each. Clients beyond the descriptor limit are reset."""
+    """Accept and yield the TCP clients that wait on `listener`. Each counts as two file descriptors against the proxy's limit,
+    one for the client and one for the task; clients beyond the limit are reset.
+    """
     for _ in range(_ACCEPT_AT_ONCE):
         try:
             client, _ = listener.accept()
@@ -104,7 +110,9 @@ def accept_clients(listener: socket.socket, loop: EpollLoop) -> Iterator[socket.
 
 
 def raise_file_limit() -> int:
-    """Raise the open file limit as far as needed and allowed. Return the number of sockets that the relay may open."""
+    """Raise RLIMIT_NOFILE as far as needed and allowed. Return the number of sockets that this port-forwarding proxy process
+    may open.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = FILES + _SPARE_FILES
     if soft != resource.RLIM_INFINITY and soft < wanted:

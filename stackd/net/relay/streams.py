@@ -1,4 +1,5 @@
-"""One TCP connection through the relay: data is copied between the client's socket and the task's socket.
+"""One TCP connection through the userspace proxy for published ports: data is copied between the client's socket and the task's
+socket.
 
 Each direction closes independently, to support half-closed connections. A side isn't read until the other has accepted its
 previous data, so a slow reader applies backpressure instead of filling memory.
@@ -26,7 +27,9 @@ RESET = b"\1\0\0\0\0\0\0\0"
 
 
 class TcpStream:
-    """A relayed TCP connection. `on_close` is called once when it ends."""
+    """A TCP connection that the userspace proxy forwards between a client and a task. `on_close` is called once when it
+    ends.
+    """
 
     def __init__(self, loop: EpollLoop, client: socket.socket, on_close: Callable[[TcpStream], None]) -> None:
         self._loop = loop
@@ -37,8 +40,8 @@ class TcpStream:
         self._watched = [_UNWATCHED, _UNWATCHED]
 
     def connect(self, target: Target, others: Sequence[Target] = ()) -> None:
-        """Connect to a task and start copying. If it refuses, try the `others`; that is safe because the client hasn't been
-        read yet.
+        """Connect to the task at `target` and start copying data between it and the client. If it refuses, try the `others`;
+        that is safe because nothing has been read from the client yet.
         """
         self._others = list(others)
         client = self._sides[_CLIENT]
@@ -57,7 +60,9 @@ class TcpStream:
         self._loop.watch(task.fileno(), _OUT, self._on_connect)
 
     def _on_connect(self, events: int) -> None:
-        """Handle the result of the connection attempt to the task."""
+        """Handle the end of a non-blocking connect to a task: start forwarding the client's data on success, and otherwise try
+        another task.
+        """
         task = self._sides[_TASK]
         if task.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             self._try_another()
@@ -133,7 +138,8 @@ class TcpStream:
                 self._loop.change(one.fileno(), events)
 
     def _events(self, side: int) -> int:
-        """Return the epoll events to watch on one socket of a forwarded connection.
+        """Return the epoll events to watch on the client's or the task's socket (`side`) of a proxied TCP connection, or
+        `_UNWATCHED` to unregister it.
 
         A mask of 0 still reports resets. If a hangup is already known or can wait, the socket is unregistered, because epoll
         would report it forever.
@@ -143,7 +149,9 @@ class TcpStream:
         return events if events or (self._is_sending[other] and not self._is_sending[side]) else _UNWATCHED
 
     def _close(self, *, reset: bool = False) -> None:
-        """Close both sockets. After an error, reset them so that neither peer mistakes it for a clean close."""
+        """Close the client's and the task's socket of a proxied connection. With `reset`, used after an error, send TCP resets
+        so that neither peer mistakes it for a clean close.
+        """
         for one in self._sides:
             self._loop.unwatch(one.fileno())
             if reset:

@@ -1,4 +1,4 @@
-"""The tasks that a relayed port forwards to."""
+"""Selection of the task to which the userspace proxy forwards each new client of a published port."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ if TYPE_CHECKING:
 
 
 class RoundRobinTargets:
-    """Round-robin selection among the `open` tasks of a port.
+    """Round-robin selection among the tasks that accept new clients on a published port (`open`).
 
-    `closing` tasks keep their clients. They get new ones only if those were already queued when the last open task closed.
+    `closing` tasks are about to stop, and keep their existing clients. They get new ones only if those were already queued when
+    the last open task closed.
     """
 
     def __init__(self, open: Sequence[Target] = (), closing: Sequence[Target] = ()) -> None:
@@ -29,7 +30,9 @@ class RoundRobinTargets:
         return target in self.open or target in self._closing
 
     def choose(self) -> Target | None:
-        """Return the target for the next client, or None if there is none."""
+        """Return the address and port of the task that gets the next client, in round-robin order, or None if there is no
+        task.
+        """
         candidates = self.open or self._closing
         if not candidates:
             return None

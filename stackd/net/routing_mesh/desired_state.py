@@ -11,14 +11,18 @@ from stackd.base.records import Record
 
 
 class HostWeight(Record):
-    """The number of tasks on one host that accept connections for a mesh port."""
+    """The number of tasks on one host that accept connections on a routing mesh port. Hosts get connections in proportion to
+    it.
+    """
 
     host: str
     tasks: int
 
 
 class MeshPort(Record):
-    """A port, such as 8080/tcp, that a service publishes on every node. Empty `shares` delete the port."""
+    """A port, such as 8080/tcp, that a service publishes on every node through the routing mesh. `shares` lists the hosts that
+    have its tasks; in an update, an empty list deletes the port.
+    """
 
     protocol: str
     number: int
@@ -30,13 +34,13 @@ class MeshPort(Record):
 
 
 class NodeMeshPorts(Record, tag="node-entrances"):
-    """The routing mesh state for one node, or an update to it.
+    """Message in which a manager tells a node which ports the routing mesh publishes and which hosts have their tasks.
 
-    `here` is the node's own advertised address, and `hosts` are the addresses of the mesh's nodes. With `complete`, all ports
-    are listed; otherwise only the changed ones.
+    `here` is the node's own advertised address, and `hosts` are the addresses of the mesh's nodes. With `complete`, `entrances`
+    lists all ports; otherwise only the changed ones.
 
-    `senders` are all addresses from which VXLAN is accepted; they are sent only with `complete`. Without any, for example
-    while a node or the leader runs an earlier version, VXLAN is accepted from everywhere.
+    `senders` are all addresses from which VXLAN is accepted; they are sent only with `complete`. Without any, for example while
+    a node or the leader runs an earlier version, VXLAN is accepted from everywhere.
     """
 
     here: str
@@ -50,7 +54,9 @@ NO_MESH = NodeMeshPorts(here="", hosts=(), complete=True)
 
 
 def merge_mesh_update(known: NodeMeshPorts, message: NodeMeshPorts) -> NodeMeshPorts:
-    """Merge `message` into the node's mesh state. The result is complete and sorted by port."""
+    """Return a node's complete routing mesh state, sorted by port, after applying a manager's full or partial update `message`
+    to `known`.
+    """
     before = {} if message.complete else {str(one): one for one in known.entrances}
     after = {name: one for name, one in (before | {str(one): one for one in message.entrances}).items() if one.shares}
     ordered = tuple(sorted(after.values(), key=lambda one: (one.number, one.protocol)))

@@ -17,10 +17,14 @@ from stackd.net.overlay.tunnel import PORT
 TABLE = "inet stackd_members"
 
 ADDRESSES = "addresses="
-"""Prefix of the feature flag that lists a node's addresses, separated by commas."""
+"""Prefix of the string in a node's reported feature list that carries its IP addresses, separated by commas. Other nodes accept
+VXLAN only from reported addresses.
+"""
 
 MAX_ADDRESSES = 64
-"""Maximum number of addresses that a node reports. The kernel lists each interface's primary addresses first."""
+"""Maximum number of IP addresses that a node reports as possible sources of its VXLAN packets. Each interface's primary
+addresses are preferred, since the kernel lists them first.
+"""
 
 _WIREGUARD = "sdwg"
 _LOCAL_DEVICES = (_WIREGUARD, "docker")
@@ -28,7 +32,9 @@ _LOCAL_DEVICES = (_WIREGUARD, "docker")
 
 
 def address_feature() -> str:
-    """Return the feature flag that lists the addresses from which this host may send VXLAN packets. Raises OSError."""
+    """Return the `addresses=A,B,...` string with which this node tells managers from which IP addresses it may send VXLAN
+    packets. Raises OSError.
+    """
     with Netlink() as netlink:
         links, addresses = netlink.links(), netlink.addresses()
     local = {link.index for link in links if link.alias.startswith(OWNER_ALIAS) or link.name.startswith(_LOCAL_DEVICES)}
@@ -41,7 +47,9 @@ def address_feature() -> str:
 
 
 def reported_addresses(features: Iterable[str]) -> frozenset[str] | None:
-    """Return the valid addresses in a node's feature flags, or None if its version reports none."""
+    """Parse the valid IP addresses from the `addresses=` string in a node's reported feature list. Return None if there is no
+    such string, as with older versions of stackd.
+    """
     flag = next((one for one in features if one.startswith(ADDRESSES)), None)
     if flag is None:
         return None
@@ -53,9 +61,10 @@ def reported_addresses(features: Iterable[str]) -> frozenset[str] | None:
 
 
 def build_filter(members: Collection[str]) -> Filter:
-    """Return the filter that accepts VXLAN only from these addresses and from WireGuard. Without members there is none.
+    """Return the nftables rules that accept VXLAN packets only from the cluster nodes' addresses (`members`) and through
+    WireGuard. If `members` is empty, nothing is filtered.
 
-    Tasks can't send VXLAN to members either, because masquerading would give their packets a member's address.
+    Tasks can't send VXLAN to those addresses either, because masquerading would make their packets appear to come from a node.
     """
     if not members:
         return NO_FILTER

@@ -26,7 +26,9 @@ from stackd.util.reconciler import ReconcilerThread
 log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_SECONDS = 2.0
-"""Interval between drift checks of the routing mesh."""
+"""Interval at which the routing mesh's device, routes and rules in the kernel are compared with their desired state and
+repaired.
+"""
 
 _ALIAS_BYTES = 240
 _PROBE_HOSTS = ("192.0.2.1", "192.0.2.2")
@@ -37,18 +39,22 @@ FindPortOwners = Callable[[Collection[tuple[str, int]]], Mapping[tuple[str, int]
 
 
 class RoutingMeshReconciler:
-    """Keeps the routing mesh of the data directory `owner` in its desired state. Thread-safe."""
+    """Keeps this node's routing mesh (VXLAN device, routes and nftables rules) in its desired state. `owner` is the daemon's
+    data directory, which marks the device as belonging to this daemon. Thread-safe.
+    """
 
     def __init__(
         self, owner: Path, port_owners: FindPortOwners, overrides_host: Callable[[str], bool] = lambda _service: False
     ) -> None:
-        """Create the reconciler. `overrides_host` returns True for services whose ports are forwarded even if a host process
-        listens.
+        """Create the reconciler for this node's routing mesh. `port_owners` finds host processes that already listen on
+        published ports. `overrides_host` returns True for services whose ports are forwarded even if such a process exists.
         """
         self.repairs = 0
-        """Number of repairs of external changes so far."""
+        """Number of times that a change made by another program to the routing mesh has been undone."""
         self.conflicts: dict[str, str] = {}
-        """A description of each port conflict with a host process, by port."""
+        """A message for each published port that the routing mesh doesn't forward because a process on this host already
+        listens on it, by port.
+        """
         self._alias = OWNER_ALIAS + str(owner.resolve())[len(OWNER_ALIAS) - _ALIAS_BYTES :]
         self._find_owners = port_owners
         self._overrides_host = overrides_host
@@ -97,12 +103,16 @@ class RoutingMeshReconciler:
         self._thread.submit(message)
 
     def prepare(self) -> None:
-        """Set up the mesh device even without ports. During a Swarm migration, other hosts may already forward clients here."""
+        """Set up the routing mesh's VXLAN device even though no port is published yet. During a migration from Docker Swarm,
+        other hosts may already forward clients to this one.
+        """
         self._is_prepared = True
         self._thread.wake()
 
     def barrier(self) -> Future[None]:
-        """Return a future that completes when all updates so far have been applied to the kernel, or have failed."""
+        """Return a future that completes when all routing mesh updates received from managers so far have been applied to the
+        kernel, or have failed.
+        """
         return self._thread.barrier()
 
     def close(self) -> None:
@@ -139,12 +149,16 @@ class RoutingMeshReconciler:
                 log.warning("failed to configure the routing mesh, published ports reach only local tasks: error=%s", error)
 
     def _filter_senders(self) -> None:
-        """Limit VXLAN to the cluster's members. This also protects overlay networks, so it doesn't depend on mesh ports."""
+        """Load the firewall rules that accept VXLAN packets only from the cluster's nodes. They also protect overlay networks,
+        so they are loaded even if the routing mesh has no ports.
+        """
         self._members.load(members.build_filter(self._desired.senders))
         self._count_repair("filter for the senders of VXLAN", self._members.repair())
 
     def _apply(self, *, count_repairs: bool) -> None:
-        """Apply the desired mesh state to the kernel."""
+        """Create, update or remove the routing mesh's VXLAN device, routes and nftables rules to match the published ports and
+        hosts that managers sent.
+        """
         desired = self._desired
         hosts = tuple(host for host in desired.hosts if host != desired.here)
         has_device = self._routes.has(rules.DEVICE)
@@ -199,7 +213,9 @@ class RoutingMeshReconciler:
         self.conflicts = {}
 
     def _without_conflicts(self, desired: NodeMeshPorts) -> list[MeshPort]:
-        """Return the mesh ports that don't conflict with a host process, and record the conflicts."""
+        """Return the routing mesh ports that this node should forward, leaving out those on which another process on this host
+        already listens. Record those in `conflicts`.
+        """
         remote = [
             one
             for one in desired.entrances

@@ -36,7 +36,8 @@ class MeshRoutes(VxlanNetlink):
         return next((link for link in self.links() if link.name == DEVICE), None)
 
     def add_device(self, here: str, mtu: int, alias: str) -> None:
-        """Create the mesh device and bring it up. It gets this host's address, so that packets sent through it have a source.
+        """Create the routing mesh's VXLAN device and bring it up. It gets this host's address `here`, so that packets sent
+        through it have a source address.
 
         Raises FileExistsError if another daemon on this host has the device.
         """
@@ -52,7 +53,9 @@ class MeshRoutes(VxlanNetlink):
         self.set_up(index)
 
     def sync(self, hosts: Collection[str]) -> int:
-        """Set up forwarding entries, routes and policy rules for exactly these hosts. Return the number that were missing."""
+        """Set up the routing mesh's VXLAN forwarding entries, routes and policy rules for exactly these other hosts. Return the
+        number that were missing.
+        """
         index = self.index(DEVICE)
         for name, value in _SYSCTLS.items():
             path = Path("/proc/sys/net", name)
@@ -81,7 +84,9 @@ class MeshRoutes(VxlanNetlink):
         self.delete(DEVICE)
 
     def _marks(self) -> set[int]:
-        """Return the firewall marks of our policy rules."""
+        """Return the firewall marks of the routing mesh's policy routing rules in the kernel. There is one mark per other
+        host.
+        """
         return {mark for mark in self.mark_rules() if mark >> 24 == mark_of("0.0.0.0") >> 24}
 
 

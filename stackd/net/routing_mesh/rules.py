@@ -21,10 +21,14 @@ DEVICE = "stackd-mesh"
 TABLE = "ip stackd_mesh"
 
 MAX_CHOICES = 128
-"""Maximum number of entries for the random choice of a host. With more tasks, each host gets a proportional share."""
+"""Maximum number of entries in the nftables map from which the routing mesh picks a random host for a connection. There is one
+entry per task; with more tasks, each host gets a proportional share.
+"""
 
 _MARKS = 0x53000000
-"""Prefix of our firewall marks. The low three bytes are taken from the other host's address."""
+"""High byte of the firewall marks with which the routing mesh routes a connection to another host. The low three bytes are
+taken from that host's address.
+"""
 
 _Port = tuple[str, int]
 
@@ -129,7 +133,8 @@ table {TABLE} {{
 
 
 def render_update(hosts: Collection[str], before: Sequence[MeshPort], after: Sequence[MeshPort], here: str) -> str:
-    """Return the ruleset that changes the ports of a loaded table with the same hosts.
+    """Return the nft commands that change the published ports in the routing mesh's loaded table from `before` to `after`. The
+    `hosts` must be unchanged.
 
     Replacing the whole table could let a packet miss both the old and the new rules.
     """
@@ -164,7 +169,9 @@ def _port_chains(hosts: Collection[str], ports: Sequence[MeshPort], here: str) -
 
 
 def _port_chain(mesh_port: MeshPort, here: str, hosts: Collection[str]) -> str:
-    """Return the chain of a mesh port. Its last rule catches packets that are in the chain while it is replaced."""
+    """Return the nftables chain that sends a new connection on a routing mesh port to a random host, weighted by its number of
+    tasks. The last rule is a fallback for packets that are in the chain while it is replaced.
+    """
     verdicts = [
         "accept" if weight.host == here else f"goto {_host_chain_name(weight.host)}"
         for weight in _scaled([one for one in mesh_port.shares if one.host == here or one.host in hosts])
