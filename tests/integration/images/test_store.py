@@ -379,7 +379,7 @@ def test_pull_on_a_full_disk_leaves_no_partial_image(tmp_path: Path) -> None:
         assert registry.pull(store, name, HERE, lambda _: None, tmp_path).layers
 
 
-def test_sweep_removes_incomplete_downloads_of_an_earlier_daemon(store: ImageStore, tmp_path: Path) -> None:
+def test_image_store_removes_incomplete_downloads_left_by_an_earlier_daemon(store: ImageStore, tmp_path: Path) -> None:
     half = tmp_path / "images/new/half"
     half.mkdir()
     (half / "needs").write_text("x")

@@ -131,7 +131,7 @@ def test_dns_server_responds_over_udp_and_tcp() -> None:
     run_with_dns_server(script)
 
 
-def test_dns_server_replaces_the_sockets_when_a_task_is_served_again() -> None:
+def test_dns_server_replaces_a_tasks_sockets_when_dns_is_set_up_for_it_a_second_time() -> None:
     async def main() -> None:
         with a_namespace() as namespace:
             names = DnsServer(lambda: ())

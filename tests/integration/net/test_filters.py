@@ -75,7 +75,7 @@ def load(host: Host, wanted: Filter) -> None:
         on(host, lambda: table.load(wanted))
 
 
-def test_bridge_table_forwards_only_published_ports_to_a_task(hosts: list[Host]) -> None:
+def test_bridge_firewall_lets_other_hosts_reach_a_task_only_on_its_published_ports(hosts: list[Host]) -> None:
     node, neighbour, task = hosts
     published = ports.render_port("inner", ports.HostPort("udp", 53), [ports.PortTarget(TASK, 53)])
     node.run("nft", ports.render_table("inner", IPv4Network("10.9.0.0/24")) + published)
@@ -85,7 +85,7 @@ def test_bridge_table_forwards_only_published_ports_to_a_task(hosts: list[Host])
 
 
 @pytest.mark.parametrize("address", [TASK, TASK6])
-def test_host_filter_drops_packets_that_are_routed_to_a_container(hosts: list[Host], address: str) -> None:
+def test_host_firewall_drops_packets_that_another_host_routes_to_a_container_address(hosts: list[Host], address: str) -> None:
     node, neighbour, task = hosts
     assert arrives(neighbour, task, address, 53)
     load(node, host_filter.build_filter("sdwg0", (), (TASK, TASK6), ("inner",)))
@@ -93,7 +93,7 @@ def test_host_filter_drops_packets_that_are_routed_to_a_container(hosts: list[Ho
     assert arrives(node, task, address, 54)
 
 
-def test_host_filter_accepts_an_encrypted_network_only_from_wireguard(hosts: list[Host]) -> None:
+def test_host_firewall_accepts_vxlan_packets_of_an_encrypted_network_only_through_wireguard(hosts: list[Host]) -> None:
     node, neighbour, behind_tunnel = hosts
     encrypted, plain = (bytes([8, 0, 0, 0]) + vni.to_bytes(3) + bytes(1) for vni in (4096, 4097))
     load(node, host_filter.build_filter("inner", (4096,), (), ()))
@@ -103,7 +103,7 @@ def test_host_filter_accepts_an_encrypted_network_only_from_wireguard(hosts: lis
     assert is_dropped(neighbour, node, node.address, 2377, encrypted)
 
 
-def test_member_filter_follows_membership_and_is_repaired(hosts: list[Host]) -> None:
+def test_vxlan_firewall_accepts_only_current_cluster_nodes_and_is_restored_after_external_changes(hosts: list[Host]) -> None:
     node, neighbour, _ = hosts
     with closing(FilterTable(members.TABLE)) as table:
         on(node, lambda: table.load(members.build_filter([node.address])))
@@ -118,7 +118,7 @@ def test_member_filter_follows_membership_and_is_repaired(hosts: list[Host]) -> 
         assert node.run("nft", "list", "tables") == ""
 
 
-def test_routing_mesh_device_leads_only_to_published_ports(hosts: list[Host]) -> None:
+def test_traffic_from_the_routing_mesh_tunnel_reaches_only_published_ports(hosts: list[Host]) -> None:
     node, neighbour, peer = hosts
     node.run("sh", "-ec", f"ip link set inner down; ip link set inner name {mesh.DEVICE} up")
     port = MeshPort(protocol="udp", number=53, service="dns", shares=(HostWeight(host="10.9.0.1", tasks=1),))
@@ -128,7 +128,9 @@ def test_routing_mesh_device_leads_only_to_published_ports(hosts: list[Host]) ->
     assert is_dropped(peer, neighbour, neighbour.address, 53)
 
 
-def test_forwarding_serves_only_own_devices_unless_the_host_is_a_router(hosts: list[Host], tmp_path: Path) -> None:
+def test_ip_forwarding_is_limited_to_stackd_interfaces_unless_the_host_is_already_a_router(
+    hosts: list[Host], tmp_path: Path
+) -> None:
     node, neighbour, other = hosts
     node.run("sh", "-ec", "sysctl -w net.ipv4.ip_forward=0; ip link add own type bridge")
     with closing(Forwarding()) as forwarding:

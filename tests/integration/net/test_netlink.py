@@ -84,7 +84,7 @@ def test_masquerade_over_netlink_creates_the_expected_nftables_rule(namespace: s
     assert run(namespace, "nft list ruleset") == ""
 
 
-def test_owned_nftables_table_is_replaced_whole_and_deleted_by_an_empty_ruleset(namespace: str) -> None:
+def test_nftables_table_is_replaced_as_a_whole_and_deleted_by_an_empty_ruleset(namespace: str) -> None:
     table = OwnedTable("inet owned")
     namespaces.inside(namespace, lambda: [table.replace(f"table inet owned {{ chain {name} {{ }}; }}") for name in ("a", "b")])
     assert run(namespace, "nft list ruleset").split() == ["table", "inet", "owned", "{", "chain", "b", "{", "}", "}"]

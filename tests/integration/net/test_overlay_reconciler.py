@@ -193,7 +193,7 @@ def test_virtual_ip_balances_connections_evenly_across_serving_tasks(testbed: Ov
     assert set(testbed.connect("client", "10.9.0.100", 40)) == {"b", "c"}
 
 
-def test_load_balancer_netlink_batch_creates_the_same_rules_as_the_text_form(testbed: OverlayTestbed) -> None:
+def test_load_balancer_update_over_raw_netlink_creates_the_same_rules_as_nft_commands(testbed: OverlayTestbed) -> None:
     _, namespace = testbed.member("a")
     endpoint, watcher = OverlayEndpoint(namespace), namespaces.inside(namespace, RulesetWatcher)
 
@@ -335,7 +335,7 @@ def test_two_daemons_can_remove_the_same_orphaned_networks_concurrently(
     assert not list(tmp_path.iterdir())
 
 
-def test_overlay_drift_check_interval_ignores_time_spent_waiting(tmp_path: Path) -> None:
+def test_pause_between_overlay_network_checks_depends_on_their_cpu_time_not_their_wall_time(tmp_path: Path) -> None:
     """Otherwise drift checks would become rare on a busy host."""
     checks: list[float] = []
 

@@ -61,7 +61,9 @@ def damage(kernel: KernelModel, rng: random.Random) -> None:
 
 
 @given(st.lists(desired_veths(), min_size=1, max_size=3), st.integers(0, 30), st.integers(0, 1 << 32))
-def test_overlay_plan_converges_after_crashes_and_external_changes(wanted: list[list[Veth]], steps: int, seed: int) -> None:
+def test_planned_operations_restore_overlay_networks_after_crashes_and_external_changes(
+    wanted: list[list[Veth]], steps: int, seed: int
+) -> None:
     kernel = KernelModel()
     for veths in wanted:
         apply_plan(kernel, veths, steps)
@@ -76,7 +78,7 @@ def test_overlay_plan_converges_after_crashes_and_external_changes(wanted: list[
 
 
 @given(desired_veths(), st.integers(0, 1 << 32))
-def test_overlay_plan_contains_no_unnecessary_operation(plugs: list[Veth], seed: int) -> None:
+def test_every_operation_planned_to_set_up_overlay_networks_is_necessary(plugs: list[Veth], seed: int) -> None:
     kernel = KernelModel()
     apply_plan(kernel, plugs)
     damage(kernel, random.Random(seed))
@@ -91,7 +93,7 @@ def test_overlay_plan_contains_no_unnecessary_operation(plugs: list[Veth], seed:
 
 
 @given(desired_veths().filter(bool), st.data())
-def test_overlay_plan_touches_only_the_damaged_interface(plugs: list[Veth], data: st.DataObject) -> None:
+def test_overlay_network_repair_touches_only_the_damaged_interface(plugs: list[Veth], data: st.DataObject) -> None:
     kernel = KernelModel()
     apply_plan(kernel, plugs)
     damaged = data.draw(st.sampled_from(kernel.pairs))

@@ -75,7 +75,7 @@ def test_dns_response_parser_follows_compression_pointers_and_rejects_truncation
         list(_parse_records(struct.pack(">6H", 7, 0x8180, 1, 0, 0, 0) + b"\xc0\x0c\0\0\0\0"))
 
 
-def test_dns_check_reads_resolvers_from_resolv_conf_and_defaults_to_localhost(tmp_path: Path) -> None:
+def test_dns_01_propagation_check_reads_resolvers_from_resolv_conf_and_defaults_to_localhost(tmp_path: Path) -> None:
     file = tmp_path / "resolv.conf"
     file.write_text("# nameserver 192.0.2.1\nsearch example.com\nnameserver 192.0.2.2\nnameserver 2001:db8::1\n")
     assert host_resolvers(file) == ("192.0.2.2", "2001:db8::1")
@@ -106,7 +106,7 @@ def test_dns_hook_failure_reports_the_last_line_of_output(tmp_path: Path) -> Non
         asyncio.run(dns_hook.run(str(program)))
 
 
-def test_reachability_check_fails_unless_the_name_resolves_to_an_ingress_node() -> None:
+def test_check_before_an_acme_order_fails_unless_the_host_name_resolves_to_an_ingress_node() -> None:
     check_reachable("a.example.com", "token", "answer", {"192.0.2.1"}, "http-01", lambda _host: ["192.0.2.1"])
     with pytest.raises(DnsNotReady, match=r"has no address, but this cluster is at 192.0.2.1 and 192.0.2.2. Set an A record"):
         check_reachable("a.example.com", "token", "answer", {"192.0.2.2", "192.0.2.1"}, "http-01", lambda _host: [])

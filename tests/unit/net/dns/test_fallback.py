@@ -63,7 +63,7 @@ def response_to(fallback: FallbackDnsServer, client: socket.socket, question: by
         (f"shop_web.2.{'web2'.ljust(25, '0')}", ["10.0.0.3"]),
     ],
 )
-def test_dns_fallback_resolves_the_names_that_the_daemon_last_saved(
+def test_standby_dns_server_resolves_the_names_that_the_daemon_last_saved(
     fallback: FallbackDnsServer, client: socket.socket, name: str, addresses: list[str]
 ) -> None:
     answer = response_to(fallback, client, a_query(name, A))
@@ -71,27 +71,29 @@ def test_dns_fallback_resolves_the_names_that_the_daemon_last_saved(
     assert sorted(str(item) for group in answer.answer for item in group) == addresses
 
 
-def test_dns_fallback_returns_an_empty_response_to_aaaa_queries_for_known_names(
+def test_standby_dns_server_returns_an_empty_response_to_aaaa_queries_for_known_names(
     fallback: FallbackDnsServer, client: socket.socket
 ) -> None:
     answer = response_to(fallback, client, a_query("web", AAAA))
     assert (answer.rcode(), answer.answer) == (dns.rcode.NOERROR, [])
 
 
-def test_dns_fallback_returns_servfail_for_external_names_without_an_upstream(
+def test_standby_dns_server_returns_servfail_for_external_names_without_an_upstream_resolver(
     fallback: FallbackDnsServer, client: socket.socket
 ) -> None:
     assert response_to(fallback, client, a_query("a.example")).rcode() == dns.rcode.SERVFAIL
 
 
 @pytest.mark.parametrize("garbage", [b"", b"x", bytes(12), a_query("web")[:-5], b"\0\0\x80" + a_query("web")[3:]])
-def test_dns_fallback_ignores_malformed_queries(fallback: FallbackDnsServer, client: socket.socket, garbage: bytes) -> None:
+def test_standby_dns_server_ignores_malformed_queries(
+    fallback: FallbackDnsServer, client: socket.socket, garbage: bytes
+) -> None:
     client.send(garbage)
     fallback.handle_query()
     assert response_to(fallback, client, a_query("db", id=9)).id == 9
 
 
-def test_dns_fallback_keeps_running_after_reading_a_corrupt_table_file(
+def test_standby_dns_server_keeps_answering_when_its_records_file_is_corrupt(
     fallback: FallbackDnsServer, client: socket.socket, tmp_path: Path
 ) -> None:
     whole = (tmp_path / "names").read_text()
@@ -103,7 +105,7 @@ def test_dns_fallback_keeps_running_after_reading_a_corrupt_table_file(
     assert response_to(fallback, client, a_query("db", id=9)).id == 9
 
 
-def test_dns_fallback_imports_no_additional_modules() -> None:
+def test_standby_dns_server_imports_no_additional_python_modules() -> None:
     """The fallback runs in every task's monitor, so its memory use matters."""
     root = str(Path(stackd.__file__).parents[1])
     program = f"import __future__, sys, socket; sys.path.insert(0, {root!r}); known = set(sys.modules)\n"
@@ -112,7 +114,7 @@ def test_dns_fallback_imports_no_additional_modules() -> None:
     assert done.stdout.split() == ["stackd", "stackd.net", "stackd.net.dns", "stackd.net.dns.fallback"]
 
 
-def test_dns_table_file_is_rewritten_only_on_changes_and_deleted_with_the_last_service(tmp_path: Path) -> None:
+def test_dns_records_file_is_rewritten_only_on_changes_and_deleted_with_the_last_service(tmp_path: Path) -> None:
     files, front, table = (
         DnsTableFiles(tmp_path / "notes"),
         NetworkId("../front"),

@@ -13,7 +13,7 @@ def a_filter(number: int, *networks: str, bare: tuple[str, ...] = ()) -> Isolati
     return IsolationFilter(f"10.213.0.{number}", OWN, frozenset((*networks, *bare)), frozenset(bare))
 
 
-def test_isolation_filter_allows_no_peers_when_all_tasks_have_overlay_addresses() -> None:
+def test_tasks_cannot_reach_each_other_over_the_node_bridge_when_all_have_overlay_addresses() -> None:
     assert allowed_peers({"a": a_filter(2, "front"), "b": a_filter(3, "front", "back"), "c": a_filter(4)}) == {
         "a": (),
         "b": (),
@@ -21,7 +21,7 @@ def test_isolation_filter_allows_no_peers_when_all_tasks_have_overlay_addresses(
     }
 
 
-def test_isolation_filter_connects_a_task_without_an_overlay_address_to_its_network_peers() -> None:
+def test_task_without_an_overlay_address_may_reach_its_network_peers_over_the_node_bridge() -> None:
     old, both, front, back = (
         a_filter(2, bare=("front",)),
         a_filter(3, "front", "back"),
@@ -36,7 +36,7 @@ def test_isolation_filter_connects_a_task_without_an_overlay_address_to_its_netw
     }
 
 
-def test_isolation_rules_filter_only_traffic_from_the_node_local_bridge() -> None:
+def test_firewall_between_tasks_filters_only_traffic_from_the_node_local_bridge() -> None:
     assert (
         render_chain(a_filter(3), "eth0", ("10.213.0.2",))
         == """\
@@ -51,7 +51,7 @@ def test_isolation_rules_filter_only_traffic_from_the_node_local_bridge() -> Non
     assert "accept" not in render_chain(a_filter(3), "eth0", ())
 
 
-def test_isolation_rules_on_a_docker_network_allow_its_gateway_and_skip_ipv6() -> None:
+def test_firewall_between_tasks_on_a_docker_bridge_allows_the_gateway_and_skips_ipv6() -> None:
     rules = render_chain(IsolationFilter("172.17.0.5", IPv4Network("172.17.0.0/16"), gateway="172.17.255.254"), "eth0", ())
     assert "ip saddr 172.17.0.0/16 ip saddr != 172.17.255.254 drop" in rules
     assert "ipv6" not in rules

@@ -68,7 +68,7 @@ def test_load_balancer_update_touches_only_the_changed_virtual_ips() -> None:
     assert render_update(after, after) == ""
 
 
-def test_load_balancer_fast_path_applies_only_to_backend_changes_of_existing_virtual_ips() -> None:
+def test_load_balancer_uses_raw_netlink_only_for_backend_changes_of_existing_virtual_ips() -> None:
     before = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": ()}
     assert encode_backend_update(before, before | {"10.0.0.101": ("10.0.0.3",)})
     assert not encode_backend_update(before, before)
@@ -78,7 +78,7 @@ def test_load_balancer_fast_path_applies_only_to_backend_changes_of_existing_vir
     assert encode_backend_update(before, before | {"10.0.0.101": ("fd00::3",) * MAX_BACKENDS})
 
 
-def test_isolation_chain_is_part_of_the_load_balancer_table() -> None:
+def test_firewall_chain_between_tasks_is_part_of_the_load_balancers_nftables_table() -> None:
     isolation_chain = "    chain gate {\n        drop\n    }\n"
     assert (
         render_table({}, "eth0", isolation_chain)

@@ -103,7 +103,7 @@ def greeting(port: int) -> str:
         return client.recv(99).decode()
 
 
-def test_port_relay_distributes_clients_round_robin_across_tasks_that_accept_connections(
+def test_port_proxy_distributes_clients_round_robin_across_tasks_that_accept_connections(
     relays: RelayManager, greeters: list[Greeter], tmp_path: Path
 ) -> None:
     port = a_free_port()
@@ -115,7 +115,7 @@ def test_port_relay_distributes_clients_round_robin_across_tasks_that_accept_con
     assert len(running(tmp_path)) == 1
 
 
-def test_port_relay_keeps_its_port_but_refuses_clients_when_no_task_accepts_connections(
+def test_port_proxy_keeps_its_port_but_refuses_clients_when_no_task_accepts_connections(
     relays: RelayManager, greeters: list[Greeter]
 ) -> None:
     port = a_free_port()
@@ -132,7 +132,7 @@ def test_port_relay_keeps_its_port_but_refuses_clients_when_no_task_accepts_conn
     assert greeting(port) == "t1"
 
 
-def test_relay_tries_another_task_when_one_refuses_the_connection(relays: RelayManager, greeters: list[Greeter]) -> None:
+def test_port_proxy_tries_another_task_when_one_refuses_the_connection(relays: RelayManager, greeters: list[Greeter]) -> None:
     port = a_free_port()
     for greeter in greeters:
         join(relays, greeter, port)
@@ -141,7 +141,7 @@ def test_relay_tries_another_task_when_one_refuses_the_connection(relays: RelayM
     assert {greeting(port) for _ in range(6)} == {"t3"}
 
 
-def test_relay_drops_no_client_while_tasks_are_added_and_removed(relays: RelayManager, greeters: list[Greeter]) -> None:
+def test_port_proxy_drops_no_client_while_tasks_are_added_and_removed(relays: RelayManager, greeters: list[Greeter]) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     over, heard = threading.Event(), []
@@ -165,7 +165,7 @@ def test_relay_drops_no_client_while_tasks_are_added_and_removed(relays: RelayMa
     assert set(heard) <= {"t1", "t2"}
 
 
-def test_relay_keeps_a_tasks_existing_port_when_an_additional_port_is_in_use(
+def test_port_proxy_keeps_a_tasks_existing_port_when_an_additional_port_is_in_use(
     relays: RelayManager, greeters: list[Greeter]
 ) -> None:
     port, further = a_free_port(), socket.create_server(("", 0))
@@ -182,7 +182,7 @@ def test_relay_keeps_a_tasks_existing_port_when_an_additional_port_is_in_use(
         greeting(port)
 
 
-def test_relay_reports_a_port_in_use_and_keeps_serving_other_tasks(relays: RelayManager, greeters: list[Greeter]) -> None:
+def test_port_proxy_reports_a_port_in_use_and_keeps_serving_other_tasks(relays: RelayManager, greeters: list[Greeter]) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     with socket.create_server(("", 0)) as other:
@@ -193,7 +193,7 @@ def test_relay_reports_a_port_in_use_and_keeps_serving_other_tasks(relays: Relay
     assert {greeting(port) for _ in range(4)} == {"t1"}
 
 
-def test_restarted_daemon_adopts_a_running_relay_and_updates_its_targets(
+def test_restarted_daemon_adopts_a_running_port_proxy_and_updates_the_tasks_it_forwards_to(
     relays: RelayManager, greeters: list[Greeter], tmp_path: Path
 ) -> None:
     port = a_free_port()
@@ -209,7 +209,9 @@ def test_restarted_daemon_adopts_a_running_relay_and_updates_its_targets(
     later.close()
 
 
-def test_relay_is_restarted_after_it_is_killed(relays: RelayManager, greeters: list[Greeter], tmp_path: Path) -> None:
+def test_port_proxy_process_is_restarted_after_it_is_killed(
+    relays: RelayManager, greeters: list[Greeter], tmp_path: Path
+) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     (process,) = running(tmp_path)
@@ -225,7 +227,7 @@ def _answers(port: int) -> bool:
         return False
 
 
-def test_relay_keeps_a_udp_client_on_the_same_task_until_the_task_is_removed(relays: RelayManager) -> None:
+def test_port_proxy_keeps_a_udp_client_on_the_same_task_until_the_task_is_removed(relays: RelayManager) -> None:
     first = Greeter(1, kind=socket.SOCK_DGRAM)
     tasks = [first, Greeter(2, first.port, socket.SOCK_DGRAM)]
     port = a_free_port(socket.SOCK_DGRAM)
@@ -248,7 +250,9 @@ def test_relay_keeps_a_udp_client_on_the_same_task_until_the_task_is_removed(rel
         task.socket.close()
 
 
-def test_relay_exits_when_its_directory_is_deleted(relays: RelayManager, greeters: list[Greeter], tmp_path: Path) -> None:
+def test_port_proxy_process_exits_when_its_state_directory_is_deleted(
+    relays: RelayManager, greeters: list[Greeter], tmp_path: Path
+) -> None:
     join(relays, greeters[0], a_free_port())
     relays.close()
     (tmp_path / "relays").rename(tmp_path / "gone")

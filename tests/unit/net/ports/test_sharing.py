@@ -20,11 +20,11 @@ def two_endpoints() -> PortRegistry:
     return registry
 
 
-def test_shared_host_port_forwards_to_all_endpoints_that_accept_connections() -> None:
+def test_shared_host_port_forwards_to_all_tasks_that_accept_connections() -> None:
     assert two_endpoints().targets(HOST_PORT) == (PortTarget("10.0.0.1", 80), PortTarget("10.0.0.2", 80))
 
 
-def test_shared_host_port_skips_endpoints_that_are_not_yet_ready_or_already_draining() -> None:
+def test_shared_host_port_skips_tasks_that_are_not_yet_ready_or_already_draining() -> None:
     registry = two_endpoints()
     registry.register("e3", "10.0.0.3", [a_port()])
     assert registry.close("e1") == (HOST_PORT,)
@@ -42,13 +42,13 @@ def test_port_registry_reports_no_changed_ports_for_a_repeated_operation() -> No
     assert registry.drop("nobody") == ()
 
 
-def test_endpoint_still_accepts_connections_after_registering_the_same_ports_again() -> None:
+def test_task_still_accepts_connections_after_registering_the_same_published_ports_again() -> None:
     registry = two_endpoints()
     registry.register("e1", "10.0.0.1", [a_port()])
     assert len(registry.targets(HOST_PORT)) == 2
 
 
-def test_only_endpoints_in_the_same_group_share_a_host_port() -> None:
+def test_only_tasks_in_the_same_port_sharing_group_share_a_host_port() -> None:
     registry = two_endpoints()
     assert registry.register("e3", "10.0.0.3", [a_port(), a_port(published=81)]) == (a_port(published=81),)
     assert registry.register("e4", "10.0.0.4", [a_port("shop_api")]) == (a_port("shop_api"),)
@@ -57,7 +57,7 @@ def test_only_endpoints_in_the_same_group_share_a_host_port() -> None:
     assert registry.register("e7", "10.0.0.7", [a_port("", published=82)]) == (a_port("", published=82),)
 
 
-def test_host_port_is_free_after_its_last_endpoint_is_removed() -> None:
+def test_host_port_is_free_after_the_last_task_that_publishes_it_is_removed() -> None:
     registry = two_endpoints()
     registry.drop("e1")
     assert list(registry.host_ports()) == [HOST_PORT]
@@ -66,7 +66,7 @@ def test_host_port_is_free_after_its_last_endpoint_is_removed() -> None:
     assert registry.register("e3", "10.0.0.3", [a_port("shop_api")]) == (a_port("shop_api"),)
 
 
-def test_port_counts_as_shared_while_another_endpoint_holds_it_even_if_draining() -> None:
+def test_host_port_counts_as_shared_while_another_task_holds_it_even_if_draining() -> None:
     registry = two_endpoints()
     registry.close("e2")
     assert registry.shares_port("e1")

@@ -116,7 +116,7 @@ def read_all(client: socket.socket) -> bytes:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
-def test_relay_delivers_the_response_after_the_client_half_closes(host: str) -> None:
+def test_port_proxy_delivers_the_response_after_the_client_half_closes(host: str) -> None:
     with relayed(Task(count).address) as (_, port):
         client = connect(port, host)
         client.sendall(b"x" * (MEGABYTES << 20))
@@ -124,7 +124,7 @@ def test_relay_delivers_the_response_after_the_client_half_closes(host: str) -> 
         assert read_all(client) == str(MEGABYTES << 20).encode()
 
 
-def test_relay_delivers_a_server_greeting_to_a_client_that_sends_nothing() -> None:
+def test_port_proxy_delivers_a_server_greeting_to_a_client_that_sends_nothing() -> None:
     def greet(client: socket.socket) -> None:
         with client:
             time.sleep(0.05)
@@ -136,7 +136,7 @@ def test_relay_delivers_a_server_greeting_to_a_client_that_sends_nothing() -> No
         assert read_all(client) == b"220 ready"
 
 
-def test_relay_delivers_all_data_to_a_slow_reader() -> None:
+def test_port_proxy_delivers_all_data_to_a_slow_reader() -> None:
     text = os.urandom(1 << 20) * MEGABYTES
 
     def send_all(client: socket.socket) -> None:
@@ -149,12 +149,12 @@ def test_relay_delivers_all_data_to_a_slow_reader() -> None:
         assert read_all(client) == text
 
 
-def test_relay_resets_the_client_when_the_task_is_not_listening() -> None:
+def test_port_proxy_resets_the_client_when_the_task_is_not_listening() -> None:
     with relayed(("127.0.0.1", a_free_port())) as (_, port), pytest.raises(ConnectionResetError):
         connect(port).recv(1)
 
 
-def test_relay_passes_a_connection_reset_from_the_task_to_the_client() -> None:
+def test_port_proxy_passes_a_connection_reset_from_the_task_to_the_client() -> None:
     def break_off(client: socket.socket) -> None:
         client.recv(1)
         client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
@@ -167,7 +167,9 @@ def test_relay_passes_a_connection_reset_from_the_task_to_the_client() -> None:
             client.recv(1)
 
 
-def test_relay_resets_clients_above_its_descriptor_limit_until_a_connection_closes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_port_proxy_resets_clients_above_its_file_descriptor_limit_until_a_connection_closes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(sockets, "FILES", 2 + 2 * 3)  # two listeners and three connections
     with relayed(Task(count).address) as (_, port):
         clients = [connect(port) for _ in range(3)]
@@ -186,7 +188,7 @@ def test_relay_resets_clients_above_its_descriptor_limit_until_a_connection_clos
                 assert time.monotonic() < deadline
 
 
-def test_relay_delivers_remaining_data_after_the_task_exits() -> None:
+def test_port_proxy_delivers_remaining_data_after_the_task_exits() -> None:
     """The task sends its response and exits at once. New clients are then refused."""
     program = """
 import socket, sys
@@ -208,14 +210,14 @@ client.sendall(b"x" * int(sys.argv[1]))
                 connect(port)
 
 
-def test_relay_bound_to_one_host_address_refuses_other_addresses() -> None:
+def test_port_proxy_bound_to_one_host_address_refuses_other_addresses() -> None:
     with relayed(Task(count).address, host_ip="::1") as (_, port):
         connect(port, "::1").close()
         with pytest.raises(ConnectionRefusedError):
             connect(port)
 
 
-def test_relay_server_responds_unusable_when_the_port_is_in_use() -> None:
+def test_port_proxy_reports_an_error_when_asked_to_bind_a_port_that_is_in_use() -> None:
     with socket.create_server(("::1", 0), family=socket.AF_INET6) as taken:
         relay, port = Relay(), taken.getsockname()[1]
         assert relay.configure(f"tcp {port} - 127.0.0.1:9") == f"unusable {port}/tcp {errno.EADDRINUSE}"
@@ -255,7 +257,7 @@ def exchange(client: socket.socket, text: bytes, to: tuple[str, int]) -> tuple[b
     return seen, payload
 
 
-def test_relay_routes_udp_replies_to_the_right_client() -> None:
+def test_port_proxy_routes_udp_replies_to_the_right_client() -> None:
     with an_echo() as target, relayed(target, "udp") as (_, port):
         with socket.socket(type=socket.SOCK_DGRAM) as one, socket.socket(type=socket.SOCK_DGRAM) as two:
             first, payload = exchange(one, b"one", ("127.0.0.1", port))
@@ -268,7 +270,7 @@ def test_relay_routes_udp_replies_to_the_right_client() -> None:
             assert exchange(six, b"six", ("::1", port))[1] == b"six"
 
 
-def test_relay_expires_an_idle_udp_client() -> None:
+def test_port_proxy_expires_an_idle_udp_client() -> None:
     relay, port = Relay(), a_free_port(socket.SOCK_DGRAM)
     relay.configure(f"udp {port} 127.0.0.1 127.0.0.1:9")
     with socket.socket(type=socket.SOCK_DGRAM) as client:
@@ -282,7 +284,7 @@ def test_relay_expires_an_idle_udp_client() -> None:
     relay.stop()
 
 
-def test_relay_evicts_the_oldest_udp_client_at_its_descriptor_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_port_proxy_evicts_the_oldest_udp_client_at_its_file_descriptor_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sockets, "FILES", 2 + 1)
     with an_echo() as target, relayed(target, "udp") as (relay, port):
         for number in range(5):

@@ -22,7 +22,7 @@ def report(senders: VxlanSenders, number: int, *features: str) -> bool:
     return senders.update(status.id, status)
 
 
-def test_senders_are_all_addresses_of_all_nodes_once_every_node_reports_them() -> None:
+def test_allowed_vxlan_senders_are_all_addresses_of_all_nodes_once_every_node_reports_them() -> None:
     senders = VxlanSenders()
     assert report(senders, 1, "addresses=10.0.0.1")
     assert report(senders, 2)
@@ -34,10 +34,10 @@ def test_senders_are_all_addresses_of_all_nodes_once_every_node_reports_them() -
     assert not senders.addresses
 
 
-def test_reported_addresses_leave_out_text_that_is_no_address() -> None:
+def test_invalid_entries_in_the_ip_addresses_that_a_node_reports_are_ignored() -> None:
     assert reported_addresses(["addresses=10.0.0.1,} drop,fd00::1%x;y"]) == {"10.0.0.1", "fd00::1"}
 
 
-def test_partial_mesh_update_keeps_the_senders() -> None:
+def test_partial_routing_mesh_update_keeps_the_list_of_allowed_vxlan_senders() -> None:
     known = msgspec.structs.replace(NO_MESH, senders=("192.0.2.1",))
     assert merge_mesh_update(known, msgspec.structs.replace(NO_MESH, complete=False)).senders == known.senders

@@ -27,5 +27,5 @@ def test_routing_mesh_weights_hosts_proportionally_when_there_are_many_tasks() -
     assert text.count(": goto to_c0000202") == MAX_CHOICES // 4
 
 
-def test_routing_mesh_mark_is_derived_from_the_host_address() -> None:
+def test_routing_mesh_firewall_mark_is_derived_from_the_host_address() -> None:
     assert [f"{mark_of(host):#x}" for host in (OTHER, "10.1.2.3")] == ["0x53000202", "0x53010203"]
