@@ -148,10 +148,10 @@ class Agent:
 
     @property
     def message(self) -> str:
-        """Return a one-line status if the node has no manager, else "".
+        """Return a one-line status if the node isn't connected to a manager, else "".
 
-        The status counts the tasks that are blocked on a manager. For example, secrets are never on disk, so a restart loses
-        them.
+        The status counts the tasks that can't start until a manager sends them something. For example, secrets are never on
+        disk, so they must be sent again after a daemon restart.
         """
         if not self._disconnect_reason:
             return ""
@@ -192,8 +192,8 @@ class Agent:
             await self._tasks.wait_idle()
 
     async def run(self) -> None:
-        """Adopt the existing tasks, then stay connected to a manager until cancelled. Tasks keep running after the agent
-        stops.
+        """Resume managing the tasks that already exist on this host, then stay connected to a manager until cancelled. Tasks
+        keep running after the agent stops.
         """
         self._executor.networks.set_status_callback(self._reporter.put)
         await self._executor.start()
@@ -370,7 +370,9 @@ class Agent:
                     assert_never(unknown)
 
     async def _report_keys(self) -> None:
-        """Report this node's WireGuard key state once a peer update is applied, because other nodes are waiting for it."""
+        """Wait until the latest list of WireGuard peers is in the kernel, then report this node's key state in an immediate
+        heartbeat, because other nodes are waiting for it.
+        """
         await self._executor.networks.wait_applied()
         self._describer.is_stale = True
         self._heartbeat_due.set()

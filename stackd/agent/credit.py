@@ -16,12 +16,14 @@ class Credit:
         self._granted = asyncio.Event()
 
     def grant(self, amount: int) -> None:
-        """Return flow-control credit for the lines or bytes that the reader has consumed."""
+        """Allow `amount` more lines or bytes of output to be sent, because the receiver has consumed that many."""
         self._available = min(self._window, self._available + amount)
         self._granted.set()
 
     async def take(self, minimum: int, maximum: int) -> int:
-        """Wait for `minimum` units of flow-control credit, then take up to `maximum`. Return the number taken."""
+        """Wait until flow control allows sending at least `minimum` lines or bytes, then claim up to `maximum`. Return the
+        number claimed.
+        """
         while self._available < minimum:
             self._granted.clear()
             await self._granted.wait()

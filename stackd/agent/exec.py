@@ -1,7 +1,8 @@
-"""Exec sessions and other per-task requests (attach, copy, stats), multiplexed over the agent's stream.
+"""Serves `docker exec`-style commands and other per-task requests (attach, copy, stats) over the agent's connection to the
+manager.
 
-Each session may send `COMMAND_WINDOW` bytes ahead of its reader, so it can't starve other messages. Exec sessions end when the
-agent's session ends.
+Each request may send `COMMAND_WINDOW` bytes ahead of its reader, so it can't starve other messages. All requests end when that
+connection ends.
 """
 
 from __future__ import annotations
@@ -38,7 +39,9 @@ class _ExecState:
 
 
 class ExecHandler:
-    """Handles the exec requests of one agent session. Each request runs as an asyncio task in `group`."""
+    """Runs the `docker exec`-style requests that arrive on one connection to the manager. Each runs as an asyncio task in
+    `group`.
+    """
 
     def __init__(
         self,

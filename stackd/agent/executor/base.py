@@ -90,7 +90,9 @@ class TaskExitedError(TaskFault):
 
 @dataclass(frozen=True, slots=True)
 class AdoptedTask:
-    """The state in which `Controller.adopt` found a task: prepared but not started (no pid and no exit), running, or exited."""
+    """The state in which a task was found on the host, for example after a daemon restart: created but not started (no pid and
+    no exit), running, or exited.
+    """
 
     handle: TaskHandle
     running: bool
@@ -109,9 +111,10 @@ class Controller(Protocol):
         ...
 
     async def prestart(self) -> None:
-        """Optionally speed up the later start of a prepared task that is waiting for its turn.
+        """Do the part of a container's start that runs none of its programs, while the task waits for the task that it replaces
+        to stop.
 
-        None of the task's own programs may run yet, and errors must not fail the task.
+        This is an optional speed-up, so errors must not fail the task.
         """
         ...
 
@@ -124,8 +127,8 @@ class Controller(Protocol):
         ...
 
     async def stop(self) -> ExitStatus | None:
-        """Send the stop signal, wait for the grace period, then kill the task. Return None if the task was prepared but never
-        ran.
+        """Send the stop signal, wait for the grace period, then kill the task. Return None if its container was created but
+        never ran.
         """
         ...
 
@@ -175,7 +178,9 @@ class NetworkBackend(Protocol):
         ...
 
     def apply(self, message: NodeNetworks) -> None:
-        """Start applying the manager's desired network state, and return at once. Requires `CLUSTER_NETWORKS_FEATURE`."""
+        """Start configuring this node's overlay networks as the manager's message describes them, and return at once. Requires
+        `CLUSTER_NETWORKS_FEATURE`.
+        """
         ...
 
     async def wait_applied(self) -> None:
@@ -187,7 +192,8 @@ class NetworkBackend(Protocol):
         ...
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
-        """Attach the ingress proxy's network namespace to exactly these networks, and return the namespace's path.
+        """Attach the network namespace of the node's HTTP reverse proxy (ingress) to exactly these overlay networks, and return
+        the namespace's path.
 
         Return None if the host doesn't support cluster networks. Thread-safe. Raises OSError.
         """
@@ -223,23 +229,31 @@ class ImageBackend(Protocol):
 
     @property
     def pushed(self) -> PushedImages:
-        """Return the images that were pushed to the cluster."""
+        """Return this node's access to the images that users uploaded directly to the cluster, without a registry."""
         ...
 
     async def load_pushed(self, image: PushedImage, /) -> None:
-        """Load an image that a user pushed to the cluster, before any task needs it. Raises StackdError."""
+        """Import an image that a user uploaded directly to the cluster into the local image store, before any task needs it.
+        Raises StackdError.
+        """
         ...
 
 
 class MigrationBackend(Protocol):
-    """An executor's part in migrating stacks from Docker Swarm (the feature `SWARM_MIGRATION_FEATURE`)."""
+    """The interface through which the agent takes over stacks from a Docker Swarm on the same host (the node feature
+    `SWARM_MIGRATION_FEATURE`).
+    """
 
     async def run_step(self, request: SwarmRequest, /) -> SwarmView:
-        """Run one step of a migration from Docker Swarm, as defined in `api.control.swarm_migration`. Raises StackdError."""
+        """Perform one action of a migration from Docker Swarm, such as scaling down a Swarm service, and return the resulting
+        state. The actions are defined in `api.control.swarm_migration`. Raises StackdError.
+        """
         ...
 
     def is_redirected(self, service: str) -> bool:
-        """Return True if the service's clients are redirected to stackd while Swarm may still hold its ports."""
+        """Return True if a service is being migrated from Docker Swarm, and connections to its published ports are redirected
+        to stackd because Swarm may still have those ports bound.
+        """
         ...
 
 
@@ -268,13 +282,17 @@ class Executor(Protocol):
         ...
 
     async def orphan_warning(self) -> str:
-        """Return a warning about orphaned stackd containers on this host, with the command that removes them, or ""."""
+        """Return a warning about containers on this host that stackd created but no daemon manages any more, with the command
+        that removes them, or "".
+        """
         ...
 
     def controller(self, context: TaskContext) -> Controller: ...
 
     async def known_tasks(self) -> tuple[TaskId, ...]:
-        """Return this data directory's tasks that exist on the host, running or not. The agent removes the unassigned ones."""
+        """Return the IDs of this daemon's tasks that exist on the host, running or not, so that the agent can remove those that
+        are no longer assigned to the node.
+        """
         ...
 
     async def close(self) -> None:

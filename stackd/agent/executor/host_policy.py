@@ -1,7 +1,8 @@
-"""Enforces the host access policy on the node, where templates are expanded and symlinks can be resolved.
+"""Checks on the node that a task uses only the host paths and privileges that it is allowed. Only the node can expand templates
+and resolve symlinks.
 
-Admission has already rejected the violations that it could see (`engine.admit.host_policy`). The assignment carries the same
-allowlist.
+The manager has already rejected the violations that it could see (`engine.admit.host_policy`). The task's assignment carries
+the same allowlist.
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ from stackd.engine.state.host_policy import HOST, HostAccess, denied_access, hos
 
 
 async def check_host_access(context: TaskContext, hidden: Path) -> None:
-    """Raise TaskFault if an expanded task requests host access that its deployer is not allowed.
+    """Raise TaskFault if a task uses a host path or privilege, such as a bind mount or a device, that the user who deployed it
+    isn't allowed. Its templates must already be expanded.
 
     `hidden` is the daemon's data directory. Access to it means control of the cluster, so no allowlist path grants access to it
     or to its parents.
@@ -37,8 +39,8 @@ def _check(context: TaskContext, hidden: Path) -> None:
 
 
 def outermost_allowed_paths(allowed: tuple[str, ...]) -> list[str]:
-    """Return the allowed paths that aren't inside another allowed path. A task could have replaced a nested one with a
-    symlink.
+    """Return the host paths in the bind-mount allowlist that aren't inside another allowed path. A task could have replaced a
+    nested one with a symlink.
     """
     paths = [entry for entry in allowed if entry.startswith("/")]
     return [path for path in paths if not any(path != other and is_within(path, other) for other in paths)]

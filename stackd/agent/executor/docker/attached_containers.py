@@ -79,13 +79,17 @@ class AttachedContainers:
             self._enqueue([TaskId(event.container_id)])
 
     def reconcile_all(self) -> None:
-        """Reconcile all attached containers, for example after a reconnect to Docker."""
+        """Queue a check of the network connections of every standalone container on a cluster network, for example after a
+        reconnect to Docker.
+        """
         self._enqueue(self._desired)
 
     # Used by `stackd network attach`
 
     async def find(self, name: str) -> tuple[TaskId, str]:
-        """Return the ID and name of a container that can be attached. Raises NotFound, Refused or Unavailable."""
+        """Look up a standalone container that is to be attached to a cluster network, and return its ID and name. Raises
+        NotFound, Refused or Unavailable.
+        """
         try:
             found = await self._containers.inspect(name)
         except (DockerApiError, TaskFault) as error:
@@ -134,7 +138,9 @@ class AttachedContainers:
                 self._reconciled.notify_all()
 
     async def _reconcile(self, id: TaskId) -> bool:
-        """Connect or disconnect one container as needed. Return True if the manager's view of it is up to date."""
+        """Connect a standalone container to its cluster networks, or disconnect it, as needed. Return True if the manager
+        already knows its current state.
+        """
         found = await self._containers.inspect(id)
         container = parse_container(found) if found else None
         attached = self._desired.get(id)
@@ -151,7 +157,9 @@ class AttachedContainers:
         return attached is None or self._report_state(attached, container)
 
     def _report_state(self, attached: AttachedContainer, container: ContainerInfo | None) -> bool:
-        """Report the container's state if the manager's view is out of date. Return True if no report was needed."""
+        """Tell the manager whether a standalone container is running, stopped or removed. Return True if the manager already
+        knew, so that nothing was sent.
+        """
         runs = container is not None and bool(container.pid)
         if container is not None and runs is attached.runs:
             return True

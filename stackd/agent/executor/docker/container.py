@@ -32,7 +32,9 @@ class TaskContainer:
         self._pending: Future[Any] | None = None
 
     async def refresh(self, watched: WatchedContainer) -> ContainerInfo | None:
-        """Inspect a watched container and update its state. Return None if it no longer exists."""
+        """Run `docker inspect` on a container and update the state cached in `watched`. Return None if the container no longer
+        exists.
+        """
         container = await self._inspect(watched.container_id)
         if container is None:
             watched.mark_missing()
@@ -41,7 +43,9 @@ class TaskContainer:
         return container
 
     async def find(self) -> ContainerInfo | None:
-        """Return the task's container, whether created or adopted, or None if there is none."""
+        """Return the task's container, whether stackd created it or took it over from Compose or Swarm, or None if there is
+        none.
+        """
         for container_id in await self.ids():
             if container := await self._inspect(container_id):
                 self.id = container_id

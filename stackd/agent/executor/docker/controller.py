@@ -78,7 +78,7 @@ class DockerController:
         """True if the container may be started early, with its program blocked until the task is due to start."""
         self._prestart_task: asyncio.Task[None] | None = None
         self._started_container: ContainerInfo | None = None
-        """The container's inspect data from its last start or prestart. Its PID and addresses stay valid while it runs."""
+        """The container's inspect data from when Docker last started it. Its PID and addresses stay valid while it runs."""
 
     async def adopt(self) -> AdoptedTask | None:
         await self._wait_pending()
@@ -131,8 +131,8 @@ class DockerController:
         return TaskHandle(container_id=self._container.id)
 
     async def _adopt_offered(self, context: TaskContext, files: Sequence[FileMount]) -> TaskHandle | None:
-        """Adopt the existing container marked for this task, if it matches. It is already running, so it joins Docker's
-        networks.
+        """Take over the Compose or Swarm container that is reserved for this task, if it matches the spec, or else return None.
+        It is already running, so it joins Docker's networks instead of stackd's overlays.
         """
         joined = await self._host.networks.join(context)
         body = create_body(context, self._host.data_id, files, joined)
@@ -144,8 +144,8 @@ class DockerController:
         return TaskHandle(container_id=adopted)
 
     async def prestart(self) -> None:
-        """Start the container early with its program blocked, if possible. This is never cancelled: later operations wait for
-        it.
+        """Start the container with its program blocked, if possible, while the task waits for the one that it replaces to stop.
+        The Docker call is never cancelled: later operations wait for it.
         """
         if self._may_prestart and self._fresh:
             await self._wait_pending()
@@ -153,7 +153,9 @@ class DockerController:
             await asyncio.shield(self._prestart_task)
 
     async def _prestart(self) -> None:
-        """Start the container with its program blocked by the entrypoint wrapper (start gate), and connect its networks."""
+        """Start the container and connect its networks, while stackd's entrypoint wrapper keeps its program from running.
+        Errors are only logged.
+        """
         try:
             await self._recheck_host()
             container = await self._start()
@@ -164,7 +166,9 @@ class DockerController:
             log.info("prestart failed, the task will start normally: task=%s error=%s", self._context.assignment.name, error)
 
     async def start(self) -> TaskHandle:
-        """Start the container only if its program has never run, because Docker would restart an exited container."""
+        """Start the task and wait until it is healthy. A container whose program has already run isn't started again, because
+        Docker would restart an exited container.
+        """
         await self._wait_pending()
         container = self._waiting_at_gate()
         if container is None and (not self._fresh or self._context.spec.ports):
@@ -185,7 +189,9 @@ class DockerController:
         return container.handle
 
     def _waiting_at_gate(self) -> ContainerInfo | None:
-        """Return the container if it was started early and its program is known to be still blocked, else None."""
+        """Return the container if it was started in advance and stackd's entrypoint wrapper is known to be still blocking its
+        program, else None.
+        """
         watched = self._host.watch.track(self._container.id) if self._started_container is not None else None
         return self._started_container if watched is not None and not (watched.stale or watched.ended) else None
 
@@ -196,9 +202,9 @@ class DockerController:
         await self._host.container_networks.announce(self._context.id)
 
     async def _reserve_and_start(self, container: ContainerInfo | None) -> ContainerInfo | None:
-        """Start the container, unless it was already started early with its program blocked.
+        """Reserve the task's published ports, then start its container unless Docker already runs it with its program blocked.
 
-        Its ports are reserved first, so that a port conflict is detected before its program runs.
+        In this order, a port conflict is detected before the program runs.
         """
         ports, task = self._host.ports, self._context
         try:
@@ -298,7 +304,9 @@ class DockerController:
 
     @property
     def _is_released(self) -> bool:
-        """Return True if the container was adopted and is to keep running after the task is removed."""
+        """Return True if the container was taken over from Compose or Swarm and is being handed back, so it must keep running
+        after the task is removed.
+        """
         adopted = self._host.adoption.store.adopted_by(self._context.id)
         return adopted is not None and adopted.released
 
@@ -350,10 +358,11 @@ class DockerController:
         await self._container.wait_pending()
 
     async def _recheck_host(self) -> None:
-        """Recheck the task's host access against the allowlist, and write the config and secret files again.
+        """Check again that the task may use the host paths and privileges in its spec, and write its config and secret files
+        again.
 
-        Docker resolves symlinks only at container start, and they may have changed since `prepare`. A reboot loses the secret
-        files, and a different daemon process may have prepared the task.
+        Docker resolves symlinks only at container start, and they may have changed since the container was created. A reboot
+        loses the secret files, and a different daemon process may have created the container.
         """
         node = self._host.describe()
         context = expand_templates(self._context, node)
@@ -418,7 +427,7 @@ class DockerController:
                 raise
 
     async def _wait_healthy(self, watched: WatchedContainer) -> None:
-        """Wait until the health check passes. Raises TaskEnded if the container exits or becomes unhealthy first."""
+        """Wait until the health check passes. Raises TaskExitedError if the container exits or becomes unhealthy first."""
         while True:
             change = watched.next_change()
             if await self._container.has_ended(watched):

@@ -1,7 +1,7 @@
-"""The Docker executor, which manages one data directory's containers on one Docker Engine.
+"""The Docker executor, which runs one stackd daemon's tasks as containers on one Docker Engine.
 
-It owns the state that its controllers share: the connection, the event watch, files and pulls. Containers are identified by a
-label with the data directory's ID, so other containers, including those of another stackd, are never touched.
+It owns the state that all those tasks share: the connection, the event stream, config and secret files, and pulls. Containers
+carry a label with the daemon's ID, so other containers, including those of another stackd, are never touched.
 """
 
 from __future__ import annotations
@@ -61,7 +61,8 @@ class DockerExecutor:
     """Runs tasks on the Docker Engine at `base_url`.
 
     `state_dir` holds persistent state, and is created if missing. `hidden` is the daemon's data directory (by default
-    `state_dir`), which deployers may not bind-mount. Raises StackdError("agent.docker.host") if `base_url` is invalid.
+    `state_dir`), which stacks from users with only the deployer role may not bind-mount. Raises
+    StackdError("agent.docker.host") if `base_url` is invalid.
     """
 
     def __init__(self, base_url: str, state_dir: Path, *, hidden: Path | None = None) -> None:
@@ -121,10 +122,11 @@ class DockerExecutor:
         return self._describe()
 
     async def _has_unshared_ports(self) -> bool | None:
-        """Return True if a task runs whose ports are published by Docker and so can't be shared, or None on error.
+        """Return True if Docker itself publishes the ports of some running task, so that other replicas can't share them.
+        Return None on error.
 
-        Such containers were adopted, or created by an older stackd. The check runs after each connection, and repeats only
-        while some exist.
+        Such containers were taken over from Compose or Swarm, or created by an older stackd. The check runs after each
+        connection to Docker, and repeats only while some exist.
         """
         if any(not adopted.released for adopted in self.adoption.store.adopted):
             return True
@@ -159,8 +161,8 @@ class DockerExecutor:
         return check_process_limit()
 
     async def orphan_warning(self) -> str:
-        """Return the warning about orphaned containers. They are listed after each connection, and again only while some
-        exist.
+        """Return a warning about running stackd containers that no daemon manages any more, or "". They are listed after each
+        connection to Docker, and again only while some exist.
         """
         if self._orphan_warning != "":
             try:
@@ -226,7 +228,7 @@ class DockerExecutor:
 
 
 def _data_id(path: Path) -> str:
-    """Return the data directory's ID, generating it on first use."""
+    """Return the random ID that marks this daemon's containers. It is read from `path`, and generated on first use."""
     try:
         return path.read_text().strip()
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""The dependencies that all controllers of one Docker executor share."""
+"""The Docker connection, images, networks and ports that all container tasks on this node share."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ from stackd.engine.state.values import NodeDescription
 
 @dataclass(frozen=True, slots=True)
 class DockerHost:
-    """Shared state of a Docker executor. `describe` returns the latest node description; `hidden` is the data directory."""
+    """The Docker connection, images, networks and ports that all container tasks on this node share. `describe` returns the
+    latest node description; `hidden` is the daemon's data directory.
+    """
 
     engine: DockerEngine
     watch: ContainerWatch

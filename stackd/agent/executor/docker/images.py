@@ -32,7 +32,8 @@ class DockerImages:
         self._pulls = ImagePulls(lambda image, platform: engine.pull(image, platform, logins.credentials(image)))
 
     async def before_create(self, spec: ContainerSpec) -> None:
-        """Load the image if it was pushed to the cluster, or pull it if the pull policy requires that.
+        """Fetch a container's image before it is created: load it if a user uploaded it directly to the cluster, or pull it if
+        the pull policy requires that.
 
         Raises TaskFault, also for an unknown pull policy.
         """
@@ -49,7 +50,9 @@ class DockerImages:
             await self._pulls.pull(spec)
 
     async def load_pushed(self, image: PushedImage) -> None:
-        """Load the latest pushed version of an image into Docker, unless it is already there. Raises StackdError."""
+        """Load the latest version of an image that a user uploaded directly to the cluster into Docker, unless it is already
+        there. Raises StackdError.
+        """
         with translate_errors("agent.docker.image"):
             if await self._has(image):
                 return

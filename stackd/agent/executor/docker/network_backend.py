@@ -13,7 +13,9 @@ from stackd.net.desired_state import NetworkObservation, NodeNetworks
 
 
 class DockerNetworkBackend:
-    """Applies network updates to task containers and to attached containers. Implements `NetworkBackend`."""
+    """Applies the manager's network updates to task containers and to standalone containers on cluster networks. Implements
+    `NetworkBackend`.
+    """
 
     def __init__(self, containers: ContainerNetworks, attached: AttachedContainers) -> None:
         self._containers = containers

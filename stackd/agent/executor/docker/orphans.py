@@ -18,7 +18,9 @@ _DEFAULT_DOCKER_HOSTS = ("unix:///var/run/docker.sock", "unix:///run/docker.sock
 
 
 def describe_orphans(containers: Iterable[Mapping[str, str]], own_id: str, base_url: str) -> str:
-    """Return a warning about the orphans among these running containers (given by their labels), or "" if there are none."""
+    """Return a warning about the running containers (given by their labels) that belong to no stackd daemon running on this
+    host, or "" if there are none.
+    """
     counts = Counter(labels.get(DATA_LABEL, "") for labels in containers)
     del counts[own_id], counts[""]
     if not counts:
@@ -37,7 +39,9 @@ def describe_orphans(containers: Iterable[Mapping[str, str]], own_id: str, base_
 
 
 def _active_data_ids() -> set[str]:
-    """Return the IDs of the data directories that are in use on this host. Each daemon keeps its lock file open."""
+    """Return the IDs with which the stackd daemons running on this host label their containers. Each daemon is found by the
+    lock file that it keeps open.
+    """
     found = set()
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # the process has exited, or belongs to another user
@@ -47,7 +51,9 @@ def _active_data_ids() -> set[str]:
 
 
 def _data_id_of_lock(process: Path, file: Path) -> str:
-    """Return the data directory's ID if the open `file` is a data directory's lock, else ""."""
+    """Return a stackd daemon's container label ID if the /proc file descriptor `file` is the lock on its data directory, else
+    "".
+    """
     with contextlib.suppress(OSError):
         path = Path(os.readlink(file))
         if path.name == "lock":

@@ -1,8 +1,7 @@
-"""Decides which containers may be prestarted, that is, started before their turn and held at the start gate.
+"""Decides which containers may be started in advance, with their program blocked, while the task that they replace still runs.
 
-Starting the container takes most of the time of a task replacement. A container at the start gate (see `start_gate`) runs no
-user code, so it can be started while its predecessor still runs. This is allowed only if the start has no effect outside the
-container.
+Starting the container takes most of the time of a task replacement. A container that waits in stackd's entrypoint wrapper (see
+`start_gate`) runs no user code. The early start is allowed only if it has no effect outside the container.
 """
 
 from __future__ import annotations
@@ -15,9 +14,11 @@ from stackd.spec.stack import Healthcheck, Mount, MountType, Port, TaskSpec
 
 
 def may_prestart(spec: TaskSpec, shared: Collection[Port]) -> bool:
-    """Return True if a container with this spec, as given to Docker, may be prestarted.
+    """Return True if Docker can start a container with this spec in advance, with its program blocked, without affecting the
+    task that it will replace.
 
-    At the start, Docker binds the ports that aren't `shared`, and registers the container on its user-defined networks.
+    At the start, Docker binds the ports that aren't `shared` (forwarded by stackd), and registers the container on its
+    user-defined networks.
     """
     return (
         not _has_health_check(spec.container.healthcheck)
@@ -39,8 +40,8 @@ def _has_health_check(check: Healthcheck | None) -> bool:
 
 
 def _is_safe_to_mount_early(mount: Mount) -> bool:
-    """Return True if a mount is safe to set up early.
+    """Return True if a mount may be set up while the container that this one replaces is still running.
 
-    A volume driver may allow only one container at a time, and a host path may change before the container's turn.
+    A volume driver may allow only one container at a time, and a host path may change before the new container's program runs.
     """
     return mount.type is MountType.TMPFS or (mount.type is MountType.VOLUME and not (mount.driver or mount.driver_options))

@@ -16,7 +16,9 @@ CERTIFICATES = Path("/etc/docker/certs.d")
 
 
 class DockerLogins(RegistryLogins):
-    """Registry logins for one Docker Engine. `owner` goes into file names, to keep them apart from other certificate files."""
+    """The cluster's registry credentials and CA certificates, for one Docker Engine. `owner` is this daemon's ID, which goes
+    into the names of its files in `certs.d` to keep them apart from others.
+    """
 
     def __init__(self, owner: str, certificates: Path = CERTIFICATES) -> None:
         super().__init__()

@@ -36,7 +36,9 @@ def gate_binary() -> Path | None:
 
 
 def create_gate(directory: Path) -> FileMount:
-    """Create one container's entrypoint wrapper (start gate) and its FIFOs, and return their mount. Raises OSError."""
+    """Copy the entrypoint wrapper that delays a container's program into `directory`, create the FIFOs that control it, and
+    return the mount for that directory. Raises OSError.
+    """
     source = gate_binary()
     if source is None:
         raise OSError(errno.ENOEXEC, os.strerror(errno.ENOEXEC), platform.machine())
@@ -67,10 +69,10 @@ def with_start_gate(body: Body, image: Body) -> Body:
 
 
 def open_gate(directory: Path, is_alive: Callable[[], bool], on_open: Callable[[], None] = lambda: None) -> int:
-    """Release a container that waits in its entrypoint wrapper, and block until it has executed its program. Idempotent.
+    """Tell the entrypoint wrapper that is delaying a container's program to execute it, and block until it has. Idempotent.
 
     Return 0 on success or if the container has exited, else the errno of the failed exec. `on_open` is called just before the
-    gate opens.
+    wrapper is told.
     """
     refused = os.open(directory / _REFUSED, os.O_RDONLY | os.O_NONBLOCK)
     try:
@@ -116,7 +118,9 @@ def _wait_for_reader(directory: Path, is_alive: Callable[[], bool]) -> int | Non
 
 
 def _wait_for_exec(gate: int) -> None:
-    """Wait until the read end of the FIFO is closed, which happens automatically on exec."""
+    """Wait until a container's entrypoint wrapper has executed the real program. The exec closes the read end of the FIFO whose
+    write end is `gate`.
+    """
     waiting = select.poll()
     waiting.register(gate, 0)
     waiting.poll(_EXEC_SECONDS * 1000)

@@ -99,7 +99,7 @@ class DnsKeeper:
 
 
 class _ContainerSockets:
-    """The DNS sockets of one container, and the listener on which the daemon passes them."""
+    """One container's DNS sockets in the standby DNS process, and the Unix socket over which the daemon passes them."""
 
     def __init__(
         self,
@@ -127,7 +127,9 @@ class _ContainerSockets:
         self._dns_sockets.close()
 
     def _run_in_task_dir(self, handler: Callable[[], None]) -> None:
-        """Run `handler` in the task directory, because the paths of the DNS record files are relative to it."""
+        """Change to the task's state directory and call `handler`, because the paths of the DNS record files are relative to
+        that directory.
+        """
         try:
             os.chdir(self._directory)
         except OSError:

@@ -1,4 +1,6 @@
-"""Entry point of the server that forks task monitor processes: `python -I -S .../monitor/__main__.py PLACEHOLDER`."""
+"""Entry point of the fork server that creates each task's supervising process (its monitor): `python -I -S
+.../monitor/__main__.py PLACEHOLDER`.
+"""
 
 import sys
 

@@ -44,7 +44,7 @@ _STATUS = {errno.ENOENT: 404, errno.ENOTDIR: 400, errno.EACCES: 403, errno.EPERM
 
 
 def main(pid: int, root: str, method: str, path: str, options: tuple[str, ...]) -> None:
-    """Handle one archive request.
+    """Handle one `docker cp`-style request: read, stat or extract a tar archive at `path` in a task's filesystem.
 
     In `options`, `replace` allows a file to overwrite a directory, and `as USER` makes that user of the task own all files.
     """

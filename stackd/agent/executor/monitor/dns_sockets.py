@@ -24,7 +24,9 @@ _DESCRIPTOR_BYTES = 4
 
 
 class DnsSocketHolder:
-    """Holder of one task's DNS sockets. `watch` and `forget` add and remove read handlers in the monitor's event loop."""
+    """Keeps one task's DNS sockets open outside the daemon, and answers queries on them while the daemon is down. `watch` and
+    `forget` add and remove read handlers in the caller's event loop.
+    """
 
     def __init__(self, watch: Callable[[int, Callable[[], None]], None], forget: Callable[[int], None]) -> None:
         self._watch = watch
@@ -34,7 +36,9 @@ class DnsSocketHolder:
         self._daemon: socket.socket | None = None
 
     def lend(self, daemon: socket.socket, sockets: list[socket.socket], resolvers: Sequence[str]) -> None:
-        """Keep open the task's DNS sockets that the daemon has passed, and close any earlier ones."""
+        """Keep copies of the task's DNS sockets that the daemon has sent, so that queries can be answered if the daemon exits.
+        Any earlier ones are closed.
+        """
         from stackd.net.dns.fallback import FallbackDnsServer  # import now: the package may be gone once the daemon exits
 
         self._fallback_class = FallbackDnsServer
@@ -57,7 +61,9 @@ class DnsSocketHolder:
         self._sockets, self._daemon = [], None
 
     def _hand_over_to(self, daemon: socket.socket) -> None:
-        """Stop serving DNS queries for as long as `daemon` stays connected."""
+        """Leave the task's DNS queries to the stackd daemon on the connection `daemon`, and answer them again when that
+        connection closes.
+        """
         for one in (*self._sockets, *([self._daemon] if self._daemon else [])):
             self._unwatch(one.fileno())
         if self._daemon is not None:

@@ -81,7 +81,9 @@ def main(pid: int, control: socket.socket, streams: Streams | None) -> None:
 
 
 def _enter_namespaces(pid: int, plan: MonitorPlan) -> Launcher:
-    """Enter the task's namespaces and return a launcher for commands in them."""
+    """Enter the namespaces of the task process `pid`, and return an object that starts commands there with the user and cgroups
+    in `plan`.
+    """
     groups = [os.open(path, os.O_WRONLY) for path in plan.limit_groups]
     if not plan.isolated:
         return Launcher(plan, None, groups)
@@ -96,7 +98,7 @@ def _enter_namespaces(pid: int, plan: MonitorPlan) -> Launcher:
 
 
 def _wait(child: int, control: socket.socket) -> int:
-    """Return the command's exit code. Terminate the command if the control socket closes first."""
+    """Wait for the exec'd command and return its exit code. Terminate it if the daemon closes the control socket first."""
     process = os.pidfd_open(child)
     poll = select.poll()
     poll.register(process, select.POLLIN)

@@ -1,4 +1,6 @@
-"""Unbuffered I/O for small files. The built-in `open` would dirty many copy-on-write pages in every forked task monitor."""
+"""Unbuffered I/O for small files. The built-in `open` would dirty many copy-on-write pages in the supervising process that is
+forked for every task.
+"""
 
 from __future__ import annotations
 

@@ -102,8 +102,8 @@ class TaskInit:
     def _set_up_rootfs(self) -> users.TaskUser:
         """Build the task's root filesystem and return the user that the task runs as.
 
-        A child process does the work, so that the init doesn't keep the memory for the task's lifetime. The child reports its
-        own errors to the monitor.
+        A child process does the work, so that the task's init process doesn't keep the memory for the task's lifetime. The
+        child reports its own errors to the supervising process.
         """
         reader, writer = os.pipe()
         child = os.fork()
@@ -225,7 +225,9 @@ class TaskInit:
                 self._end_probe(code if code >= 0 else 128 - code)
 
     def _finish(self, code: int) -> None:
-        """Kill the task's remaining processes, report its exit code to the monitor, and exit."""
+        """Kill the task's remaining processes, report its exit code to the supervising parent process, and end this init
+        process.
+        """
         self._task = self._probe = 0
         self._kill_descendants()
         while self._terminal >= 0 and self._copy_terminal():
@@ -271,7 +273,9 @@ def _kill(pid: int, number: int) -> None:
 
 
 def setup_error_report(error: Exception) -> str:
-    """Return the report for a setup error: `no-room TEXT` for a full disk, which is retried, or else `refused TEXT`."""
+    """Format an error from setting up a container as a message for the daemon: `no-room TEXT` for a full disk, which is
+    retried, or else `refused TEXT`.
+    """
     keyword = "no-room" if is_disk_full(error) else "refused"
     return f"{keyword} {_error_message(error)}"
 

@@ -74,7 +74,9 @@ class Launcher:
             os._exit(NOT_FOUND)
 
     def _set_up_child(self, streams: Streams, terminal: bool) -> None:
-        """Set up the child between fork and exec. The order matters: each step needs privileges that later steps drop."""
+        """Set a forked child's cgroups, streams, limits, seccomp filter and user before exec. The order matters: each step
+        needs privileges that later steps drop.
+        """
         for descriptor in self._cgroup_fds:
             os.write(descriptor, b"0")
         if self._cgroup_fds:

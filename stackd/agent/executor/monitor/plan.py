@@ -43,7 +43,9 @@ class MountPlan:
 
 @dataclass(frozen=True, slots=True)
 class PortPlan:
-    """A host port that nftables forwards to the task and the monitor reserves. Several monitors may bind a `shared` port."""
+    """A published host port that nftables forwards to a task. The task's supervising process binds it, so that no other program
+    takes it. Several tasks may bind a `shared` port.
+    """
 
     number: int
     protocol: str
@@ -134,8 +136,8 @@ class MonitorPlan:
 
 
 def encode_plan(plan: MonitorPlan) -> bytes:
-    """Encode a task's runtime configuration for its monitor process: the decimal length, a newline and the marshalled
-    fields.
+    """Encode a task's runtime configuration for the process that supervises it: the decimal length, a newline and the
+    marshalled fields.
     """
     body = marshal.dumps(asdict(plan))
     return b"%d\n%s" % (len(body), body)

@@ -1,4 +1,5 @@
-"""Host port reservations, which a monitor holds from just before the task starts until it exits.
+"""Reserves a task's published host ports by binding them in its supervising process, from just before the task starts until it
+exits.
 
 nftables rules forward the ports, but only a bound socket stops other programs from taking them. The sockets don't listen, so
 connections are refused while the rules point to no task.
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class PortReservations:
-    """Host ports reserved for one task by binding them. They are released when the task's monitor process exits."""
+    """Host ports reserved for one task by binding them. They are released when the process that supervises the task exits."""
 
     def __init__(self, plans: tuple[PortPlan, ...]) -> None:
         self._plans = plans

@@ -91,7 +91,9 @@ def _with_attributes(value: object) -> object:
 
 
 class TaskSupervisor:
-    """State and event loop of a task's monitor process."""
+    """State and event loop of the per-task process that, like a containerd shim, runs a task, writes its log and records its
+    exit.
+    """
 
     def __init__(self, plan: MonitorPlan, daemon: socket.socket) -> None:
         self._plan = plan
@@ -111,7 +113,9 @@ class TaskSupervisor:
         self._killed = False
 
     def begin(self) -> None:
-        """Start the init, and preallocate the files that must be writable later even if the disk is full. Raises OSError."""
+        """Fork the task's init process, and preallocate the state files that must be writable later even if the disk is full.
+        Raises OSError.
+        """
         for number in (signal.SIGHUP, signal.SIGINT):
             signal.signal(number, signal.SIG_IGN)
         self._outputs = self._fork_init()
@@ -138,7 +142,7 @@ class TaskSupervisor:
         self._record_exit()
 
     def _fork_init(self) -> tuple[int, int]:
-        """Fork the init and return the read ends of the task's stdout and stderr pipes."""
+        """Fork the task's init process and return the read ends of the task's stdout and stderr pipes."""
         commands, self._commands = os.pipe()
         self._reports_end, reports = os.pipe()
         output_end, output = os.pipe()
@@ -199,8 +203,8 @@ class TaskSupervisor:
         self._watch(client.fileno(), partial(self._serve, client))
 
     def _serve(self, client: socket.socket) -> None:
-        """Handle one single-packet request from the daemon. Responses to `start` and `probe` wait for the task's init
-        process.
+        """Handle one request from the daemon, such as starting, stopping or health-checking the task. The responses to `start`
+        and `probe` are sent later, when the task's init process reports the result.
         """
         self._unwatch(client.fileno())
         try:
@@ -251,7 +255,9 @@ class TaskSupervisor:
             self._kill()
 
     def _kill(self) -> None:
-        """Tell the init to kill the task. Kill the init itself on the second call, or if the task hasn't started."""
+        """Tell the task's init process to kill the task. Kill the init process itself on the second call, or if the task hasn't
+        started.
+        """
         if self._killed or self._state in ("preparing", "ready"):
             os.kill(self._init_pid, signal.SIGKILL)
             self._deadline = None
@@ -351,7 +357,9 @@ def _respond(client: socket.socket, line: str) -> None:
 
 
 def _only_child(pid: int) -> int:
-    """Return the host PID of the init's only child. The init sees a different PID in its namespace."""
+    """Return the host PID of the only child of a task's init process `pid`. Inside the task's PID namespace, that child has a
+    different PID.
+    """
     return int((read(f"/proc/{pid}/task/{pid}/children").split() or ["0"])[0])
 
 

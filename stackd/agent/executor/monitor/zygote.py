@@ -22,9 +22,10 @@ _PATH_BYTES = 4096
 
 
 def main(placeholder: str) -> None:
-    """Serve fork requests on file descriptor 0 until the daemon closes it.
+    """Fork one supervising process for each task that the daemon requests on file descriptor 0, until the daemon closes it.
 
-    `placeholder` is the last command-line argument. Each monitor overwrites it with its task directory.
+    `placeholder` is the last command-line argument. Each child overwrites it with its task's directory, which then shows in
+    `ps`.
     """
     requests = socket.socket(fileno=0)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # let the kernel reap the monitors
@@ -47,7 +48,9 @@ def main(placeholder: str) -> None:
 
 
 def _send_pidfd(child: int, descriptor: int) -> None:
-    """Send the PID and pidfd of a new task monitor process to the daemon. Ignore errors, which mean that the daemon is gone."""
+    """Send the PID and pidfd of a task's newly forked supervising process to the daemon. Ignore errors, which mean that the
+    daemon is gone.
+    """
     try:
         process = os.pidfd_open(child)
     except ProcessLookupError:
@@ -63,7 +66,7 @@ def _send_pidfd(child: int, descriptor: int) -> None:
 
 
 def _become_monitor(directory: bytes, descriptors: list[int], title: tuple[int, int]) -> None:
-    """Turn the forked child into a task's monitor process. Never returns."""
+    """Detach the forked child into its own session, and run it as the supervisor of the task in `directory`. Never returns."""
     try:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         os.setsid()

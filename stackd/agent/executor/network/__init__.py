@@ -1,1 +1,1 @@
-"""Task networking that both executors share: overlay interfaces, DNS, hosts files and port handling."""
+"""Networking that is common to tasks run with and without Docker: overlay interfaces, DNS, hosts files and port handling."""

@@ -1,4 +1,4 @@
-"""The DNS names of a service on a network, for both executors."""
+"""Computes the DNS names under which a service is reachable on a network."""
 
 from __future__ import annotations
 

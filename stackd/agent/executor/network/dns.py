@@ -32,7 +32,9 @@ class TaskResolver:
     """Name resolution for the tasks of one node. The synchronous methods are thread-safe."""
 
     def __init__(self, tables_dir: Path) -> None:
-        """Create the resolver. `tables_dir` is the directory for the on-disk DNS tables."""
+        """Create the resolver. DNS records are also saved in `tables_dir`, so that helper processes can answer queries while
+        the daemon is down.
+        """
         self._hosts_files = HostsFiles()
         self._cluster, self._node = NodeDnsTables(), NodeDnsTables()
         self._cluster_files, self._node_files = DnsTableFiles(tables_dir / "cluster"), DnsTableFiles(tables_dir / "node")
@@ -43,7 +45,9 @@ class TaskResolver:
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def register(self, task_id: TaskId, record: TaskRecord, directory: Path) -> None:
-        """Register a task that is being prepared or was adopted."""
+        """Set up name resolution for a task that is being created, or was found running after a daemon restart. Its own names
+        don't resolve until `announce` is called.
+        """
         names = {network.network: (*network.names, record.name) for network in record.networks}
         hosts_file = directory / HOSTS_FILE
         if record.resolver is not None and not hosts_file.exists():
@@ -95,7 +99,8 @@ class TaskResolver:
         self._hosts_files.unregister(task_id)
 
     async def serve(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory, namespace: str) -> None:
-        """Serve DNS in a task's network namespace, and give its monitor process the sockets for when the daemon is down.
+        """Serve DNS in a task's network namespace, and give copies of the sockets to the helper process that answers while the
+        daemon is down.
 
         Raises OSError or NftFailed.
         """
@@ -113,7 +118,9 @@ class TaskResolver:
                 upstream_socket.close()
 
     async def resume(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory) -> bool:
-        """Resume serving DNS on the sockets of a previous daemon. Return False if those sockets are gone."""
+        """Resume serving a task's DNS after a daemon restart, on the sockets that a helper process kept open. Return False if
+        those sockets are gone.
+        """
         self._loop = asyncio.get_running_loop()
         try:
             self._monitor_connections[task_id], (datagrams, stream, *others) = await asyncio.to_thread(fetch_sockets, directory)
@@ -126,7 +133,9 @@ class TaskResolver:
         return True
 
     def close(self) -> None:
-        """Stop serving DNS in the daemon, so that each task's monitor process takes over as a fallback server."""
+        """Stop serving DNS in the daemon. Closing the connections to the standby helper processes makes them answer the tasks'
+        queries instead.
+        """
         self._server.close()
         for connection in self._monitor_connections.values():
             connection.close()
@@ -158,7 +167,9 @@ def _networks(record: TaskRecord) -> list[NetworkId]:
 
 
 def _entry(task_id: TaskId, record: TaskRecord, network: NetworkRecord, *, present: bool) -> NetworkService:
-    """Return a DNS entry that treats one task as a whole service. The slot is taken from the task's name."""
+    """Return the DNS data for one task on a node-local network, represented as a service whose only member is that task. The
+    slot is taken from the task's name.
+    """
     slot = record.name.removeprefix(f"{record.service}.").removesuffix(f".{task_id}")
     member = NetworkMember(
         task_id=task_id, node_id=NodeId(slot), slot=0, v4=record.address, balanced=present, hostname=record.hostname
@@ -173,8 +184,8 @@ def _upstream_config(record: TaskRecord) -> UpstreamConfig:
 
 
 def _upstream_socket(sockets: DnsSockets, upstream: UpstreamConfig) -> socket.socket | None:
-    """Return the socket from which a task's monitor process queries upstream DNS servers, or None if the task has no outbound
-    access.
+    """Create the socket from which a task's standby DNS server forwards queries upstream while the daemon is down. Return None
+    if the task has no outbound access.
     """
     if upstream.servers:
         family = socket.AF_INET6 if ":" in upstream.servers[0] else socket.AF_INET

@@ -1,4 +1,6 @@
-"""Passes a task's DNS sockets between the daemon and the task's monitor. The protocol is in `monitor.dns_sockets`."""
+"""Passes a task's DNS sockets between the daemon and the helper process that answers queries while the daemon is down. The
+protocol is in `monitor.dns_sockets`.
+"""
 
 from __future__ import annotations
 
@@ -14,17 +16,18 @@ _RESPONSE_BYTES = 1024
 
 
 def hand_over_sockets(directory: TaskDirectory, sockets: Sequence[socket.socket], resolvers: Sequence[str]) -> socket.socket:
-    """Give the task monitor copies of the DNS `sockets`, and return the control connection. Blocks briefly. Raises OSError.
+    """Give copies of a task's DNS `sockets` to the helper process that answers queries while the daemon is down, and return the
+    connection to it. Blocks briefly. Raises OSError.
 
-    The monitor starts answering queries only after that connection is closed.
+    The helper starts answering only after that connection is closed.
     """
     connection, _ = _request(directory, " ".join(("lend", *resolvers)), sockets)
     return connection
 
 
 def fetch_sockets(directory: TaskDirectory) -> tuple[socket.socket, list[socket.socket]]:
-    """Fetch the DNS sockets that a previous daemon left with the task's monitor process, and return them with a control
-    connection. Raises OSError if there are none.
+    """Fetch a task's DNS sockets from the helper process that kept them open during a daemon restart. Return the connection to
+    the helper, and the sockets. Raises OSError if there are none.
     """
     return _request(directory, "borrow", ())
 

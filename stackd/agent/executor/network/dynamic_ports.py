@@ -25,10 +25,11 @@ _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 def choose_ports(
     spec: TaskSpec, stable: Iterable[Port], own: Container[Listener], others: Container[Listener], is_free: IsFree
 ) -> tuple[TaskSpec, tuple[Port, ...]]:
-    """Return `spec` with a host port for each unnumbered port, and the list of ports that were assigned.
+    """Choose a host port for each port that `spec` publishes without a number. Return the updated spec and the ports that were
+    assigned.
 
-    `stable` are the service's stable ports, `own` the ports inherited in the task's slot, and `others` the ports of other
-    tasks. If the range is exhausted, the port stays unnumbered.
+    `stable` are the numbers that the manager allocated to the service, which are tried first. `own` are the ports of earlier
+    tasks in the same slot, and `others` those of other tasks. If the dynamic range is exhausted, the port stays unnumbered.
     """
     if all(port.published for port in spec.ports) or any(one.network == "host" for one in spec.networks):
         return spec, ()

@@ -83,7 +83,7 @@ def _is_loopback(line: str) -> bool:
 
 @dataclass(slots=True)
 class HostsEntry:
-    """A task in the hosts files, with its names on each network.
+    """One task's data for generating the /etc/hosts files of this node's tasks, including its names on each network.
 
     `file` is its hosts file (None if it uses DNS), and `own` is that file's static part. `address` is its address on the node's
     bridge, and `addresses` maps network names to its overlay addresses.
@@ -111,7 +111,9 @@ class HostsFiles:
         self._lock = threading.Lock()
 
     def register(self, task_id: TaskId, member: HostsEntry) -> None:
-        """Register a task that is being prepared or was adopted, and write its hosts file."""
+        """Start maintaining the /etc/hosts file of a task that is being created, or was found running after a daemon restart,
+        and write that file.
+        """
         with self._lock:
             before = self._own_names(member.stack)
             self._members[task_id] = member
@@ -195,7 +197,9 @@ class HostsFiles:
 
 
 def _lines(other: HostsEntry, member: HostsEntry, claimed: Collection[str]) -> list[str]:
-    """Return the lines for `other` in the hosts file of `member`, omitting names that are `claimed` by the member's stack."""
+    """Return the /etc/hosts lines through which the task `member` resolves the task `other`. Names in `claimed` are omitted,
+    because `member`'s own stack has services with those names.
+    """
     found: dict[str, str] = {}
     for network in (one for one in other.names if one in member.names):
         own = other.addresses.get(network, other.address) if network in member.addresses else other.address

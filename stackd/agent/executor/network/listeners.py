@@ -121,7 +121,9 @@ def _describe_process(process: Path) -> str:
 
 
 def _describe_relay(relay: Path) -> str:
-    """Describe the service or single task whose published ports a port-forwarding relay process serves."""
+    """Return a user-facing name for the service or task that one of stackd's userspace port proxies serves, given the proxy's
+    directory.
+    """
     for path in (relay.parent.parent / "tasks").glob(f"{relay.name.removeprefix('sd')}*"):
         if record := TaskDirectory(path).record():
             return _describe_task(TaskDirectory(path), record)
@@ -133,7 +135,9 @@ def _describe_task(directory: TaskDirectory, record: TaskRecord) -> str:
 
 
 def _monitored_task(process: Path) -> TaskDirectory | None:
-    """Return the task's directory if the process is a task monitor, else None."""
+    """Return a task's state directory if the /proc directory `process` belongs to the stackd process that supervises that task,
+    else None.
+    """
     script, directory = _script_and_directory(process)
     return TaskDirectory(Path(directory)) if script.endswith(_MONITOR) else None
 
@@ -145,8 +149,8 @@ def _script_and_directory(process: Path) -> tuple[str, str]:
 
 
 def _reserves_port(process: Path, protocol: str, port: int) -> bool:
-    """Return True if the process is a task monitor that reserves this port for its task. It binds without listening, so
-    /proc/net omits it.
+    """Return True if `process` supervises a stackd task and has bound this host port for it. It binds without listening, so
+    /proc/net omits the socket.
     """
     directory = _monitored_task(process)
     record = directory.record() if directory is not None and directory.started() else None

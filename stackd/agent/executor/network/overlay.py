@@ -1,4 +1,5 @@
-"""Connects tasks to overlay networks. Task records become interfaces, which a restarted daemon finds again.
+"""Connects tasks to overlay networks. Each task's interfaces are derived from its on-disk record, so a restarted daemon finds
+them again.
 
 This requires nftables. Without it, and before `open`, every method does nothing and all tasks share the node's bridge.
 """
@@ -37,13 +38,15 @@ log = logging.getLogger(__name__)
 
 
 class OverlayNetworks:
-    """The overlay networks of one executor. Implements `NetworkBackend`. Thread-safe."""
+    """Connects this node's tasks to the cluster's overlay networks, and keeps the kernel's configuration up to date. Implements
+    `NetworkBackend`. Thread-safe.
+    """
 
     def __init__(
         self, state_dir: Path, changed: Callable[[DesiredNetworks], None], repair_others: Callable[[], Iterable[str]]
     ) -> None:
-        """Set up the overlay network backend, which does nothing until `open`. The arguments are passed to the overlay
-        reconciler.
+        """Store the settings; nothing happens until `open`. `changed` receives the desired networks after each update, and
+        `repair_others` repairs other network state on the host and describes what it repaired.
         """
         self._state_dir = state_dir
         self._changed = changed
@@ -69,8 +72,8 @@ class OverlayNetworks:
         return self._reconciler.repairs if self._reconciler is not None else 0
 
     def open(self, running: Iterable[tuple[TaskId, TaskRecord, bool]]) -> None:
-        """Start the overlay reconciler with the tasks that are still running, each with a flag that says if it receives
-        traffic.
+        """Start keeping the kernel's overlay network configuration up to date. `running` lists the tasks that survived a daemon
+        restart, each with a flag that says if it receives traffic.
         """
         reconciler = OverlayReconciler(self._state_dir, self._changed, self._repair_others)
         try:
@@ -83,7 +86,7 @@ class OverlayNetworks:
         self._reconciler = reconciler
 
     def close(self) -> None:
-        """Stop the overlay reconciler, and leave the kernel state in place."""
+        """Stop updating the overlay networks. Interfaces and rules stay in the kernel, so that tasks remain connected."""
         if self._reconciler is not None:
             self._reconciler.close()
             self._reconciler = None
@@ -107,7 +110,7 @@ class OverlayNetworks:
         return await asyncio.to_thread(self._reconciler.observations) if self._reconciler is not None else ()
 
     def join(self, task_id: TaskId, record: TaskRecord) -> None:
-        """Connect a prepared task to its networks. Raises TaskFault."""
+        """Create the overlay interfaces in a task's network namespace. Raises TaskFault."""
         if self._reconciler is None or not (record.address or record.engine):
             return
         member = _member(task_id, record)
@@ -115,7 +118,8 @@ class OverlayNetworks:
         self._reconciler.attach(member, _namespace(record))
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
-        """Attach the ingress proxy's network namespace to exactly these networks, and return the namespace's path.
+        """Attach the network namespace of the node's HTTP reverse proxy (ingress) to exactly these overlay networks, and return
+        the namespace's path.
 
         Return None if overlay networks are unavailable. Raises OSError.
         """
@@ -141,7 +145,9 @@ class OverlayNetworks:
             self._reconciler.release(task_id)
 
     def record_ports(self, service: str, ports: Set[int]) -> None:
-        """Remember the TCP ports of a stopping task, because its successor may have no other local replica to compare with."""
+        """Remember the TCP ports on which a stopping task listened, so that its replacement gets traffic only once it listens
+        on them too.
+        """
         self._previous_ports.record(service, ports)
 
     def previous_ports(self, service: str) -> frozenset[int]:
@@ -163,7 +169,8 @@ def overlay_addresses(context: TaskContext) -> dict[str, str]:
 
 
 def check_networks(state_dir: Path) -> tuple[int, list[str]]:
-    """Return the number of overlay interfaces that an executor's running tasks should have, and a list of problems with them.
+    """Compare the kernel's overlay interfaces with those that the running tasks in `state_dir` should have. Return the expected
+    number of interfaces and a list of problems.
 
     This is read-only, works with or without a daemon, and requires root.
     """
@@ -234,7 +241,9 @@ def _interfaces(name: str, record: TaskRecord) -> tuple[Veth, ...]:
 
 
 def _isolation_filter(record: TaskRecord) -> IsolationFilter | None:
-    """Return the inbound filter for the task's eth0, or None if eth0 is on a Docker network where peers must reach it."""
+    """Return the firewall settings that keep unrelated tasks from reaching this task's eth0 over the node's bridge, or None if
+    eth0 is on a Docker network where peers must reach it.
+    """
     if record.engine is not None and not record.engine.subnet:
         return None
     return IsolationFilter(

@@ -21,14 +21,16 @@ MAX_SERVICES = 1_000
 
 
 class PreviousPorts:
-    """The last known listening ports of each service, in a file in the executor's state directory."""
+    """A file with the TCP ports on which each service's last task on this node listened. A replacement task gets traffic once
+    it listens on them too.
+    """
 
     def __init__(self, state_dir: Path) -> None:
         self._path = state_dir / "former-ports"
         self._known: dict[str, list[int]] | None = None
 
     def get(self, service: str) -> frozenset[int]:
-        """Return the service's last known ports, or an empty set."""
+        """Return the TCP ports on which the service's last task on this node listened, or an empty set if they are unknown."""
         return frozenset(self._read().get(service, ()))
 
     def record(self, service: str, ports: Set[int]) -> None:

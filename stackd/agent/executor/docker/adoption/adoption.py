@@ -43,7 +43,8 @@ _FIXED_NETWORKS = ("host", "none")
 
 @dataclass(frozen=True, slots=True)
 class ContainerMatch:
-    """A running container, compared with the task that would adopt or replace it.
+    """A running Compose or Swarm container, compared with the stackd task that would adopt it (keep it running as its own) or
+    replace it.
 
     `service` is the full service name. `slot` is that task's slot, or None if no task needs the container. `differences` lists
     the stack file keys that differ; if there are none, the container is adopted.
@@ -62,8 +63,8 @@ class ContainerMatch:
 
 
 class Adoption:
-    """Decides which existing Compose or Swarm containers are adopted or replaced by tasks. Task controllers consult it
-    first.
+    """Takes over containers that Compose or Swarm started: a new task keeps such a container running if it matches the task's
+    spec, and otherwise replaces it.
     """
 
     def __init__(self, containers: ForeignContainers, store: AdoptionStore, data_id: str) -> None:
@@ -74,7 +75,9 @@ class Adoption:
         self._lock = asyncio.Lock()
 
     async def compare(self, tasks: Sequence[TaskContext], node: NodeDescription) -> tuple[ContainerMatch, ...]:
-        """Compare the running containers of one stack's services with the tasks that would replace them. Raises TaskFault."""
+        """Compare a stack's running Compose or Swarm containers with the stackd tasks that would take them over. Raises
+        TaskFault.
+        """
         known = self.store.containers
         stack = tasks[0].assignment.stack if tasks else ""
         found: list[ContainerMatch] = []
@@ -93,7 +96,9 @@ class Adoption:
     async def _matches(
         self, tasks: Sequence[TaskContext], containers: Iterable[Body], node: NodeDescription
     ) -> list[ContainerMatch]:
-        """Pair containers with task slots. Matching containers get slots first, so that as many as possible keep running."""
+        """Assign a service's existing Compose or Swarm containers to task slots. Containers that match the spec get slots
+        first, so that as many as possible keep running.
+        """
         body = create_body(expand_templates(tasks[0], node), self._data_id, ())
         found = [
             ContainerMatch(
@@ -121,7 +126,9 @@ class Adoption:
         return (*differences(body, container, image), *(key for key, refs in files if refs))
 
     def offer(self, matches: Iterable[ContainerMatch]) -> None:
-        """Mark existing containers as adoptable by the next tasks in their slots, replacing all earlier such offers."""
+        """Record that the next task in each match's slot may take over the matched Compose or Swarm container. This replaces
+        all earlier such records.
+        """
         now = time.time()
         slots = {_slot(one.service, one.slot): one.container for one in matches if one.slot is not None}
         self.store.offer({slot: ContainerOffer(container=container, at=now) for slot, container in slots.items()})
@@ -129,13 +136,15 @@ class Adoption:
     # Used by task controllers
 
     def applies_to(self, task: TaskContext) -> bool:
-        """Return True if the task has adopted an existing container, or one is marked for adoption by its slot."""
+        """Return True if the task has taken over a container that Compose or Swarm started, or one is reserved for the task's
+        slot.
+        """
         slot = _slot(task.assignment.service, task.assignment.slot)
         return self.store.adopted_by(task.id) is not None or self.store.offered(slot) is not None
 
     async def adopt(self, task: TaskContext, body: Body, joined: Sequence[NetworkEndpoint]) -> str:
-        """Adopt the existing container marked for this task and return its ID, or "" if it needs a new one. Raises
-        TaskFault.
+        """Take over the running Compose or Swarm container that is reserved for this task, and return its ID. Return "" if the
+        task needs a new container. Raises TaskFault.
         """
         with adoption_errors():
             async with self._lock:
@@ -148,7 +157,9 @@ class Adoption:
         return adopted.container
 
     async def _choose(self, task: TaskContext, body: Body) -> AdoptedContainer | None:
-        """Record an existing container as adopted if it still matches the task's spec, or else as replaced by the task."""
+        """Decide whether the task keeps the Compose or Swarm container that is reserved for it (if the specs match) or replaces
+        it, and save the decision. Return the record if it is kept.
+        """
         assignment = task.assignment
         slot = _slot(assignment.service, assignment.slot)
         offered = self.store.offered(slot)
@@ -170,7 +181,9 @@ class Adoption:
         return adopted
 
     async def stop_replaced(self, task: TaskId) -> None:
-        """Stop the container that the task replaces, and keep it for a rollback. Raises TaskFault."""
+        """Stop the Compose or Swarm container that the task replaces, but don't remove it, so that a rollback can restart it.
+        Raises TaskFault.
+        """
         replaced = self.store.replaced_by(task)
         if replaced is None:
             return
@@ -181,7 +194,9 @@ class Adoption:
                 await self._containers.stop(replaced.container)
 
     def network_users(self) -> Mapping[str, set[TaskId]]:
-        """Return the adopted tasks on each cluster network. Adopted containers lack the label that normally records this."""
+        """Map each cluster network to its tasks whose containers were taken over from Compose or Swarm. Those containers lack
+        the label that normally lists their networks.
+        """
         found: dict[str, set[TaskId]] = {}
         for adopted in self.store.adopted:
             for network in adopted.networks:
@@ -191,7 +206,8 @@ class Adoption:
     # Rollback
 
     async def release_container(self, task: TaskContext, engine_name: Callable[[str], str]) -> None:
-        """Restore an adopted container's name, restart policy and networks, without stopping it. Raises TaskFault.
+        """Undo the takeover of a Compose or Swarm container: restore its name, restart policy and networks, without stopping
+        it. Raises TaskFault.
 
         `engine_name` maps a cluster network's name to its name in Docker.
         """
@@ -213,7 +229,9 @@ class Adoption:
         return (*adopted, *own)
 
     async def restart_replaced(self, stack: str) -> tuple[str, ...]:
-        """Restart the containers that the stack's tasks had replaced, and return their names. The tasks must be gone."""
+        """Restart the Compose or Swarm containers that the stack's tasks had replaced, as part of a rollback, and return their
+        names. The tasks must be gone.
+        """
         restored = []
         for replaced in self.store.replaced(stack):
             with adoption_errors():

@@ -1,4 +1,5 @@
-"""The on-disk record of the containers that this node has adopted or replaced. It is written before a container is changed.
+"""The on-disk record of the Compose and Swarm containers that this node's tasks have taken over or replaced. It is written
+before a container is changed.
 
 Docker can't add labels to an existing container, so this file takes their place. It also keeps each container's original
 settings for a rollback.
@@ -15,7 +16,9 @@ from stackd.base.ids import TaskId
 from stackd.util.files import write_atomic
 
 OFFER_SECONDS = 600.0
-"""Time for which a container stays marked for adoption. The mark applies to the current command, not to later updates."""
+"""Time for which a Compose or Swarm container stays reserved for takeover by a task. The reservation is meant for the current
+`apply --in-place` command, not for later updates.
+"""
 
 DockerRestartPolicy = dict[str, str | int]
 """A Docker restart policy, as JSON."""
@@ -29,7 +32,7 @@ class ContainerOffer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AdoptedContainer(msgspec.Struct, frozen=True, kw_only=True):
-    """A container that a task has adopted.
+    """A container that Compose or Swarm started, and that a stackd task has taken over without a restart.
 
     `name` and `restart` are its original settings, and `networks` are the cluster networks that it uses. If `released` is set,
     the container keeps running when the task ends.
@@ -45,7 +48,9 @@ class AdoptedContainer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReplacedContainer(msgspec.Struct, frozen=True, kw_only=True):
-    """A container that `task` replaces. The task starts once the container has stopped, and the container is not removed."""
+    """A Compose or Swarm container that is stopped so that `task` can start in its place. The container is kept for a
+    rollback.
+    """
 
     task: TaskId
     stack: str
@@ -61,8 +66,8 @@ class _AdoptionRecords(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AdoptionStore:
-    """The JSON file at `path` that records adoptable, adopted and replaced containers. Task slots are named like
-    `shop_web.1`.
+    """The JSON file at `path` that records which Compose and Swarm containers stackd's tasks may take over, have taken over or
+    have replaced. Task slots are named like `shop_web.1`.
     """
 
     def __init__(self, path: Path) -> None:
@@ -92,21 +97,25 @@ class AdoptionStore:
 
     @property
     def containers(self) -> frozenset[str]:
-        """Return the IDs of all adopted and replaced containers."""
+        """Return the IDs of all Compose and Swarm containers that tasks have taken over or replaced."""
         return frozenset(one.container for one in self.adopted) | {one.container for one in self._records.replaced}
 
     def record_adopted(self, slot: str, taken: AdoptedContainer) -> None:
-        """Record that the task in `slot` has adopted the existing container that was marked for it."""
+        """Record that the task in `slot` has taken over the running Compose or Swarm container that was reserved for it."""
         records = msgspec.structs.replace(self._records, taken={**self._records.taken, taken.task: taken})
         self._write(_without_offer(records, slot))
 
     def record_replaced(self, slot: str, replaced: ReplacedContainer) -> None:
-        """Record that the task in `slot` replaces the existing container that was marked for it, instead of adopting it."""
+        """Record that the task in `slot` replaces the Compose or Swarm container that was reserved for it, instead of keeping
+        it running.
+        """
         records = msgspec.structs.replace(self._records, replaced=(*self._records.replaced, replaced))
         self._write(_without_offer(records, slot))
 
     def release(self, stack: str, released: bool) -> None:
-        """Set whether the stack's adopted containers keep running when their tasks end."""
+        """Set whether the containers that the stack took over from Compose or Swarm keep running when their tasks end, as a
+        rollback requires.
+        """
         taken = {
             task: msgspec.structs.replace(one, released=released) if one.stack == stack else one
             for task, one in self._records.taken.items()

@@ -43,7 +43,9 @@ class ServiceMigration(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SwarmMigration:
-    """Runs migration steps on this node, and coordinates stackd's tasks with the Swarm tasks that they replace."""
+    """Moves services from Docker Swarm to stackd on this node, and makes stackd's tasks wait for the Swarm tasks that they
+    replace.
+    """
 
     def __init__(
         self, containers: ForeignContainers, watch: ContainerWatch, ports: SharedPorts, path: Path, data_id: str
@@ -58,8 +60,8 @@ class SwarmMigration:
         ports.listen_mode = self.listen_mode
 
     def listen_mode(self, service: str) -> ListenMode:
-        """Return where the port-forwarding relay listens for a migrating service: on its published ports, alternate ones, or
-        both.
+        """Return where stackd listens for a service that may be migrating from Swarm: on its published ports, on alternate
+        ports while Swarm has those bound, or on both.
         """
         migration = self._migrations.get(service)
         return migration.listening if migration is not None else ListenMode.OWN
@@ -68,8 +70,8 @@ class SwarmMigration:
         return self.listen_mode(service) is not ListenMode.OWN
 
     async def run_step(self, request: SwarmRequest) -> SwarmView:
-        """Run one step of a migration from Swarm and return the resulting state. Raises TaskFault with Docker's error
-        message.
+        """Perform one action of a migration from Swarm, such as scaling down a Swarm service, and return the resulting state.
+        Raises TaskFault with Docker's error message.
         """
         with adoption_errors():
             match request.step:
@@ -107,7 +109,8 @@ class SwarmMigration:
             return await self._view(request.stacks)
 
     async def wait_for_swarm_tasks(self, service: str) -> None:
-        """Wait until Swarm runs no local task of the service, unless the two may run side by side.
+        """Wait until Docker Swarm runs no task of a migrating service on this host, unless Swarm's and stackd's tasks may run
+        side by side.
 
         This keeps two tasks from writing to the same data. Raises TaskFault on timeout.
         """

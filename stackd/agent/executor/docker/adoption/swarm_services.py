@@ -143,7 +143,9 @@ def labels_of(container: Body) -> Mapping[str, str]:
 
 
 def _service(spec: Body, tasks: list[Body]) -> SwarmServiceView:
-    """Return the view of a Swarm service. For a scaled-down service, `wanted` is its former number of tasks."""
+    """Summarize a Swarm service's task count, nodes and ports. If it was scaled down for a migration, `wanted` is its former
+    number of tasks.
+    """
     before, mode = (spec.get("Labels") or {}).get(SAVED_REPLICAS_LABEL), spec["Mode"]
     running = [task for task in tasks if task["Status"]["State"] == "running"]
     replicas = (mode.get("Replicated") or {}).get("Replicas", 0)

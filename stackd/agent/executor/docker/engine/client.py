@@ -169,7 +169,7 @@ class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
             return None
 
     def can_mount(self, data_dir: Path) -> bool:
-        """Return True if `path` exists in dockerd's file system too.
+        """Return True if dockerd can bind-mount `data_dir`, which it can't if it sees a different file system.
 
         This tries to create a container that mounts the path, from an image that doesn't exist. Docker validates mounts first,
         so a 404 for the image means that the path was accepted.

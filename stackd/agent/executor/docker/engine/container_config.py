@@ -18,7 +18,9 @@ from stackd.spec.stack import ContainerSpec, Healthcheck, LogDriver, Mount, Moun
 
 TASK_LABEL = "stackd.task"
 DATA_LABEL = "stackd.data"
-"""The label with the data directory's ID. It keeps two daemons on one Docker Engine from touching each other's containers."""
+"""The container label that identifies the stackd daemon, by the ID in its data directory. It keeps two daemons on one Docker
+Engine from touching each other's containers.
+"""
 STACK_LABEL = "stackd.stack"
 NETWORKS_LABEL = "stackd.networks"
 """The label with the comma-separated names of the cluster networks that a container uses."""
@@ -33,8 +35,8 @@ otherwise Docker. Containers from older stackd versions don't have it.
 SHARED, ALONE = "shared", "alone"
 
 START_GATE_DIR = "/.stackd"
-"""Container path of the entrypoint wrapper that delays its program (see `start_gate`). It is at the root, like Docker's
-/.dockerenv, where it doesn't collide with a service's mounts.
+"""The directory, inside a container, of stackd's entrypoint wrapper, which delays the program until its networks are ready (see
+`start_gate`). It is at the root, like Docker's /.dockerenv, where it doesn't collide with a service's mounts.
 """
 START_GATE_PATH = f"{START_GATE_DIR}/enter"
 
@@ -129,10 +131,11 @@ def labels(context: TaskContext, data_id: str) -> dict[str, str]:
 
 
 def with_shared_ports(body: Body, shared: Sequence[Port], *, forwarded: bool) -> Body:
-    """Return a copy of `body` without Docker's bindings for the `shared` ports, which stackd publishes itself.
+    """Return a copy of a container create request without Docker's bindings for the `shared` ports, which stackd publishes
+    itself so that replicas can share them.
 
-    With `forwarded`, each such port is also bound to a random loopback port, because Docker's firewall only admits traffic to
-    ports that Docker publishes.
+    With `forwarded` (Docker uses NAT rules), each such port is also bound to a random loopback port, because Docker's firewall
+    only admits traffic to ports that Docker publishes.
     """
     bindings = {key: list(found) for key, found in body["HostConfig"]["PortBindings"].items()}
     for port in shared:

@@ -118,9 +118,10 @@ class DockerEngine:
         self._watcher: threading.Thread | None = None
 
     def watch(self, loop: asyncio.AbstractEventLoop, listener: EngineListener, data_dir: Path) -> None:
-        """Stream events to `listener` in `loop` until `close`, reconnecting as needed. The first attempt is made at once.
+        """Stream Docker's container events to `listener` in `loop` until `close`, reconnecting as needed. The first attempt is
+        made at once.
 
-        `data_dir` is a stackd directory, used to test whether Docker can mount the start gate from it.
+        `data_dir` is a stackd directory, used to test whether Docker can mount stackd's entrypoint wrapper from it.
         """
         arguments = (loop, listener, data_dir)
         self._watcher = threading.Thread(target=self._read_events, args=arguments, name="docker-events", daemon=True)
@@ -292,7 +293,9 @@ class DockerEngine:
         return self._pools[lane].submit(call_translating_errors, client, operation)
 
     def _read_events(self, loop: asyncio.AbstractEventLoop, listener: EngineListener, data_dir: Path) -> None:
-        """Run the event thread. It subscribes before it calls `connected`, so that no event is lost in between."""
+        """Read Docker's event stream in a thread and pass it to `listener`, reconnecting as needed. The subscription starts
+        before `listener.connected` is called, so that no event is lost in between.
+        """
 
         def notify(callback: Callable[..., None], *arguments: object) -> None:
             with contextlib.suppress(RuntimeError):  # the event loop is closed

@@ -16,7 +16,9 @@ from stackd.base.time import Instant
 
 @dataclass(slots=True)
 class WatchedContainer:
-    """The known state of one container. If `ended` is set without `exit_code`, the container must be inspected."""
+    """A container's state, as known from Docker's events. If `ended` is set without `exit_code`, only `docker inspect` can tell
+    the exit code.
+    """
 
     container_id: str
     stale: bool = True
@@ -53,7 +55,7 @@ class WatchedContainer:
 
 
 class ContainerWatch:
-    """The state of all tracked containers. Events for other containers are ignored."""
+    """Tracks the state of selected containers from Docker's event stream. Events for other containers are ignored."""
 
     def __init__(self) -> None:
         self._watched: dict[str, WatchedContainer] = {}

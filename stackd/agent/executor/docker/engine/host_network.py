@@ -23,7 +23,8 @@ class EngineNetwork:
     """The network settings of a Docker Engine that shares this host's network namespace.
 
     `default_ip` is its default address for published ports ("" for all). `forwards` is True if it forwards ports with kernel
-    NAT rules. `supports_start_gate` is True if its containers can run stackd's start gate.
+    NAT rules. `supports_start_gate` is True if its containers can run stackd's entrypoint wrapper, which delays a program until
+    its networks are ready.
     """
 
     default_ip: str = ""
@@ -53,7 +54,7 @@ def parse_engine_network(info: Mapping[str, Any], bridge: object) -> EngineNetwo
 
 
 def _gateway_of(pool: Mapping[str, str]) -> str:
-    """Return the bridge's own address in an IPv4 pool, or "" if the pool is empty.
+    """Return the Docker bridge's own address in an IPv4 address pool (an `IPAM.Config` item), or "" if the pool is empty.
 
     dockerd reports `Gateway` only if it was configured, or if the bridge existed when dockerd started. After its first start
     the field is missing, and the bridge has the first usable address of the pool.
@@ -66,8 +67,8 @@ def _gateway_of(pool: Mapping[str, str]) -> str:
 
 
 def supports_start_gate(info: Mapping[str, Any], data_dir: Path) -> bool:
-    """Return True if containers may run stackd's entrypoint wrapper from `data_dir`, if Docker can see it. SELinux forbids
-    this.
+    """Return True if containers may execute stackd's entrypoint wrapper from a bind mount of `data_dir`. This rules out Podman,
+    SELinux and a `noexec` file system. `info` is Docker's `GET /info` response.
     """
     confined = any("selinux" in option for option in info.get("SecurityOptions") or ())
     is_docker = info.get("OSType") == "linux" and "BuildahVersion" not in info  # Podman stores container files elsewhere

@@ -32,7 +32,7 @@ async def read_blocks(
 
 
 def parse_lines(blocks: Iterable[list[Frame]]) -> Iterator[list[LogLine]]:
-    """Convert frames to log lines.
+    """Convert the frames of Docker's multiplexed log stream to timestamped log lines.
 
     Docker splits a long line into several frames with their own timestamps, and these stay separate. Longer lines from other
     log drivers are split here.

@@ -27,9 +27,9 @@ class ContainerInfo:
     """The parsed inspect data of a container.
 
     `health` is starting, healthy or unhealthy, or "" without a health check. `has_shared_ports` is True if stackd publishes its
-    ports, and `has_start_gate` if its entrypoint is the start gate. `addresses` holds each IPv4 address (in CIDR form) with its
-    gateway, and `networks` the names of all its Docker networks. `hosts_file` and `resolver_file` are the host paths of its
-    /etc/hosts and /etc/resolv.conf, or "" if Docker doesn't manage them.
+    ports, and `has_start_gate` if its entrypoint is stackd's wrapper that delays the program. `addresses` holds each IPv4
+    address (in CIDR form) with its gateway, and `networks` the names of all its Docker networks. `hosts_file` and
+    `resolver_file` are the host paths of its /etc/hosts and /etc/resolv.conf, or "" if Docker doesn't manage them.
     """
 
     id: str
@@ -106,7 +106,9 @@ def parse_container(inspected: Mapping[str, Any]) -> ContainerInfo:
 
 
 def _own_file(inspected: Mapping[str, Any], key: str) -> str:
-    """Return the path of a file that Docker manages for the container, or "" if the service mounts its own file there."""
+    """Return the host path of a container's /etc/hosts or /etc/resolv.conf (selected by the inspect field `key`), or "" if the
+    service mounts its own file there.
+    """
     path = str(inspected.get(key) or "")
     return path if f"/containers/{inspected['Id']}/" in path else ""
 
@@ -120,7 +122,9 @@ def _addresses(networks: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
 
 
 def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> ExitStatus:
-    """Return an Exit with an error message in Swarm's format. `cause` is appended to the message."""
+    """Build an ExitStatus with an error message in Swarm's format, such as `task: non-zero exit (1)`. `cause` is appended to
+    the message.
+    """
     if oom:
         cause = "killed by the kernel: out of memory"
     if code == 0 and not cause:
@@ -175,7 +179,9 @@ def parse_description(info: Mapping[str, Any]) -> NodeDescription:
 
 
 def _plugins(known: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return Docker's drivers as node features. Overlay is always included, because stackd needs only a bridge for it."""
+    """Return Docker's volume, network and log drivers as node feature names such as `volume:local`. `network:overlay` is always
+    added, because stackd implements it with only a bridge.
+    """
     kinds = (("volume", "Volume"), ("network", "Network"), ("log", "Log"))
     features = {f"{kind}:{name}" for kind, key in kinds for name in known.get(key) or ()}
     return tuple(sorted(features | {"network:overlay"} if features else features))

@@ -1,4 +1,5 @@
-"""Splits a task's networks between stackd and Docker, and builds the on-disk record for stackd's part.
+"""Decides which of a task's networks stackd implements and which Docker does, and builds the file that records a container's
+addresses and DNS names on stackd's networks.
 
 The functions are pure, except that they read the identity of the container's process.
 """
@@ -58,7 +59,9 @@ def has_egress(context: TaskContext) -> bool:
 
 
 def spec_for_docker(context: TaskContext) -> TaskSpec:
-    """Return the spec to give to Docker. It omits stackd's networks, except those that have Docker driver options."""
+    """Return the task's spec with only the networks that Docker must connect. stackd's overlay networks are omitted, except
+    those that have Docker driver options.
+    """
     own = overlay_attachments(context)
     rest = tuple(one for one in context.spec.networks if one not in own or _is_for_engine(context, one))
     if not rest and not has_egress(context):
@@ -97,7 +100,7 @@ def attached_container_record(attached: AttachedContainer, container: ContainerI
 
 
 def task_record(context: TaskContext, container: ContainerInfo, servers: tuple[str, ...]) -> TaskRecord:
-    """Return the on-disk record for a task's container.
+    """Build the on-disk record of a task container's addresses, DNS names and main process.
 
     `eth0` is isolated from other containers only if it is on Docker's default bridge and the task didn't ask for that network.
     """

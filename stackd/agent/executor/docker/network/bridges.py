@@ -37,8 +37,8 @@ _OVERLAY_OPTIONS = "com.docker.network.driver.overlay."
 
 
 class BridgeNetworks:
-    """Manages the Docker bridge networks of one stackd daemon. `unlabelled` returns the adopted tasks that use a network but
-    have no stackd label.
+    """Creates and removes the Docker bridge networks of one stackd daemon. `unlabelled` maps each network to its tasks whose
+    containers were taken over from Compose or Swarm, and so have no stackd labels.
     """
 
     def __init__(
@@ -53,13 +53,15 @@ class BridgeNetworks:
         self._lock = asyncio.Lock()
 
     def register(self, context: TaskContext) -> None:
-        """Register a local task, so that its short names resolve to its service in containers of its stack created from now
-        on.
+        """Remember a task on this node, so that containers of the same stack that are created later resolve its short name
+        (`db`) to its service (`shop_db`).
         """
         self._tasks[context.id] = context
 
     async def join(self, context: TaskContext) -> tuple[NetworkEndpoint, ...]:
-        """Create the task's networks if needed, and keep them until `leave`. Raises TaskFault."""
+        """Create the task's Docker networks if needed, and return its endpoint settings for each. The networks are kept until
+        `leave` is called for the task. Raises TaskFault.
+        """
         attachments = context.spec.networks
         if attachments:
             async with self._lock:
@@ -119,7 +121,7 @@ class BridgeNetworks:
             raise TaskFault("agent.docker.list", error.message) from error
 
     async def _existing(self) -> list[str]:
-        """Return the cluster names of stackd's networks that exist in Docker."""
+        """Return the Docker networks that this daemon has created, by their names in the stackd cluster."""
         try:
             found = await asyncio.wrap_future(self._engine.networks({DATA_LABEL: self._data_id}))
         except DockerApiError as error:
@@ -137,7 +139,9 @@ class BridgeNetworks:
         self._known.add(spec.name)
 
     async def _remove(self, network: str) -> None:
-        """Remove a network. If a foreign container still uses it, it stays until the next daemon start."""
+        """Remove a Docker network. If a container that stackd doesn't manage still uses it, it stays until the next daemon
+        start.
+        """
         self._known.discard(network)
         try:
             await asyncio.wrap_future(self._engine.remove_network(self.engine_name(network)))

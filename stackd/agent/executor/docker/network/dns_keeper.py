@@ -35,9 +35,11 @@ class DnsKeeperClient:
         self._lock = threading.Lock()
 
     def keep(self, task: Path, pid: int) -> None:
-        """Make the DNS keeper serve the control socket in the directory `task` until process `pid` exits. Raises OSError.
+        """Register a container with the helper process that answers its DNS queries while the daemon is down, until process
+        `pid` exits. Raises OSError.
 
-        The daemon uses that socket to hand over and fetch the task's DNS sockets.
+        The helper listens on a Unix socket in the directory `task`, through which the daemon hands over and fetches the
+        container's DNS sockets.
         """
         with self._lock, _listening(task) as listener:
             request = f"keep {pid} {task}".encode()

@@ -16,7 +16,9 @@ from stackd.net.dns.sockets import ADDRESS
 from stackd.net.dns.upstream import nameservers
 
 _DOCKER_FALLBACK_SERVERS = frozenset({"8.8.8.8", "8.8.4.4", "2001:4860:4860::8888", "2001:4860:4860::8844"})
-"""The public DNS servers that Docker falls back to if containers can't reach the host's resolvers. stackd can reach those."""
+"""The public DNS servers that Docker writes to resolv.conf if containers can't reach the host's resolvers. stackd ignores them,
+because its DNS server can reach the host's resolvers.
+"""
 
 
 def rewrite_etc_files(context: TaskContext, container: ContainerInfo) -> tuple[str, ...]:

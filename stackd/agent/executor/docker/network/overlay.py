@@ -1,4 +1,4 @@
-"""Connects containers to the cluster's overlay networks, in the same way as process tasks.
+"""Connects Docker containers to the cluster's overlay networks, in the same way as tasks that run without Docker.
 
 Interfaces, virtual IPs and DNS are ready before the container's program starts (see `start_gate`). Docker provides the network
 namespace and eth0, which carries outbound traffic and published ports. stackd adds the rest and records it on disk, so that
@@ -54,9 +54,9 @@ its resolv.conf.
 
 
 class ContainerNetworks:
-    """Overlay networking for the containers of one data directory.
+    """Sets up overlay interfaces, virtual IPs and DNS for this daemon's Docker containers.
 
-    If the host doesn't support it, `features` is empty and containers use Docker's networks.
+    If the host doesn't support that, `features` is empty and containers use Docker's networks.
     """
 
     def __init__(self, state_dir: Path) -> None:
@@ -107,11 +107,11 @@ class ContainerNetworks:
         await self.announce(context.id)
 
     def tasks(self) -> tuple[TaskId, ...]:
-        """Return the IDs of the tasks that have a state directory."""
+        """Return the IDs of the tasks for which this node has network state on disk, excluding standalone containers."""
         return tuple(id for id in self._all() if id not in self.attached_containers())
 
     def attached_containers(self) -> tuple[TaskId, ...]:
-        """Return the IDs of the standalone containers on overlay networks that have a state directory."""
+        """Return the IDs of the standalone (non-task) containers for which this node has overlay network state on disk."""
         return tuple(id for id in self._all() if (self._tasks / id / _ATTACHED).exists())
 
     def _all(self) -> tuple[TaskId, ...]:
@@ -159,7 +159,9 @@ class ContainerNetworks:
         return bool(self.features) and bool(overlay_attachments(context)) and len(overlay_addresses(context)) > 0
 
     def create_start_gate(self, context: TaskContext) -> tuple[FileMount, ...]:
-        """Create the task's start gate, which delays its program until its networks are ready, and return the mounts for it.
+        """Create the files of the entrypoint wrapper that delays the task's program until its networks are ready, and return
+        the container mounts for them.
+
         Raises TaskFault.
         """
         directory = self._directory(context.id).path
@@ -203,7 +205,8 @@ class ContainerNetworks:
             raise _fault(error) from error
 
     async def connect_and_release(self, context: TaskContext, container: ContainerInfo) -> None:
-        """Connect a started container to its networks, then let its waiting program run. Idempotent.
+        """Connect a started container to its networks, then tell its entrypoint wrapper, which has been waiting for that, to
+        run the program. Idempotent.
 
         Raises TaskFault. If the error is permanent, the waiting container is made to exit.
         """
@@ -261,7 +264,8 @@ class ContainerNetworks:
             await self.leave(context.id)
 
     async def wait_ready(self, context: TaskContext, pid: int) -> None:
-        """Wait until a task without a health check listens on the same ports as the other replicas of its service.
+        """Wait a limited time until a task without a health check listens on the same TCP ports as the other replicas of its
+        service, so that it doesn't get traffic too early.
 
         For replicas on other nodes, only the published ports are known.
         """
@@ -374,7 +378,9 @@ def _write(path: Path, text: str) -> None:
 
 
 def _is_same_process(pid: int, known: str) -> bool:
-    """Return True if `pid` still belongs to the process with the identity `known`."""
+    """Return True if `pid` still belongs to the process that `known` identifies by PID, start time and boot ID. This detects
+    PID reuse.
+    """
     try:
         return process_identity(pid) == known
     except OSError:

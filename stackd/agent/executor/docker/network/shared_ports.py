@@ -55,8 +55,8 @@ _BLIND_DRAIN_SECONDS = 0.3
 
 
 class ListenMode(enum.StrEnum):
-    """The ports on which a service's port-forwarding relay listens during a migration from Swarm: the published ones, alternate
-    ports while Swarm holds those, or both, which lets Swarm take the ports back.
+    """The ports on which stackd's userspace proxy listens for a service that is migrating from Swarm: the published ones (OWN),
+    alternate ports while Swarm has those bound (ASIDE), or both, which lets Swarm take the ports back.
     """
 
     OWN = "own"
@@ -65,10 +65,11 @@ class ListenMode(enum.StrEnum):
 
 
 class SharedPortsRecord(Record):
-    """The on-disk record of a task's shared ports.
+    """The on-disk record of the published ports that a task's container shares with other replicas on this node.
 
-    `address` is the container's address in CIDR form, or "" before it has started. `aside` has an alternate port for each port
-    that is redirected. `has_own` is True if the relay also holds the published ports themselves.
+    `address` is the container's address in CIDR form, or "" before it has started. During a migration from Swarm, `aside` has
+    an alternate port for each published port, and `has_own` is True if stackd's userspace proxy also binds the published ports
+    themselves.
     """
 
     service: str
@@ -102,7 +103,9 @@ class SharedPorts:
         """Docker's network settings, or None if Docker has to publish all ports itself."""
 
     def reopen(self) -> None:
-        """Restore the shared-port records and reconnect to the port-forwarding relay processes of a previous daemon."""
+        """Reload from disk which containers share which published ports, and reconnect to the userspace proxies that kept
+        serving them while the daemon was down.
+        """
         for path in self._records.iterdir() if self._records.is_dir() else ():
             if path.suffix == ".new":  # left by an interrupted write
                 path.unlink(missing_ok=True)
@@ -124,17 +127,23 @@ class SharedPorts:
 
     @property
     def can_redirect(self) -> bool:
-        """Return True if this host can redirect traffic away from ports that another program holds."""
+        """Return True if nftables on this host can redirect connections from a port that Docker Swarm has bound to a port of
+        stackd's.
+        """
         return self.engine_network is not None and self._redirects.is_available
 
     def ports_to_share(self, spec: TaskSpec, service: str = "") -> tuple[Port, ...]:
-        """Return the ports of a new container that stackd will publish and share."""
+        """Return the published ports of a new container that stackd will forward itself instead of Docker, so that several
+        replicas on this node can share them.
+        """
         if self.engine_network is None or any(one.network in ("host", "none") for one in spec.networks):
             return ()
         return _sharable(spec, is_migrating=self.listen_mode(service) is not ListenMode.OWN)
 
     async def reserve(self, task_id: TaskId, service: str, spec: TaskSpec) -> None:
-        """Reserve the shared ports of a container that is about to start. Raises TaskFault."""
+        """Bind the published ports that a container will share with other replicas, before it starts and without forwarding to
+        it yet. Raises TaskFault.
+        """
         default, mode = self.engine_network.default_ip if self.engine_network is not None else "", self.listen_mode(service)
         sharable = _sharable(spec, is_migrating=mode is not ListenMode.OWN)
         shared = SharedPortsRecord(
@@ -182,7 +191,9 @@ class SharedPorts:
             await self._change(task_id, msgspec.structs.replace(shared, address=address, is_open=bool(address)))
 
     async def resume(self, task_id: TaskId, service: str, spec: TaskSpec, container: ContainerInfo) -> None:
-        """Set up the shared ports of a running container that has no record on disk. Raises TaskFault."""
+        """Restore port forwarding to a running container whose published ports stackd forwards, if the record of those ports is
+        missing from disk. Raises TaskFault.
+        """
         if container.has_shared_ports and task_id not in self._shared:
             await self.reserve(task_id, service, spec)
             if container.health in ("", "healthy"):
@@ -206,7 +217,9 @@ class SharedPorts:
         await wait_drained(pid, targets, timeout_seconds)
 
     async def release(self, task_id: TaskId) -> None:
-        """Release the shared ports of a container that has exited."""
+        """Remove an exited container from the published ports that it shared with other replicas, and delete its forwarding
+        rules.
+        """
         shared = self._shared.pop(task_id, None)
         if shared is None:
             return
@@ -237,7 +250,9 @@ class SharedPorts:
             raise
 
     def _apply(self, task_id: TaskId) -> None:
-        """Apply the task's latest port state. It is read under the lock, because a cancelled caller's thread may run late."""
+        """Start or stop forwarding published ports to a task, according to its latest record. The record is read under the
+        lock, because a cancelled caller's thread may run late.
+        """
         with self._lock:
             shared = self._shared.get(task_id)
             if shared is not None and shared.is_open:
@@ -248,7 +263,7 @@ class SharedPorts:
                 self._relays.withdraw(task_id)
 
     def reload_rules(self) -> None:
-        """Reload the forwarding rules from the current state, and log any failure."""
+        """Rewrite the nftables rules that forward published ports to containers, and log any failure."""
         try:
             self._reload_rules()
         except TaskFault as fault:
@@ -273,7 +288,9 @@ class SharedPorts:
         )
 
     def _load_redirects(self) -> None:
-        """Reload the Swarm redirect rules. Raises TaskFault if a redirect is needed and can't be installed."""
+        """Rewrite the nftables rules that divert connections from ports that Swarm has bound to stackd's alternate ports.
+        Raises TaskFault if a redirect is needed and can't be installed.
+        """
         aside = [one for one in tuple(self._shared.values()) if one.aside]
         redirects = [
             PortRedirect(HostPort(port.protocol, port.published, port.host_ip), number)
@@ -318,7 +335,9 @@ def _backend_address(container: ContainerInfo) -> str:
 
 
 def _sharable(spec: TaskSpec, *, is_migrating: bool = False) -> tuple[Port, ...]:
-    """Return the ports that can be shared. For a migrating service this includes host-mode ports, which Swarm still holds."""
+    """Return the spec's ingress-mode TCP and UDP ports, which replicas on one node can share. During a migration from Swarm
+    this includes host-mode ports, which Swarm still has bound.
+    """
     modes = (PublishMode.INGRESS, PublishMode.HOST) if is_migrating else (PublishMode.INGRESS,)
     return tuple(port for port in spec.ports if port.mode in modes and port.published and port.protocol in ("tcp", "udp"))
 
@@ -346,7 +365,7 @@ def _published(shared: SharedPortsRecord) -> tuple[PublishedPort, ...]:
 
 
 def _relay_ports(shared: SharedPortsRecord) -> tuple[PublishedPort, ...]:
-    """Return all ports on which the port-forwarding relay listens for a task, including the alternate ports used while
+    """Return all host ports on which stackd's userspace proxy listens for a task, including the alternate ports used while
     migrating from Swarm.
     """
     own = _published(shared) if shared.has_own else ()

@@ -41,7 +41,9 @@ _COPY_BYTES = 1 << 20
 
 
 def build(plan: MonitorPlan) -> None:
-    """Build the root filesystem and pivot into it. Must be called in the task directory. Raises OSError."""
+    """Build a task's root filesystem with all its mounts, and pivot_root into it. The working directory must be the task's
+    state directory. Raises OSError.
+    """
     trees = [kernel.open_tree(mount.source) if mount.propagation else -1 for mount in plan.mounts]
     nodes = devices.find_devices(plan)
     limits = cgroups.open_cgroups(plan)
@@ -128,7 +130,9 @@ def _mount_image_layers(layers: tuple[str, ...], extra_options: str) -> None:
 
 
 def _overlay(lower: str, target: str, number: int) -> None:
-    """Mount a writable overlay on a host directory, which may contain the upper directory."""
+    """Mount a writable overlayfs at `target` on top of the host directory `lower`. This works even if the upper directory is
+    inside `lower`.
+    """
     _mount_writable(_escaped(lower), os.stat(lower), target, number, separate_lower=True)
 
 
@@ -165,7 +169,9 @@ def _mount_on_disk(lower: str, upper: str, work: str, target: str) -> None:
 
 
 def _mount_read_only_lower(lower: str, number: int) -> str:
-    """Mount `lower` as a read-only overlay and return its path. The kernel requires a second layer, which is left empty."""
+    """Mount `lower` as a read-only overlayfs and return its path, which can be a lower layer even if `lower` contains the upper
+    directory. The kernel requires a second layer, which is left empty.
+    """
     empty, separate_lower = f"stage/empty{number}", f"stage/lower{number}"
     os.mkdir(empty)
     os.mkdir(separate_lower)
@@ -195,7 +201,9 @@ def _copy_owner_and_mode(path: str, model: os.stat_result | None) -> None:
 
 
 def _make_skeleton() -> str:
-    """Create the overlayfs lower directory for a task that may see only the host paths in `shown`, and return its path."""
+    """Create a minimal directory tree (/etc, /home, /var and so on) and return its path. It is the overlayfs lower layer of a
+    task that may see only selected host paths.
+    """
     for name, mode in _SKELETON.items():
         os.mkdir(f"skeleton/{name}")
         os.chmod(f"skeleton/{name}", mode)
@@ -248,7 +256,8 @@ def _make_parents(directory: str) -> None:
 
 
 def _host_mounts(plan: MonitorPlan) -> list[tuple[str, bool]]:
-    """Return (path, read-only) for the host's mounts below / and for the `shown` paths in masked directories.
+    """Return (path, read-only) for each host path to add to a task's root filesystem: the host's mounts below /, and the paths
+    that stay visible (`plan.shown`) in otherwise emptied directories.
 
     Parents come before their children. Of several mounts on one path, the last is used.
     """

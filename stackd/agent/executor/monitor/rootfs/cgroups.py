@@ -36,7 +36,9 @@ def open_cgroups(plan: MonitorPlan) -> list[tuple[str, int]]:
 
 
 def _cgroup_path(tree: str, shared: str, own: list[str]) -> str:
-    """Return the path of the task's cgroup in a v1 hierarchy, falling back to the cgroup of its monitor process."""
+    """Return the path of the task's own cgroup in the v1 hierarchy `tree`. If it has none there, return the cgroup `shared`,
+    which its supervising process is in.
+    """
     roots = [f"{_CGROUP_ROOT}/{controller}/" for controller in tree.split(",")]
     mine = next((group for group in own if group.startswith(tuple(roots))), "")
     # In a container without a cgroup namespace, the path is relative to the host's hierarchy and doesn't exist here.
