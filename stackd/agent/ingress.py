@@ -1,4 +1,4 @@
-"""Runs the ingress proxy on this node, for either executor.
+"""Runs the HTTP reverse proxy (ingress) on this node, whether its tasks use Docker or not.
 
 The manager decides whether this node is an ingress node. Until it has, nothing changes, and a proxy from a previous daemon
 keeps running.
@@ -24,7 +24,7 @@ from stackd.net.kernel import namespaces
 
 
 class IngressNode:
-    """Manages this node's ingress proxy, which reaches tasks through the executor's networks."""
+    """Manages this node's HTTP reverse proxy (ingress), which reaches tasks over the overlay networks in `networks`."""
 
     def __init__(self, networks: NetworkBackend) -> None:
         self._networks = networks
@@ -32,7 +32,7 @@ class IngressNode:
 
     @property
     def warning(self) -> str:
-        """Return a warning if the proxy can't serve requests, else ""."""
+        """Return a warning if this node's ingress proxy can't serve requests, else ""."""
         warning = self._proxy.warning if self._proxy is not None else ""
         return f"{INGRESS_ERROR_PREFIX}: {warning}" if warning else ""
 
@@ -47,7 +47,9 @@ class IngressNode:
         return msgspec.structs.replace(description, features=(*description.features, INGRESS_FEATURE))
 
     def apply(self, message: NodeIngress) -> None:
-        """Apply the manager's routes and certificates, starting the proxy's reconciler if needed."""
+        """Pass the manager's HTTP routes and TLS certificates to this node's ingress proxy. The first call starts supervising
+        the proxy.
+        """
         if self._proxy is None:
             self._proxy = IngressReconciler(_ProxyHost(self._networks))
             self._proxy.open()
@@ -70,7 +72,7 @@ class IngressNode:
 
 
 class _ProxyHost:
-    """The host operations that the ingress proxy's reconciler depends on."""
+    """The network namespace and port operations that the supervisor of the ingress proxy needs from this host."""
 
     def __init__(self, networks: NetworkBackend) -> None:
         self._networks = networks

@@ -25,7 +25,7 @@ MAX_LOG_STREAMS = 128
 
 
 class LogStreams:
-    """The open log streams of one agent session. Each runs as an asyncio task in `group`."""
+    """The task logs that this node is streaming over one connection to the manager. Each runs as an asyncio task in `group`."""
 
     def __init__(
         self,

@@ -12,8 +12,9 @@ import msgspec
 from stackd.engine.state.values import NodeCondition
 
 LASTING_SECONDS = 15.0
-"""Time after which a problem counts as lasting. It equals the heartbeat timeout. A Docker Engine with many containers restarts
-in about ten seconds, and tasks still run elsewhere within 30 s, including detection, restart delay and startup.
+"""Time after which a node's health problem counts as lasting, so that the manager moves its tasks. It equals the heartbeat
+timeout. A Docker Engine with many containers restarts in about ten seconds, and tasks still run elsewhere within 30 s,
+including detection, restart delay and startup.
 """
 
 RECOVERY_FIRST_SECONDS = 10.0
@@ -21,7 +22,9 @@ RECOVERY_MAX_SECONDS = 300.0
 """Bounds of the time for which a node must stay healthy before it reports recovery. The time doubles with each relapse."""
 
 RELAPSE_SECONDS = 600.0
-"""A problem that occurs within this time after a recovery counts as a relapse."""
+"""A health problem that occurs within this time after a node's recovery counts as a relapse, which lengthens the wait before
+the next recovery is reported.
+"""
 
 
 class NodeHealth:

@@ -36,11 +36,15 @@ MAX_CONFLICTS_SHOWN = 3
 
 _LISTENING = {"tcp": "0A", "udp": "07"}
 _STACKD_HOLDER_PREFIXES = ("the task ", "the service ")
-"""Prefixes of the `describe_port_holder` results for ports that stackd itself holds."""
+"""Prefixes that mark the description of a port's owner (from `describe_port_holder`) as one of stackd's own tasks or
+services.
+"""
 
 
 class RoutingMeshNode:
-    """The routing mesh for the data directory `owner`. Without an owner the mesh is disabled."""
+    """This node's part of the routing mesh, which serves published ports on every node. `owner` is the daemon's data directory;
+    without it the mesh is disabled.
+    """
 
     def __init__(self, owner: Path | None = None) -> None:
         self._owner = owner
@@ -58,7 +62,9 @@ class RoutingMeshNode:
         return f"{', '.join(conflicts[:MAX_CONFLICTS_SHOWN])}{more}"
 
     async def open(self, is_redirected: Callable[[str], bool]) -> None:
-        """Start the mesh. `is_redirected` returns True for services whose traffic is redirected away from Swarm's ports."""
+        """Start this node's part of the routing mesh, if the host supports it. `is_redirected` returns True for a service that
+        is migrating from Docker Swarm while Swarm may still have its ports bound.
+        """
         if self._owner is None:
             return
         mesh = RoutingMeshReconciler(self._owner, find_port_holders, is_redirected)
@@ -69,7 +75,9 @@ class RoutingMeshNode:
         self._mesh = mesh
 
     def add_features(self, description: NodeDescription) -> NodeDescription:
-        """Add this host's addresses to the node description, and the routing mesh feature if it takes part in the mesh."""
+        """Add this host's IP addresses to the features in the node description, and the routing mesh feature if the node can
+        take part in the mesh.
+        """
         if self._mesh is not None or (self._owner is not None and OVERLAY_FEATURE in description.features):
             description = msgspec.structs.replace(description, features=(*description.features, address_feature()))
         if self._mesh is None or SHARES_PORTS not in description.features or ON_ONE_ADDRESS in description.features:

@@ -15,7 +15,9 @@ async def handle_migration_request(
     request: SwarmMigrationRequest,
     stream: Stream[FromManager, FromAgent],
 ) -> None:
-    """Run a migration step, and send the resulting state or error to the manager."""
+    """Perform the action of a migration from Docker Swarm that the manager requested, and send the resulting state or error
+    back.
+    """
     if request.asked.step == "take":
         await mesh.prepare_for_traffic()
     try:

@@ -23,18 +23,18 @@ class PushedImages:
         self._is_manager: Callable[[], bool] = lambda: False
 
     def connect(self, carrier: ContentFetcher, is_manager: Callable[[], bool]) -> None:
-        """Set the `carrier` that downloads image archives. A manager keeps the archives, because other nodes fetch them from
-        it.
+        """Set the client (`carrier`) that downloads image archives from the managers. If `is_manager` returns True, archives
+        are kept after use, because other nodes fetch them from this one.
         """
         self._carrier, self._is_manager = carrier, is_manager
 
     def apply(self, images: tuple[PushedImage, ...]) -> tuple[PushedImage, ...]:
-        """Replace the list of pushed images, and return those that are new or changed."""
+        """Replace the list of images that users uploaded directly to the cluster, and return those that are new or changed."""
         before, self._known = self._known, {one.name: one for one in images}
         return tuple(one for one in images if before.get(one.name) != one)
 
     def find(self, name: str) -> PushedImage | None:
-        """Return the image that was pushed to the cluster under this name, or None."""
+        """Return the image that a user uploaded directly to the cluster under this name, or None."""
         try:
             return self._known.get(normalize_image_name(name)) if self._known and self._carrier is not None else None
         except StackdError:
@@ -42,8 +42,8 @@ class PushedImages:
 
     @asynccontextmanager
     async def archive(self, image: PushedImage) -> AsyncIterator[Path]:
-        """Fetch an image's archive, and yield a path that is valid inside the block. One image at a time. Raises
-        StackdError.
+        """Download the archive of an image that was uploaded to the cluster, and yield a path that is valid inside the block.
+        Only one archive is handled at a time. Raises StackdError.
         """
         assert self._carrier is not None
         async with self._lock:

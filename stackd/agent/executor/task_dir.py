@@ -76,14 +76,14 @@ class EngineRecord(Record):
 
 
 class TaskRecord(Record):
-    """The host resources of a prepared task.
+    """The on-disk record of the addresses, ports and DNS names set up for a task, from which a restarted daemon restores them.
 
     `address` is "" if the task has no network namespace, and `hosts` is the static part of its hosts file. `attachments` are
-    its overlay addresses, and `init` is the `identity` of its init process; older versions recorded neither. Without
-    `resolver`, the task finds other tasks only through its hosts file.
+    its overlay addresses, and `init` identifies its init process by PID, start time and boot ID; older versions recorded
+    neither. Without `resolver`, the task finds other tasks only through its hosts file.
 
-    `relayed` are the ports that go through a relay, or None for a task from an older version, whose monitor is the relay.
-    `engine` is set only for Docker containers.
+    `relayed` are the ports that go through a userspace proxy, or None for a task from an older version, whose supervising
+    process is that proxy. `engine` is set only for Docker containers.
     """
 
     name: str
@@ -119,7 +119,7 @@ class TaskDirectory:
         self.path.mkdir(mode=0o700, parents=True)
 
     def record(self) -> TaskRecord | None:
-        """Return the task's record, or None if the task was never fully prepared."""
+        """Read the saved addresses, ports and DNS names of the task, or return None if its setup never finished."""
         try:
             record: TaskRecord = _decode_record((self.path / "record").read_bytes())
         except (OSError, msgspec.DecodeError):
@@ -130,7 +130,7 @@ class TaskDirectory:
         write_atomic(self.path / "record", encode(record))
 
     def monitor_pid(self) -> int:
-        """Return the PID of the task's monitor process, or 0 if it has exited. This is safe against PID reuse."""
+        """Return the PID of the process that supervises the task, or 0 if it has exited. This is safe against PID reuse."""
         try:
             known = (self.path / "monitor").read_text()
             pid = int(known.split()[0])
@@ -168,13 +168,15 @@ class TaskDirectory:
             return exit_of(KILLED_CODE, at=Instant(0), cause="the task's exit record is corrupt")
 
     def write_lost(self, at: Instant) -> ExitStatus:
-        """Record and return an exit status for a task whose monitor process died without writing one."""
+        """Save and return an exit status (killed) for a task whose supervising process died without writing one, for example in
+        a host crash.
+        """
         cause = "the task's monitor was killed or the host went down"
         write_atomic(self.path / "exit", f"code={KILLED_CODE}\noom=0\nat={at}\nerror={cause}\n".encode())
         return exit_of(KILLED_CODE, at=at, cause=cause)
 
     def monitor_error(self) -> str:
-        """Return the last line that the task's monitor process wrote to its own stderr, or ""."""
+        """Return the last line that the process supervising the task wrote to its own stderr, or ""."""
         try:
             lines = (self.path / "faults").read_text(errors="replace").split("\n")
         except OSError:
@@ -186,7 +188,9 @@ class TaskDirectory:
 
 
 def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> ExitStatus:
-    """Return an Exit with an error message in Swarm's format. `cause` is appended to the message."""
+    """Build an ExitStatus with an error message in Swarm's format, such as `task: non-zero exit (1)`. `cause` is appended to
+    the message.
+    """
     if oom:
         cause = "killed by the kernel: out of memory"
     if code == 0 and not cause:

@@ -55,9 +55,10 @@ def expand_templates(context: TaskContext, node: NodeDescription, *, port: int =
 
 
 def render_file(context: TaskContext, ref: FileRef, node: NodeDescription) -> RenderedFile | None:
-    """Return the content of a config or secret for an expanded task, or None if the manager hasn't sent all it needs yet.
+    """Return the content of a config or secret for a task, with the file's template rendered if it has one. Return None if the
+    manager hasn't sent all the files that this needs yet.
 
-    Raises TaskFault if its template is invalid.
+    The task's own templates must already be expanded. Raises TaskFault if the file's template is invalid.
     """
     container = context.spec.container
     data = context.files.get(ref.digest)

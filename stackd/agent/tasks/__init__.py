@@ -1,1 +1,3 @@
-"""The tasks of a node: their state machines, on-disk state, status reports, mounted files, and fencing during a partition."""
+"""The tasks of a node: their state machines, on-disk state, status reports and mounted files, and stopping them when the node
+is cut off from the managers.
+"""

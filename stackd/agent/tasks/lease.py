@@ -1,4 +1,5 @@
-"""The node's lease, which implements `x-stackd.fence`: fenced tasks may run only while the lease is valid.
+"""The node's lease, which implements `x-stackd.fence`: tasks with that setting may run only while the lease is valid, so that a
+node cut off from the managers stops them before they are replaced.
 
 Each acknowledged heartbeat extends the lease, counted from when the heartbeat was sent. The manager can't have received it
 earlier, so the lease always expires on the node before it expires on the manager. Until the first acknowledgement there is no
@@ -16,16 +17,18 @@ MAX_PENDING_HEARTBEATS = 100
 """Maximum number of unacknowledged heartbeats to remember. A session times out long before it reaches this."""
 
 UNLIMITED = Duration(2**63 - 1)
-"""The remaining time of a lease that never expires."""
+"""The remaining time to report if the node may run all its tasks indefinitely without hearing from a manager."""
 
 _EXPIRED = (Duration(-1), Duration(1))
-"""Start and duration that mark the node's fencing lease as already expired at boot."""
+"""Start and duration of a period that has already expired at boot. With it, tasks with `x-stackd.fence` can't run until a
+manager acknowledges a heartbeat.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseRecord:
-    """The node's fencing lease as saved for an agent restart: the boot ID, the start time, and the duration (0 for
-    unlimited).
+    """The period for which a node may run tasks with `x-stackd.fence` without hearing from a manager, as saved for an agent
+    restart: the boot ID, the start time, and the duration (0 for unlimited).
     """
 
     boot: str
@@ -34,11 +37,13 @@ class LeaseRecord:
 
 
 class Lease:
-    """The time for which a node may run fenced tasks without hearing from a manager. `record` is the state to save to disk."""
+    """The time for which a node may keep running tasks with `x-stackd.fence` without hearing from a manager. After it, they
+    must stop, because they may be replaced elsewhere. `record` is the state to save to disk.
+    """
 
     def __init__(self, boot: str, saved: LeaseRecord | None = None) -> None:
-        """Create the node's fencing lease for the boot ID `boot`. The `saved` lease is used only if it is from the same
-        boot.
+        """Start tracking how long the node may run tasks with `x-stackd.fence` without a manager. The `saved` period is used
+        only if it has the boot ID `boot`; otherwise the time has already run out.
         """
         self.record = saved if saved is not None and saved.boot == boot != "" else LeaseRecord(boot, *_EXPIRED)
         self._sent_at: dict[int, Duration] = {}
@@ -53,9 +58,9 @@ class Lease:
         return self._number
 
     def grant(self, number: int, duration: Duration | None = None) -> None:
-        """Extend the lease after a manager has acknowledged heartbeat `number`.
+        """Extend the time for which tasks with `x-stackd.fence` may run, after a manager has acknowledged heartbeat `number`.
 
-        The first response of each session also sets the lease's `duration` (0 for unlimited).
+        The first response of each session also sets the `duration` that each heartbeat grants (0 for unlimited).
         """
         sent_at = self._sent_at.get(number)
         if sent_at is None:
@@ -65,7 +70,9 @@ class Lease:
         self._sent_at = {other: at for other, at in self._sent_at.items() if other > number}
 
     def remaining(self, now: Duration) -> Duration:
-        """Return the time until the node's lease expires and its fenced tasks must stop, or 0 if it has expired."""
+        """Return how much longer the node may run tasks with `x-stackd.fence` without an acknowledged heartbeat, or 0 if they
+        must stop now.
+        """
         if not self.record.duration:
             return UNLIMITED
         return Duration(max(0, self.record.since + self.record.duration - now))

@@ -1,4 +1,6 @@
-"""Stops tasks with `x-stackd.fence` when the node's heartbeat lease expires, and saves the lease for an agent restart."""
+"""Stops tasks with `x-stackd.fence` when no manager has acknowledged a heartbeat for too long, and saves that deadline (the
+lease) for an agent restart.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +16,15 @@ from stackd.base.time import SECOND, Duration, SteadyClock
 log = logging.getLogger(__name__)
 
 POLL_INTERVAL_SECONDS = 1.0
-"""Interval between lease checks while tasks depend on the lease. One long sleep would not count time spent in suspend."""
+"""Interval between checks whether the node has been cut off long enough to stop its tasks with `x-stackd.fence`. One long sleep
+would not count time spent in suspend.
+"""
 
 
 class LeaseKeeper:
-    """Stops fenced tasks when the node's heartbeat lease expires. Without a valid lease on disk, it stops them when created."""
+    """Stops tasks with `x-stackd.fence` when no manager has acknowledged a heartbeat for too long, so that they never run
+    alongside their replacements. If no unexpired deadline is saved on disk, it stops them at once.
+    """
 
     def __init__(self, node_id: NodeId, store: TaskStateStore, clock: SteadyClock, tasks: TaskSet) -> None:
         self._node_id = node_id
@@ -32,7 +38,9 @@ class LeaseKeeper:
             tasks.fence()
 
     async def run(self) -> None:
-        """Stop the tasks with `x-stackd.fence` each time the node's heartbeat lease expires, until cancelled."""
+        """Stop the tasks with `x-stackd.fence` each time the node goes too long without an acknowledged heartbeat. Runs until
+        cancelled.
+        """
         while True:
             while remaining := self._remaining():
                 seconds = remaining / SECOND
@@ -46,7 +54,9 @@ class LeaseKeeper:
         return self._lease.begin_heartbeat(self._clock.elapsed())
 
     def renew(self, heartbeat: int, duration: Duration | None = None) -> None:
-        """Extend the lease after a manager has acknowledged `heartbeat`. `duration` sets a new lease length."""
+        """Let tasks with `x-stackd.fence` run for another period, because a manager has acknowledged `heartbeat`. `duration`
+        sets a new length for that period.
+        """
         self._lease.grant(heartbeat, duration)
         self.save()
         if self._remaining():
@@ -54,7 +64,7 @@ class LeaseKeeper:
         self._renewed.set()
 
     def save(self) -> None:
-        """Write the lease to disk if any task depends on it.
+        """Write to disk the deadline at which tasks with `x-stackd.fence` must stop, if there are such tasks.
 
         A failed write is safe: after a restart the agent uses the older record, which expires sooner.
         """

@@ -28,7 +28,7 @@ UNUSED_SECONDS = 3600.0
 
 
 class MountedFiles(Protocol):
-    """The interface through which the agent obtains the files that stacks from git mount."""
+    """The interface through which the agent downloads the files from a stack's git repository that its tasks bind-mount."""
 
     def with_local_paths(self, spec: TaskSpec) -> TaskSpec:
         """Return the spec with its bind mounts of files from the stack's git repository pointing to the copies on this node."""
@@ -85,7 +85,9 @@ class FetchedFiles:
                 await asyncio.to_thread(self._remove_except, names)
 
     def _unpack(self, digest: str, archive: Path) -> None:
-        """Unpack an archive and delete it, unless this node is a manager that serves it to other nodes."""
+        """Unpack a downloaded archive of files that tasks bind-mount. Then delete the archive, unless this node is a manager
+        that serves it to other nodes.
+        """
         path = self._directory / digest
         if not path.is_dir():
             unpack(archive, path)

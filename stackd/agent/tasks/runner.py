@@ -129,20 +129,24 @@ class TaskRunner:
 
     @property
     def needs_lease(self) -> bool:
-        """Return True if the task is unfinished and must stop when the node's heartbeat lease expires (`x-stackd.fence`)."""
+        """Return True if the task is unfinished and has `x-stackd.fence`, so that it must stop if the node is cut off from the
+        managers for too long.
+        """
         return self._task.spec.fence and not is_terminal(self.status.state)
 
     def fence(self) -> None:
-        """Stop the task or block its start, if it has `x-stackd.fence`. Called when the node's heartbeat lease expires."""
+        """Stop the task or block its start, if it has `x-stackd.fence`. Called when the node has been cut off from the managers
+        for so long that they may replace the task.
+        """
         if self.needs_lease:
             self._fenced = True
             self._fenced_off = self._fenced_off or self.status.state >= TaskState.STARTING
             self.reconsider()
 
     def unfence(self) -> None:
-        """Allow a fenced task to start again, after a manager has renewed the node's heartbeat lease.
+        """Allow a task with `x-stackd.fence` to start again, now that a manager acknowledges the node's heartbeats.
 
-        A task that was already being fenced still stops, because its replacement may have started.
+        A task that was already being stopped for the lost contact still stops, because its replacement may have started.
         """
         self._fenced = False
         self.reconsider()
@@ -154,7 +158,9 @@ class TaskRunner:
             self._scope.reschedule(asyncio.get_running_loop().time())
 
     async def run(self) -> None:
-        """Run until the task has been discarded and removed. Cancelling this leaves the task itself running."""
+        """Drive the task through its states until the manager has deleted it and it is removed from the host. Cancelling this
+        leaves the task's container running.
+        """
         if self._host_known:
             self.adopted.set()
         while not self._released:
@@ -250,7 +256,9 @@ class TaskRunner:
             await asyncio.sleep(backoff.next_delay())
 
     async def _adopt(self) -> None:
-        """Look up the task's actual state on the host, before any other operation."""
+        """Find out whether the task's container exists, runs or has exited, for example after an agent restart, and update the
+        task's status. This precedes every other lifecycle step.
+        """
         try:
             found = await self.controller.adopt()
         finally:
@@ -309,7 +317,9 @@ class TaskRunner:
         self._transition(TaskState.READY, "prepared", handle=handle)
 
     async def _restore_ready(self) -> None:
-        """Prepare a READY task again, because its resources disappeared while the agent was down. Its state stays READY."""
+        """Create a READY task's container again, because it disappeared while the agent was down. The task's state stays
+        READY.
+        """
         await self.fetch_files()
         handle = await self.controller.prepare()
         self._prepare_again = False
@@ -339,7 +349,9 @@ class TaskRunner:
         self._transition(TaskState.SHUTDOWN, "shutdown", exit_code=None if ended is None else ended.code)
 
     async def _fence_off(self) -> None:
-        """Stop the task because another node may soon run its replacement. The stop wasn't requested, so the task is FAILED."""
+        """Stop the task because this node is cut off from the managers, and another node may soon run its replacement. The
+        manager didn't request the stop, so the task is FAILED.
+        """
         ended = await self.controller.stop()
         error = "fenced: this node was cut off from the cluster for longer than its lease"
         self._transition(TaskState.FAILED, "fenced", error=error, exit_code=None if ended is None else ended.code)

@@ -36,11 +36,11 @@ _LEAVING = "leaving"
 _WRITE_TEST = "trial"
 
 AMPLE_FREE_BYTES = 1024**2
-"""Free space above which the write test of the health check is skipped."""
+"""Free disk space above which the node's health check skips its test write to the data directory."""
 
 WRITE_TEST_BYTES = 4096
-"""Size of the test write. It is one block on most file systems and larger than most task files, so the next status will fit
-too.
+"""Size of the file that the node's health check writes to test a nearly full disk. It is one block on most file systems and
+larger than most task files, so the next task status will fit too.
 """
 
 
@@ -55,8 +55,8 @@ class StoredTask(Record):
 
 
 class TaskStateStore(Protocol):
-    """Persistent storage for the agent's tasks, its fencing lease, and the lists of paused tasks and volumes being moved
-    away.
+    """Persistent storage for the agent's tasks, the deadline for tasks with `x-stackd.fence`, and the lists of paused tasks and
+    of volumes moving to another node.
     """
 
     def load(self) -> tuple[StoredTask, ...]:
@@ -76,19 +76,25 @@ class TaskStateStore(Protocol):
         ...
 
     def load_lease(self) -> LeaseRecord | None:
-        """Return the node's saved fencing lease, or None if it is missing or unreadable."""
+        """Return the saved period for which the node may run tasks with `x-stackd.fence` without a manager, or None if it is
+        missing or unreadable.
+        """
         ...
 
     def save_lease(self, note: LeaseRecord) -> None:
-        """Save the node's fencing lease, so that it survives an agent restart. Raises OSError."""
+        """Save the period for which the node may run tasks with `x-stackd.fence` without a manager, so that it survives an
+        agent restart. Raises OSError.
+        """
         ...
 
     def load_paused(self) -> tuple[TaskId, ...]:
-        """Return the IDs of the tasks that are recorded as paused."""
+        """Return the IDs of the tasks that are recorded as paused for a volume backup."""
         ...
 
     def save_paused(self, tasks: tuple[TaskId, ...]) -> None:
-        """Replace the list of paused tasks. Raises OSError, but saving an empty list works even on a full disk."""
+        """Replace the list of tasks that are paused for a volume backup. Raises OSError, but saving an empty list works even on
+        a full disk.
+        """
         ...
 
     def load_leaving(self) -> tuple[str, ...]:
@@ -113,7 +119,7 @@ class FileTaskStateStore:
     def load(self) -> tuple[StoredTask, ...]:
         """Return all saved tasks, and rename unreadable files to `*.damaged`.
 
-        Such a task returns with the next assignments, and is adopted based on the manager's status.
+        The manager later sends such a task again, and the agent then looks for its container based on the manager's status.
         """
         tasks: list[StoredTask] = []
         for path in sorted(self._directory.glob(f"*{_SUFFIX}")):
@@ -131,8 +137,8 @@ class FileTaskStateStore:
         self._path(task_id).unlink(missing_ok=True)
 
     def check(self) -> None:
-        """Test a write only if the disk is nearly full or read-only. This runs every few seconds, and must let idle disks
-        sleep.
+        """Raise OSError if task state can't be written. A test file is written only if the disk is nearly full or read-only,
+        because this runs every few seconds and must let idle disks sleep.
         """
         disk = os.statvfs(self._directory)
         is_full = disk.f_bavail * disk.f_frsize < AMPLE_FREE_BYTES or (disk.f_files and not disk.f_favail)

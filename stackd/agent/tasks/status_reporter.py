@@ -32,7 +32,9 @@ class StatusReporter:
         self._waiting.put(status.id, status)
 
     def resync(self, known: Iterable[TaskStatus], local: Mapping[TaskId, TaskStatus]) -> None:
-        """Queue exactly the statuses that differ from those the manager knows. Called at the start of a session."""
+        """Replace the queue with the `local` task statuses that differ from those that the manager reports as `known`. Called
+        after each connection to a manager.
+        """
         self._waiting.clear()
         for known_status in known:
             own_status = local.get(known_status.id)

@@ -35,7 +35,9 @@ from stackd.util.retry import Backoff
 log = logging.getLogger(__name__)
 
 ADOPTION_SECONDS = 10.0
-"""Time that the agent waits for restored tasks to be adopted before it connects to a manager. Adoption continues afterwards."""
+"""Time that a restarted agent waits for its saved tasks to be looked up on the host before it connects to a manager. The
+lookups continue afterwards.
+"""
 
 
 class OutOfSequence(StackdError):
@@ -46,7 +48,9 @@ class OutOfSequence(StackdError):
 
 
 class TaskSet:
-    """The task runners of one node. They run in `group`; when it is cancelled, the tasks themselves keep running."""
+    """All tasks of one node, each driven by a state machine that runs in the asyncio `group`. When the group is cancelled, the
+    containers keep running.
+    """
 
     def __init__(
         self,
@@ -84,7 +88,7 @@ class TaskSet:
         self._idle.set()
 
     async def wait_idle(self) -> None:
-        """Wait until every task has been discarded and removed from the host."""
+        """Wait until the manager has withdrawn every task from this node and all are removed from the host."""
         await self._idle.wait()
 
     def runner(self, task_id: TaskId) -> TaskRunner | None:
@@ -152,17 +156,23 @@ class TaskSet:
 
     @property
     def has_tasks_to_fence(self) -> bool:
-        """Return True if any task must stop when the node's lease expires."""
+        """Return True if any unfinished task has `x-stackd.fence`, and so must stop if the node is cut off from the managers
+        for too long.
+        """
         return any(runner.needs_lease for runner in self._runners.values())
 
     def fence(self) -> None:
-        """Stop all tasks with `x-stackd.fence`, and block new ones. Called when the node's heartbeat lease expires."""
+        """Stop all tasks with `x-stackd.fence`, and block new ones. Called when the node has been cut off from the managers for
+        so long that they may replace those tasks.
+        """
         self._fenced = True
         for runner in self._runners.values():
             runner.fence()
 
     def unfence(self) -> None:
-        """Allow tasks with `x-stackd.fence` to start again. Called when a manager renews the node's heartbeat lease."""
+        """Allow tasks with `x-stackd.fence` to start again. Called when a manager acknowledges a heartbeat, which shows that
+        the node is no longer cut off.
+        """
         self._fenced = False
         for runner in self._runners.values():
             runner.unfence()
@@ -239,7 +249,9 @@ class TaskSet:
         self._start_runner(StoredTask(assignment=assignment, spec=spec, status=status))
 
     def _listeners(self, assignment: Assignment) -> tuple[set[Listener], set[Listener]]:
-        """Return the host ports that a new task may reuse (its own and its predecessor's), and those that other tasks hold."""
+        """Return the host ports that a new task may reuse (its own and those of earlier tasks in its slot), and those that
+        other tasks hold.
+        """
         own: set[Listener] = {(port.protocol, port.published) for port in assignment.status.ports}
         others: set[Listener] = set()
         for runner in self._runners.values():

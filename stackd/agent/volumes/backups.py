@@ -39,7 +39,7 @@ fails.
 """
 
 PRE_BACKUP_TIMEOUT_SECONDS = 3600.0
-"""Time limit for the pre-backup command."""
+"""Time limit for the user's pre-backup command, which runs in a task before its volume is backed up."""
 
 OUTPUT_CHARACTERS = 500
 """Maximum length of the pre-backup command's output in an error message."""
@@ -193,7 +193,9 @@ class VolumeBackupRunner:
             await self._volumes.remove_volume(name)
 
     async def _check_target(self, volume: str) -> None:
-        """Raise StackdError if a volume exists, unless it is the empty, unused remainder of an interrupted restore."""
+        """Raise StackdError if the volume to restore into already exists, unless it is the empty, unused remainder of an
+        interrupted restore.
+        """
         folder = await self._volumes.volume_folder(volume)
         if folder is None:
             return
@@ -201,7 +203,8 @@ class VolumeBackupRunner:
             raise StackdError("backup.volume.exists", f"volume {volume} already exists on this node")
 
     async def _exchange(self, volume: str, fresh: Path, report: ReportProgress, keep: Callable[[], None]) -> None:
-        """Swap the directory `fresh` with the volume's content, once its tasks have stopped.
+        """Swap the directory `fresh`, which holds a restored backup, with the volume's content, once the tasks that use the
+        volume have stopped.
 
         Calls `keep` as soon as `fresh` holds the volume's previous data, so that no later failure deletes it.
         """

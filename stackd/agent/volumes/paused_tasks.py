@@ -21,7 +21,9 @@ RETRY_SECONDS = 0.5
 
 
 class PausedTasks:
-    """The paused tasks of a node. `find` returns a task's runner. `run` must be running, to retry failed resumes."""
+    """Pauses tasks during a volume backup, and makes sure that they are resumed, even after an agent crash. `find` looks up a
+    task by ID. `run` must be running, to retry failed resumes.
+    """
 
     def __init__(self, store: TaskStateStore, find: Callable[[TaskId], TaskRunner | None]) -> None:
         self._store = store

@@ -1,4 +1,4 @@
-"""Deletes unused volume copies at the manager's request, after the user has removed them."""
+"""Deletes this node's copies of named volumes at the manager's request, after the user has removed them."""
 
 from __future__ import annotations
 

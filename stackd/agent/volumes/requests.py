@@ -33,7 +33,9 @@ log = logging.getLogger(__name__)
 
 
 class VolumeRequestHandler:
-    """Runs the volume requests of one agent session as asyncio tasks in `group`. `cache` is restic's cache directory."""
+    """Runs the backup and restore requests that arrive on one connection to the manager, as asyncio tasks in `group`. `cache`
+    is restic's cache directory.
+    """
 
     def __init__(
         self, backups: VolumeBackupRunner, cache: Path, stream: Stream[FromManager, FromAgent], group: asyncio.TaskGroup

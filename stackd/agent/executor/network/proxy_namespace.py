@@ -23,13 +23,15 @@ from stackd.net.overlay.reconciler import OverlayMember, OverlayReconciler
 PROXIES_DIR = Path("/run/stackd/proxies")
 
 OWNER_FILE = "owner"
-"""Name of the file that holds the path of the owning data directory."""
+"""Name of the file, in an ingress proxy's directory under /run, that holds the state directory path of the daemon that started
+the proxy.
+"""
 
 _ID = TaskId("the proxy")
 _NAMESPACE = "namespace"
 
 _NAME = "sdproxy"
-"""Name prefix for the host side of the proxy's veth pairs."""
+"""Name prefix for the host side of the ingress proxy's veth pairs."""
 
 _decode = decoder(tuple[Attachment, ...]).decode
 
@@ -47,13 +49,15 @@ def orphans() -> Iterator[Path]:
 
 
 def remove_proxy_dir(folder: Path) -> None:
-    """Remove the namespace and directory of a proxy that has exited."""
+    """Remove the network namespace and runtime directory of an ingress (HTTP reverse) proxy that has exited."""
     namespaces.remove(folder / _NAMESPACE)
     shutil.rmtree(folder, ignore_errors=True)
 
 
 class ProxyNamespace:
-    """The ingress proxy's network namespace for the data directory `owner`."""
+    """The network namespace in which this daemon's HTTP reverse proxy (ingress) reaches tasks. `owner` is the daemon's state
+    directory, from whose path the namespace's location is derived.
+    """
 
     def __init__(self, owner: Path) -> None:
         self._owner = owner.resolve()
@@ -68,7 +72,8 @@ class ProxyNamespace:
             yield self._member(known), str(self._namespace)
 
     def connect(self, reconciler: OverlayReconciler, attachments: Sequence[Attachment]) -> Path | None:
-        """Attach the namespace to exactly these networks, and return its path. Raises OSError.
+        """Attach the ingress proxy's network namespace to exactly these overlay networks, creating it if needed, and return its
+        path. Raises OSError.
 
         Return None if there are no networks and the namespace was never created.
         """
@@ -92,8 +97,8 @@ class ProxyNamespace:
         return known
 
     def _member(self, attachments: Sequence[Attachment]) -> OverlayMember:
-        """Describe the ingress proxy's network attachments for the overlay reconciler. Interfaces are named after their
-        network, so names stay stable as networks come and go.
+        """Return the veth interfaces that the ingress proxy needs on these overlay networks. Each is named after its network,
+        so names stay stable as networks come and go.
         """
         interfaces = tuple(
             Veth(plug.endpoint, plug.network, f"net{hashlib.sha256(plug.network.encode()).hexdigest()[:10]}", plug.addresses)

@@ -1,6 +1,6 @@
 """cgroup v1 and v2 drivers for memory, CPU and PID limits and the OOM kill counter.
 
-The version is detected from /sys/fs/cgroup. All cgroups of one data directory share a parent, so that leftovers can be told
+The version is detected from /sys/fs/cgroup. All cgroups of one stackd daemon share a parent, so that leftovers can be told
 apart from the cgroups of other programs. A limit that cannot be enforced is never ignored: `unsupported_limits` names it and
 the caller rejects the task.
 """
@@ -35,7 +35,7 @@ class TaskCgroup:
 
 
 class CgroupDriver(Protocol):
-    """Manager of the cgroups of one data directory. All operations are idempotent."""
+    """Creates and removes the cgroups of this daemon's tasks, all under one parent cgroup. All operations are idempotent."""
 
     def unsupported_limits(self, limits: Resources) -> str:
         """Return the names of the limits that this host cannot enforce, separated by commas, or "" if there are none."""
@@ -68,7 +68,8 @@ def detect(parent: str, root: Path = CGROUP_ROOT, own: Path = _PROC_SELF_CGROUP)
 
 
 def _delegated(root: Path, own: Path) -> Path:
-    """Return the cgroup that systemd delegated to the unit if the daemon runs in a subgroup of it, otherwise the root cgroup.
+    """Return the cgroup under which to create task cgroups: the one that systemd delegated to the daemon's unit if the daemon
+    runs in a subgroup of it, otherwise the root cgroup.
 
     This needs `DelegateSubgroup` (systemd 254). If the daemon runs directly in the unit's cgroup, that cgroup cannot be
     subdivided, because systemd could not start a new daemon in it while tasks run.

@@ -43,8 +43,8 @@ class Logs(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class TargetTask:
-    """The task that an API request refers to. `root` is its home directory if it has no root filesystem; `ended` awaits its
-    exit code.
+    """The task, run without Docker, that an emulated Docker API request refers to. `root` is its home directory if it has no
+    root filesystem; `ended` awaits its exit code.
     """
 
     pid: int
@@ -59,7 +59,9 @@ class TargetTask:
 
 
 class LocalResponse:
-    """A response stream generated in the daemon. Implements `ExecSession`."""
+    """A streamed Docker API response that the daemon generates itself, for a task run without Docker. Implements
+    `ExecSession`.
+    """
 
     def __init__(self, pieces: ResponseChunks) -> None:
         self._pieces = pieces
@@ -212,7 +214,9 @@ def _cpu_stats(usage: ResourceUsage) -> dict[str, Any]:
 
 
 class ArchiveTransfer:
-    """A copy of files into or out of a task, carried out by the `monitor.archive` helper. Implements `ExecSession`."""
+    """A `docker cp`-style copy of files into or out of a task, carried out by a helper process that enters the task's
+    filesystem. Implements `ExecSession`.
+    """
 
     def __init__(self, request: TaskRequest, task: TargetTask) -> None:
         replaces = () if request.says("noOverwriteDirNonDir") else ("replace",)

@@ -1,7 +1,8 @@
-"""Task controller of the process executor.
+"""Prepares, starts, stops and removes one task that runs without Docker.
 
-The task's monitor does the work and outlives the daemon. This module adapts the monitor protocol to the `Controller` interface.
-State is always read from the task directory and the monitor, so every operation is idempotent, even across daemon restarts.
+The task's monitor, a per-task process like a containerd shim, does the work and outlives the daemon. This module adapts the
+monitor's protocol to the `Controller` interface. State is always read from the task directory and the monitor, so every
+operation is idempotent, even across daemon restarts.
 """
 
 from __future__ import annotations
@@ -56,7 +57,9 @@ _CGROUP_REMOVE_TIMEOUT_SECONDS = 3.0
 
 
 class ProcessController:
-    """Controls the lifecycle of one process task. The `Controller` protocol documents each operation."""
+    """Controls the lifecycle of one task that runs as Linux processes without Docker. The `Controller` protocol documents each
+    operation.
+    """
 
     def __init__(self, host: ProcessHost, context: TaskContext) -> None:
         self._host = host
@@ -122,7 +125,9 @@ class ProcessController:
         return TaskHandle()
 
     async def prestart(self) -> None:
-        """Do nothing: `prepare` has already set up the task's process, which only waits for the request to run its program."""
+        """Do nothing: without Docker there is no start-up work to do in advance, because the task's namespaces and filesystem
+        were set up when it was created.
+        """
 
     async def start(self) -> TaskHandle:
         monitor = self._monitor()
@@ -314,7 +319,9 @@ class ProcessController:
         )
 
     async def _raise_task_ended(self, monitor: MonitorClient) -> NoReturn:
-        """Raise TaskEnded with the task's exit status, after its monitor process disconnected during the start."""
+        """Raise TaskExitedError with the task's exit status, after the process that supervises the task disconnected during the
+        start.
+        """
         await monitor.ended()
         raise TaskExitedError(await self._exit())
 
@@ -334,7 +341,7 @@ class ProcessController:
     # Health
 
     async def _until_healthy(self, monitor: MonitorClient, check: ResolvedHealthCheck) -> None:
-        """Wait for the first successful health check. Raises TaskEnded if the task exits or becomes unhealthy first."""
+        """Wait for the first successful health check. Raises TaskExitedError if the task exits or becomes unhealthy first."""
         tracker = HealthTracker(check, time.monotonic())
         while monitor.running:
             state = await self._probe(monitor, check, tracker)
@@ -388,7 +395,9 @@ class ProcessController:
                 return
 
     async def _terminate(self, monitor: MonitorClient, request: str, timeout_seconds: float) -> None:
-        """Ask the task's monitor process to stop or kill the task, and kill the monitor if it doesn't exit in time."""
+        """Send a stop or kill `request` to the process that supervises the task, and kill that process if it doesn't exit in
+        time.
+        """
         try:
             async with asyncio.timeout(timeout_seconds):
                 await monitor.request(request)
@@ -414,13 +423,17 @@ class ProcessController:
         return ended
 
     async def _record_lost(self) -> ExitStatus:
-        """Return the exit status of a task whose monitor process has died. If none was saved, record the task as lost."""
+        """Return the exit status of a task whose supervising process has died, and release its ports. If no status was saved,
+        record the task as killed.
+        """
         ended = self._directory.exit() or self._directory.write_lost(Instant(time.time_ns()))
         await self._withdraw_ports()
         return ended
 
     async def _withdraw_ports(self) -> None:
-        """Unpublish the task's ports so that the next task can use them. `remove` releases the other resources."""
+        """Release an exited task's published ports and DNS names, so that its replacement can use them. Its other resources
+        stay until it is removed.
+        """
         await in_thread(lambda: self._host.withdraw_ports(self._context.id))
 
     # Status
@@ -432,7 +445,9 @@ class ProcessController:
         return self._cached_monitor
 
     async def _query_status(self, monitor: MonitorClient) -> tuple[str, int]:
-        """Ask the task's monitor process for its state ("gone" if it has just exited) and the task's PID (0 if not running)."""
+        """Ask the process that supervises the task for its state ("gone" if that process has just exited) and the task's PID (0
+        if not running).
+        """
         try:
             state, _, pid = (await monitor.request("status")).split(" ")
         except MonitorGone:

@@ -1,4 +1,6 @@
-"""Exec sessions in process tasks: the daemon's client for the `monitor.exec` helper."""
+"""Runs `stackd exec` commands in tasks that don't use Docker, through a helper process (`monitor.exec`) that enters the task's
+namespaces.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,7 @@ _END_SECONDS = 5.0
 
 
 class ProcessExecSession:
-    """A command that `stackd exec` runs inside a task of the process executor. Implements `ExecSession`."""
+    """A command that `stackd exec` is running inside a task that doesn't use Docker. Implements `ExecSession`."""
 
     def __init__(self, process: asyncio.subprocess.Process, control: socket.socket) -> None:
         self._process = process
@@ -142,8 +144,8 @@ class ProcessExecSession:
         return int(code) if keyword == "exited" else 137
 
     async def close(self) -> None:
-        """Close the exec session. Closing the control socket ends the command; closing stdin ends a helper that has no command
-        yet.
+        """End the exec'd command and close its streams. Closing the control socket makes the helper process terminate the
+        command; closing stdin ends a helper that has no command yet.
         """
         self._control.close()
         if self._process.stdin is not None:

@@ -89,7 +89,7 @@ class ProcessExecutor:
 
 
 class ProcessVolumes:
-    """Named volumes of the process executor. Implements `VolumeBackend`."""
+    """Locates and deletes the named volumes of tasks that run without Docker. Implements `VolumeBackend`."""
 
     def __init__(self, host: ProcessHost) -> None:
         self._host = host
@@ -102,9 +102,9 @@ class ProcessVolumes:
 
 
 def detect_port_mode() -> tuple[str, str]:
-    """Return how published ports would reach process tasks if the current user ran the daemon, and an explanation.
+    """Return how published ports would reach tasks run without Docker if the current user ran the daemon, and an explanation.
 
-    The mode is `rules` (nftables), `relay` or `direct`.
+    The mode is `rules` (nftables), `relay` (a userspace proxy) or `direct` (tasks bind the host's ports themselves).
     """
     if not may_isolate():
         return "direct", "without root, tasks have no network namespace and listen directly on the host's ports"

@@ -1,5 +1,5 @@
-"""Pausing and resuming a process task with SIGSTOP and SIGCONT. The init keeps running, to start health checks and reap
-children.
+"""Pauses and resumes a task run without Docker, with SIGSTOP and SIGCONT. The task's init process keeps running, to start
+health checks and reap children.
 """
 
 from __future__ import annotations
@@ -48,8 +48,8 @@ def _signal(pids: list[int], number: signal.Signals) -> None:
 
 
 def _task_pids(pid: int) -> list[int]:
-    """Return the processes in the PID namespace of `pid`, except its init. In the daemon's namespace, return `pid` and its
-    descendants.
+    """Return the processes of the task that contains `pid`: those in its PID namespace except PID 1 or, if it shares the
+    daemon's namespace, `pid` and its descendants.
     """
     own, namespace = _pid_namespace(os.getpid()), _pid_namespace(pid)
     if namespace in ("", own):

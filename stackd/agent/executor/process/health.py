@@ -54,7 +54,9 @@ class HealthTracker:
     """Derives a task's health status from consecutive health check results."""
 
     def __init__(self, check: ResolvedHealthCheck, started: float, *, healthy: bool = False) -> None:
-        """Create a tracker. Pass `healthy` for a task that has already passed a check, such as an adopted task."""
+        """Start tracking a task's health. Pass `healthy` for a task that has already passed a check, such as one found running
+        after a daemon restart.
+        """
         self._check = check
         self._counted_at = started
         self._start_period_end = started + check.start_period

@@ -1,4 +1,4 @@
-"""Host resources shared by all process tasks: directories, root filesystems, volumes, the node's network and cgroups.
+"""The directories, root filesystems, volumes, bridge network and cgroups that all tasks run without Docker on this node share.
 
 All operations are idempotent and tolerate partly created or removed state. Callers run the slow operations in a thread.
 """
@@ -50,11 +50,13 @@ ASSIGNABLE_PORTS = range(20_000, 30_000)
 """Host ports assigned to tasks that use `{{.Task.Port}}`. The range is below Linux's ephemeral port range."""
 
 RELAY_FEATURE = "ports-relay"
-"""Node feature indicating that published ports use a userspace relay instead of nftables."""
+"""Node feature indicating that published ports are forwarded by a userspace proxy instead of nftables."""
 
 
 class ProcessHost:
-    """Host resources of one executor state directory. If `isolated` is true, tasks get namespaces, which requires root."""
+    """The directories, cgroups, images and bridge network that all tasks run without Docker on this node share. If `isolated`
+    is true, tasks get namespaces, which requires root.
+    """
 
     def __init__(self, state_dir: Path, hidden: Path, *, isolated: bool, groups: CgroupDriver | None) -> None:
         self.tasks = state_dir / "tasks"
@@ -119,8 +121,8 @@ class ProcessHost:
         return tuple(sorted(found))
 
     def reopen(self) -> None:
-        """Restore the network left by a previous daemon, and remove whatever belongs to no running task. Create no new network
-        yet.
+        """Resume managing the bridge network, DNS names and published ports after a daemon restart, and remove whatever belongs
+        to no running task. Create no new network yet.
         """
         if not self.isolated:
             self._reopen_relays()
@@ -157,8 +159,8 @@ class ProcessHost:
         self._relays.reopen()
 
     def close(self) -> None:
-        """Close the daemon's sockets and helpers. Tasks and their monitor processes keep running, and the network stays
-        configured.
+        """Close the daemon's sockets and helpers. Tasks and the processes that supervise them keep running, and the network
+        stays configured.
         """
         self.networks.close()
         self.resolver.close()
@@ -194,9 +196,11 @@ class ProcessHost:
                 await self.resolver.resume(id, record, self.directory(id))
 
     def lower_of(self, image: str) -> str:
-        """Return the overlay lower directory for an image name: its registered root directory, or else the host's root.
+        """Return the overlayfs lower directory for a task that doesn't run an OCI image: the directory named `image` under the
+        node's `roots` directory, or else the host's root.
 
-        `service update --image` accepts any name, so a name that is a path outside the roots directory counts as unregistered.
+        `service update --image` accepts any name, so a name that is a path outside the roots directory gets the host's root
+        too.
         """
         registered = self.roots / image
         is_registered = is_within(str(registered), str(self.roots)) and registered.is_dir()
@@ -245,10 +249,11 @@ class ProcessHost:
         return self._network
 
     def reserve_ports(self, task_id: TaskId) -> frozenset[str]:
-        """Reserve a prepared task's published ports, without binding those that its monitor process will bind.
+        """Reserve a task's published ports before it starts. Ports that nftables forwards aren't bound here, because the task's
+        supervising process binds them.
 
-        Returns the monitor's ports that are shared with other tasks, such as `8080/tcp`. Raises TaskFault if a port is in use
-        and cannot be shared.
+        Return those of them that other tasks share, such as `8080/tcp`. Raises TaskFault if a port is in use and cannot be
+        shared.
         """
         record, name = self.directory(task_id).record(), endpoint_name(task_id)
         if record is None or not (record.ports or record.relayed):

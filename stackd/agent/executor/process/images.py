@@ -1,4 +1,6 @@
-"""Images of process tasks. They are pulled on demand, and pruned after they have been unused for some time."""
+"""The container images of tasks that run without Docker. They are pulled on demand, and pruned after they have been unused for
+some time.
+"""
 
 from __future__ import annotations
 
@@ -26,12 +28,12 @@ UNUSED_SECONDS = 7 * 86_400.0
 
 
 def open_image_store(state_dir: Path) -> ImageStore:
-    """Return the image store in an executor's state directory."""
+    """Return the store of container images for tasks that run without Docker, which is under `state_dir`."""
     return ImageStore(state_dir / "images", state_dir / "tasks", has_users=may_isolate())
 
 
 class ProcessImages:
-    """Pulls, loads and tracks the images of the process executor."""
+    """Pulls, loads and tracks the container images of tasks that run without Docker."""
 
     def __init__(self, state_dir: Path) -> None:
         self._state_dir = state_dir
@@ -74,12 +76,16 @@ class ProcessImages:
         return await asyncio.to_thread(self.store.find, container.image)
 
     async def load_pushed(self, pushed: PushedImage) -> None:
-        """Preload an image that a user pushed to the cluster, if this node can run images. Raises StackdError."""
+        """Import an image that a user uploaded directly to the cluster before any task needs it, if this node can run images.
+        Raises StackdError.
+        """
         if not await asyncio.to_thread(image_support_error, self._state_dir):
             await self._load(pushed)
 
     async def _load(self, pushed: PushedImage) -> Image | None:
-        """Return the latest pushed version of an image, loading it into the store if necessary."""
+        """Return the latest version of an image that a user uploaded directly to the cluster, downloading it into the local
+        image store if necessary.
+        """
         image = await asyncio.to_thread(self.store.find, pushed.name)
         if image is not None and image.id in pushed.ids:
             return image
@@ -97,7 +103,9 @@ class ProcessImages:
             load(self.store, file, here, name, lambda text: log.info("loading %s", text), persistent=False)
 
     def claim(self, image: Image, directory: Path, task: str) -> None:
-        """Mark an image as in use for as long as the task directory exists. Raises TaskFault if the image was just removed."""
+        """Protect an image from pruning for as long as the task's state `directory` exists. Raises TaskFault if the image was
+        just removed.
+        """
         try:
             self.store.claim(image, directory, task)
         except StackdError as error:

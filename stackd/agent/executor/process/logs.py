@@ -32,9 +32,9 @@ _STREAMS = {b"o": "stdout", b"e": "stderr"}
 async def read_log(
     directory: Path, monitor: MonitorClient | None, *, tail: int, since: Instant
 ) -> AsyncIterator[Sequence[LogLine]]:
-    """Yield the last `tail` log lines (all if negative) that are not older than `since`.
+    """Yield the last `tail` lines (all if negative) of a task's log that are not older than `since`.
 
-    If `monitor` is given, follow the log until the monitor exits.
+    If `monitor`, the client for the task's supervising process, is given, follow the log until that process exits.
     """
     reader = _RotatingLogReader(directory)
     try:
@@ -145,7 +145,9 @@ class _InotifyWatcher:
         os.close(self._descriptor)
 
     async def next(self, monitor: MonitorClient) -> None:
-        """Wait until a file in the log directory is written, or the task's monitor process exits."""
+        """Wait until a file in the log directory is written, or the process that supervises the task and writes its log
+        exits.
+        """
         waits = [asyncio.ensure_future(self._written.wait()), asyncio.ensure_future(monitor.ended())]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)

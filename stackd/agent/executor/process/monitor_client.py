@@ -1,7 +1,8 @@
-"""The daemon's client for a monitor process: starts it, sends requests and detects its exit, without polling or threads.
+"""The daemon's client for a monitor, the per-task process that supervises a task like a containerd shim. It starts the monitor,
+sends requests and detects its exit, without polling or threads.
 
-A monitor is forked by the zygote and runs in its own session. A restarted daemon reconnects through the socket in the task
-directory. A pidfd signals the monitor's exit, after which the exit record is final.
+A monitor is created by a fork server (the zygote) and runs in its own session. A restarted daemon reconnects through the socket
+in the task directory. A pidfd signals the monitor's exit, after which the exit record is final.
 """
 
 from __future__ import annotations
@@ -35,7 +36,8 @@ class MonitorClient:
 
     @classmethod
     async def spawn(cls, zygote: Zygote, directory: TaskDirectory, plan: MonitorPlan) -> tuple[MonitorClient, str]:
-        """Start a task's monitor process, send it the task's configuration, and return a client and the response.
+        """Start the process that will supervise a task (its monitor), send it the task's configuration, and return a client and
+        the response.
 
         The response is `ready PID`, `refused TEXT`, `no-room TEXT` (disk full, retry later), or "" if the monitor died. Raises
         OSError if no monitor can be started.
@@ -54,7 +56,9 @@ class MonitorClient:
 
     @classmethod
     def find(cls, directory: TaskDirectory) -> MonitorClient | None:
-        """Return a client for the monitor process of the task in this directory, or None if that process has exited."""
+        """Return a client for the process that supervises the task with this state directory, or None if that process has
+        exited.
+        """
         pid = directory.monitor_pid()
         if not pid:
             return None
@@ -72,7 +76,9 @@ class MonitorClient:
         return not self._ended.is_set()
 
     async def request(self, request: str) -> str:
-        """Send a request to the task's monitor process and return the response. Raises MonitorGone if it has exited."""
+        """Send a request, such as `start` or `status`, to the process that supervises the task, and return the response. Raises
+        MonitorGone if it has exited.
+        """
         try:
             with control_address(self._directory.path) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
                 client.setblocking(False)
@@ -85,17 +91,17 @@ class MonitorClient:
         return response
 
     async def ended(self) -> None:
-        """Wait until the task's monitor process exits."""
+        """Wait until the process that supervises the task exits."""
         await self._ended.wait()
 
     def kill(self) -> None:
-        """Kill the task's monitor process as a last resort. The task dies with it, and no exit status is saved."""
+        """Kill the process that supervises the task, as a last resort. The task dies with it, and no exit status is saved."""
         if self.running:
             with contextlib.suppress(ProcessLookupError):  # it exited before the event loop noticed
                 signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
 
     def close(self) -> None:
-        """Stop watching the task's monitor process, and leave it running."""
+        """Stop watching for the exit of the process that supervises the task, and leave it running."""
         if self._pidfd >= 0:
             asyncio.get_running_loop().remove_reader(self._pidfd)
             os.close(self._pidfd)
@@ -107,7 +113,7 @@ class MonitorClient:
 
 
 async def _pidfd_from(client: socket.socket) -> int:
-    """Receive the pidfd of the task monitor process that the fork server has just created."""
+    """Receive the pidfd of a task's supervising process from the fork server that has just created it."""
     loop = asyncio.get_running_loop()
     arrived = asyncio.Event()
     loop.add_reader(client, arrived.set)

@@ -1,7 +1,7 @@
-"""Cleanup of orphaned tasks, which kept running when the data directory was deleted or replaced.
+"""Stops tasks that kept running when the daemon's data directory was deleted or replaced.
 
-Their monitors can no longer be reached, because the control sockets are gone, but they still hold ports. Stopping them is safe
-because the caller holds the lock on the same data directory path.
+The processes that supervise them can no longer be reached, because the control sockets are gone, but they still hold ports.
+Stopping them is safe because the caller holds the lock on the same data directory path.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ _DELETED_SUFFIX = " (deleted)"
 
 
 def stop_orphans(tasks: Path) -> int:
-    """Send SIGTERM to each task monitor process whose directory under `tasks` was deleted, to stop its task. Return the
-    count.
+    """Stop each task whose state directory under `tasks` was deleted, by sending SIGTERM to the process that supervises it.
+    Return the count.
     """
     found = 0
     for entry in Path("/proc").glob("[0-9]*"):
@@ -32,7 +32,9 @@ def stop_orphans(tasks: Path) -> int:
 
 
 def _is_orphaned_monitor(process: Path, tasks: Path) -> bool:
-    """Return True if the process is a monitor whose task directory was deleted. Processes in other containers don't count."""
+    """Return True if `process` supervises a stackd task whose state directory under `tasks` was deleted. Processes in other
+    containers don't count.
+    """
     cwd = os.readlink(process / "cwd")
     if not (cwd.startswith(f"{tasks}/") and cwd.endswith(_DELETED_SUFFIX)):
         return False

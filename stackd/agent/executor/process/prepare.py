@@ -1,6 +1,6 @@
-"""Preparation of a process task, up to the point where its monitor waits for the start request.
+"""Sets up a task that runs without Docker, up to the point where only its program remains to be started.
 
-The task record is written last, so a task with a record is fully prepared. The caller cleans up after a failure.
+The task's record file is written last, so a task that has one is fully set up. The caller cleans up after a failure.
 """
 
 from __future__ import annotations
@@ -34,13 +34,14 @@ from stackd.spec.stack import NetworkAttachment, PublishMode, TaskSpec
 T = TypeVar("T")
 
 _LOOPBACK = "127.0.0.1"
-"""Address at which the port-forwarding relay processes reach tasks that have no network namespace."""
+"""Address at which the userspace proxies for published ports reach tasks that have no network namespace."""
 
 
 async def prepare_task(
     host: ProcessHost, context: TaskContext, node: NodeDescription, image: Image | None, assigned_port: int = 0
 ) -> MonitorClient:
-    """Create a task's directory, address, cgroup, monitor, network, DNS and record, and return the monitor.
+    """Create a task's directory, cgroup, namespaces, network and DNS without starting its program, and return a client for the
+    process that supervises it.
 
     The task's templates must be expanded. Without an image, the task uses its registered root directory or the host's root.
     `assigned_port` is the host port that the task must listen on, or 0. Raises TaskFault and OSError.

@@ -1,4 +1,6 @@
-"""Client for the monitor fork server (`monitor.zygote`), which is started for the first task and restarted if it dies."""
+"""Client for the fork server (`monitor.zygote`) that creates each task's supervising process. The server is started for the
+first task and restarted if it dies.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +15,20 @@ from stackd.agent.executor import monitor
 _SCRIPT = str(Path(monitor.__file__).with_name("__main__.py"))
 
 _NAME_PLACEHOLDER = "-" * 64
-"""Placeholder argument that reserves space in a task monitor's command line, later overwritten with its directory's name."""
+"""Placeholder argument that reserves space in the command line of a task's supervising process, later overwritten with the name
+of the task's directory.
+"""
 
 _TIMEOUT_SECONDS = 10.0
-"""Timeout for sending a request to the server that forks task monitor processes, and for waiting for it to exit."""
+"""Timeout for sending a request to the server that forks each task's supervising process, and for waiting for that server to
+exit.
+"""
 
 
 class Zygote:
-    """Handle for the fork server that creates one monitor process for each task directory under `tasks`."""
+    """Client for the fork server that creates one supervising process, like a containerd shim, for each task directory under
+    `tasks`.
+    """
 
     def __init__(self, tasks: Path) -> None:
         self._tasks = tasks
@@ -28,8 +36,8 @@ class Zygote:
         self._requests: socket.socket | None = None
 
     def fork(self, directory: Path, daemon: socket.socket, faults: int) -> None:
-        """Fork a task monitor process that communicates over the socket `daemon`, where its PID is the first message. Raises
-        OSError.
+        """Fork the process that will supervise the task in `directory`. It communicates over the socket `daemon`, where its PID
+        is the first message, and writes its errors to the descriptor `faults`. Raises OSError.
         """
         request = os.fsencode(directory)
         descriptors = [daemon.fileno(), faults]
@@ -42,7 +50,7 @@ class Zygote:
         socket.send_fds(self._start(), [request], descriptors)
 
     def close(self) -> None:
-        """Stop the fork server. The task monitor processes that it created keep running."""
+        """Stop the fork server. The task-supervising processes that it created keep running."""
         if self._requests is not None:
             self._requests.close()
         if self._process is not None:

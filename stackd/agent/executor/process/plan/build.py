@@ -1,6 +1,7 @@
-"""Translates a task spec into its runtime configuration. `unsupported` rejects the settings that cannot be translated.
+"""Translates the spec of a task run without Docker into its runtime configuration. The module `unsupported` rejects the
+settings that cannot be translated.
 
-The only I/O is reading host files that become part of a plan (hosts, resolv.conf).
+The only I/O is reading host files that become part of the configuration (hosts, resolv.conf).
 """
 
 from __future__ import annotations
@@ -33,7 +34,9 @@ DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Docker's default PATH, for images that don't set one."""
 
 HOST_ROOT = "/"
-"""The host's root directory, which is the lower directory for tasks whose image is not registered."""
+"""The host's root directory. It is the overlayfs lower layer of tasks that have neither an image nor a root directory of their
+own.
+"""
 
 
 LOG_BYTES, LOG_FILES = 10_000_000, 3
@@ -121,7 +124,9 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
 
 
 def _host_view(context: TaskContext, env: tuple[str, ...]) -> tuple[tuple[str, ...], tuple[str, ...], tuple[FilePlan, ...]]:
-    """Return the host directories that a task sees empty, the paths in them that it does see, and the files to replace."""
+    """Decide what a task that runs on the host's filesystem may see. Return the directories that appear empty, the paths in
+    them that stay visible, and the files to replace.
+    """
     allowed = context.assignment.allowed
     if is_confined(allowed):
         return (HOST_ROOT,), visible_paths(allowed, os.environ.get("PATH", "")), (*account_files(), *masked_credential_files())
@@ -189,8 +194,8 @@ def _search_path(env: tuple[str, ...]) -> str:
 
 
 def _default_directory(allocation: TaskAllocation) -> str:
-    """Return the default working directory. On the host's root it is an empty directory, or a file server would expose the
-    host.
+    """Return a task's default working directory. For a task that runs on the host's filesystem it is an empty directory,
+    because a file server started in / would expose the host.
     """
     if not allocation.isolated:
         return str(allocation.directory / "home")
@@ -218,8 +223,8 @@ def _hosts_mount(container: ContainerSpec, allocation: TaskAllocation) -> tuple[
 
 
 def _ports(spec: TaskSpec, allocation: TaskAllocation) -> tuple[PortPlan, ...]:
-    """Return the host ports that nftables forwards to the task, which its monitor process reserves. Userspace proxies bind the
-    rest.
+    """Return the published ports that nftables forwards to the task, which its supervising process binds to reserve them.
+    Userspace proxies bind the rest.
     """
     return tuple(
         PortPlan(port.published, port.protocol, port.host_ip, shared=port.mode is PublishMode.INGRESS)

@@ -49,7 +49,9 @@ class HomeMask:
         ), shown
 
     def _referenced_homes(self, container: ContainerSpec) -> Iterator[str]:
-        """Yield the home directories that the container spec refers to."""
+        """Yield the host's home directories that a container spec refers to in its command, health check, environment, working
+        directory or user.
+        """
         argv = (*(container.entrypoint or ()), *(container.command or ()))
         test = container.healthcheck.test if container.healthcheck else ()
         text = "\n".join((*argv, *(test or ()), container.working_dir, *container.env))
@@ -75,8 +77,8 @@ class HomeMask:
                     yield from self._folder(step)
 
     def _home(self, path: str) -> Iterator[str]:
-        """Yield the home directory that contains `path`, or the parent of all homes if the user name is missing or a
-        pattern.
+        """Yield the home directory that contains `path`, if any. If the path has no user name or a shell pattern in its place,
+        yield the parent of all homes (/home).
         """
         if _inside(path, self._root):
             yield self._root
@@ -135,6 +137,8 @@ def _without_hashes(path: str) -> bytes:
 
 
 def replacement_file(path: str, data: bytes) -> FilePlan:
-    """Return a file with the given content and the owner and mode of the host's file."""
+    """Describe a file that replaces the host's `path` inside a task: it has the content `data`, and the original's owner and
+    mode.
+    """
     known = os.stat(path)
     return FilePlan(path, data, str(known.st_uid), str(known.st_gid), stat.S_IMODE(known.st_mode))

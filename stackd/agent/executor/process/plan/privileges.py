@@ -42,7 +42,7 @@ _NAMESPACED_SYSCTL_PREFIXES = ("fs.mqueue.", "net.")
 """Namespaced sysctls, which a task may set. Docker allows the same ones."""
 
 _NO_OP_SECURITY_OPTIONS = ("apparmor=unconfined", "label=disable", "label:disable", "systempaths=confined")
-"""Security options that are accepted and have no effect, because they already hold for every process task."""
+"""`security_opt` values that are accepted and have no effect, because they already hold for every task run without Docker."""
 
 _CONFINED, _UNCONFINED = "seccomp=builtin", "seccomp=unconfined"
 

@@ -1,7 +1,7 @@
 """Limits what a task without an image sees of the host: only the system's programs and the allowlisted paths.
 
-This applies if its deployer lacks the `host` permission. Nothing in the service's spec widens this view. Program directories
-come from the daemon's PATH, never from the task's.
+This applies if the user who deployed it lacks the `host` permission (unrestricted use of the host). Nothing in the service's
+spec makes more visible. Program directories come from the daemon's PATH, never from the task's.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _BESIDE_PROGRAMS = ("lib", "lib64", "libexec", "pyvenv.cfg")
 """Files and directories next to a `bin` directory, such as `lib`, that its programs need."""
 
 _BESIDE_SHIMS = ("installs", "libexec", "plugins", "pyenv.d", "version", "versions")
-"""Entries next to the `shims` directory of a version manager that its programs need."""
+"""Files and directories next to the `shims` directory of a version manager such as pyenv, which its programs need."""
 
 _REPLACED = ("/proc", "/sys", "/dev", "/run", "/tmp")
 """Host directories that no task sees."""
@@ -42,8 +42,8 @@ def is_confined(allowed: tuple[str, ...]) -> bool:
 
 
 def visible_paths(allowed: tuple[str, ...], daemon_path: str) -> tuple[str, ...]:
-    """Return the existing host paths visible to a task that an allowlist restricts. Parents are resolved; some paths are
-    symlinks.
+    """Return the host paths that a restricted task without an image may see: system programs, harmless files in /etc, software
+    on the daemon's PATH, and the `allowed` paths. Parent directories are resolved; some paths are symlinks.
     """
     settings = (path for pattern in _PUBLIC_SETTINGS.split() for path in glob.glob(f"/etc/{pattern}"))
     wanted = (*_PROGRAMS, *settings, *_installed_programs(daemon_path.split(":")), *outermost_allowed_paths(allowed))

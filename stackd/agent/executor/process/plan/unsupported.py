@@ -30,7 +30,7 @@ _BRIDGE_DRIVERS = ("", "overlay", "bridge")
 
 
 def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bool, has_assigned_port: bool = False) -> None:
-    """Raise TaskFault if the task uses a setting that this executor cannot provide on this host.
+    """Raise TaskFault if the task uses a setting that can't be provided without Docker on this host.
 
     `has_assigned_port` means that the task has no network namespace and listens on a host port assigned to it.
     """
@@ -52,7 +52,9 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
 
 
 def runs_image(spec: TaskSpec) -> bool:
-    """Return True if the task runs in its image. By default, a process task runs on the host's filesystem instead."""
+    """Return True if a task run without Docker uses its image as its root filesystem. By default it runs on the host's
+    filesystem instead.
+    """
     return spec.executor == CONTAINER
 
 
@@ -150,7 +152,9 @@ def _check_log(log: LogDriver | None) -> None:
 
 
 def _check_networks(context: TaskContext, *, is_connected: bool) -> None:
-    """Reject unsupported network settings. Without addresses from the managers, all networks share one IPv4 bridge."""
+    """Raise TaskFault for network settings that are unsupported without Docker. Unless the managers assign the task's overlay
+    addresses (`is_connected`), all networks share one IPv4 bridge.
+    """
     for attachment in context.spec.networks:
         spec = context.networks.get(attachment.network)
         is_real = is_connected and spec is not None and spec.driver == OVERLAY
