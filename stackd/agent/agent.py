@@ -69,7 +69,7 @@ so that nodes don't all reconnect at once.
 """
 
 WELCOME_TIMEOUT_SECONDS = 10.0
-"""Timeout for the manager's response to `Hello`."""
+"""Timeout for the manager's response to the agent's first message on a new connection (`Hello`)."""
 
 SILENT_HEARTBEATS = 3
 """Number of heartbeat periods without any message after which the session is closed. The manager is either down, or has dropped
@@ -77,7 +77,9 @@ the session without closing the connection.
 """
 
 DESCRIBE_INTERVAL_SECONDS = 20.0
-"""Interval between refreshes of the node description (semantics 17)."""
+"""Interval at which the agent collects the node's platform, resources and features again, to report any change (semantics
+17).
+"""
 
 HEARTBEAT_SPREAD = 0.1
 """Maximum fraction by which a node shortens its heartbeat period (semantics 16). The amount depends on the node ID, so nodes

@@ -63,7 +63,7 @@ class NodeDescriber:
         return self._health.condition
 
     async def refresh(self) -> NodeDescription | None:
-        """Describe the host again, and return the description if it has changed.
+        """Collect the node's platform, resources, features and warnings again, and return the description if it has changed.
 
         If the Docker Engine doesn't respond, the previous description is kept.
         """

@@ -56,7 +56,9 @@ class RoutingMeshNode:
 
     @property
     def warning(self) -> str:
-        """Return a warning about mesh ports that other programs on this host hold, or ""."""
+        """Return a warning about published ports that the routing mesh can't serve because other programs on this host have
+        bound them, or "".
+        """
         conflicts = [text for _, text in sorted(self._mesh.conflicts.items())] if self._mesh is not None else []
         more = f" and {len(conflicts) - MAX_CONFLICTS_SHOWN} more" if len(conflicts) > MAX_CONFLICTS_SHOWN else ""
         return f"{', '.join(conflicts[:MAX_CONFLICTS_SHOWN])}{more}"

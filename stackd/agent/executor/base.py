@@ -144,8 +144,8 @@ class Controller(Protocol):
         ...
 
     async def run(self, command: ExecCommand) -> ExecSession:
-        """Run a command in the task's namespaces, like `docker exec`. Raises TaskFault, or CommandFailed if it can't be
-        started.
+        """Run a command in the task's namespaces, like `docker exec`. Raises TaskFault, or CommandFailed if the command can't
+        be started.
         """
         ...
 
@@ -174,7 +174,7 @@ class NetworkBackend(Protocol):
 
     @property
     def repair_count(self) -> int:
-        """Return how many times network state was repaired after another program changed it."""
+        """Return how many times stackd repaired this node's interfaces or firewall rules after another program changed them."""
         ...
 
     def apply(self, message: NodeNetworks) -> None:
@@ -184,7 +184,7 @@ class NetworkBackend(Protocol):
         ...
 
     async def wait_applied(self) -> None:
-        """Wait until every network update received so far is in the kernel."""
+        """Wait until every overlay network update received from the manager so far is configured in the kernel."""
         ...
 
     async def observe(self) -> tuple[NetworkObservation, ...]:
@@ -205,7 +205,7 @@ class NetworkBackend(Protocol):
 
 
 class VolumeBackend(Protocol):
-    """The interface for locating and deleting the named volumes of an executor (Docker or process)."""
+    """The interface for locating and deleting this node's named volumes, whether Docker or stackd itself stores them."""
 
     async def remove_volume(self, name: str) -> None:
         """Delete a named volume and its contents, if it exists. Raises TaskFault."""

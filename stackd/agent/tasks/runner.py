@@ -211,8 +211,8 @@ class TaskRunner:
         return self._await_dependencies if self._missing() else operation
 
     def _operation_when_finished(self) -> Operation:
-        """Return the next lifecycle step of a finished task. Its container and logs are kept until the manager deletes the
-        task.
+        """Return the next lifecycle step of a finished task: remove its container, delete its saved state, or wait. The
+        container and its logs are kept until the manager deletes the task.
         """
         if self.assignment.desired == TaskState.REMOVE and not self._removed:
             return self._remove

@@ -104,7 +104,7 @@ class TaskSet:
         return [what for runner in self._runners.values() if (what := runner.waits_for)]
 
     def users_of(self, volume: str) -> list[TaskRunner]:
-        """Return the runners of the unfinished tasks that use a volume, from PREPARING to RUNNING."""
+        """Return the state machines of this node's tasks that use a volume and are in a state from PREPARING to RUNNING."""
         return [
             runner
             for runner in self._runners.values()
@@ -191,8 +191,8 @@ class TaskSet:
             log.warning("timed out waiting for existing tasks to be adopted: seconds=%s", ADOPTION_SECONDS)
 
     def apply(self, message: Assignments) -> None:
-        """Apply an assignments message. Raises OutOfSequence if an earlier one is missing, which only a complete set can
-        repair.
+        """Add, update and remove this node's tasks as the manager's assignments message says. Raises OutOfSequence if an
+        earlier incremental message is missing, which only a complete set can repair.
         """
         if message.complete:
             self._specs.clear()

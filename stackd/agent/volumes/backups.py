@@ -99,7 +99,8 @@ class VolumeBackupRunner:
 
     @asynccontextmanager
     async def back_up_for_move(self, restic: Restic, order: BackUp, report: ReportProgress) -> AsyncIterator[BackupResult]:
-        """Back up a volume that moves to another node.
+        """Back up a volume so that another node can restore it, waiting for its tasks to stop before the final pass, and yield
+        the result.
 
         No local task uses the volume inside the block, or after the block is interrupted (see `TaskSet.lock_for_move`).
         """

@@ -132,7 +132,7 @@ def test_restarted_daemon_recovers_which_tasks_use_each_docker_network(bench: Do
     run(scenario)
 
 
-def test_repeated_prepare_connects_the_container_to_its_missing_networks(bench: DockerHarness, run: Run) -> None:
+def test_repeating_a_tasks_setup_connects_its_container_to_any_missing_networks(bench: DockerHarness, run: Run) -> None:
     context = on(FRONT, BACK)
 
     async def scenario() -> None:

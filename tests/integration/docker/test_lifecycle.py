@@ -76,7 +76,7 @@ def test_container_has_the_name_and_labels_of_its_task(bench: DockerHarness, run
     run(scenario)
 
 
-def test_docker_controller_prepare_and_start_are_idempotent(bench: DockerHarness, run: Run) -> None:
+def test_creating_and_starting_a_tasks_container_are_idempotent(bench: DockerHarness, run: Run) -> None:
     context = a_context()
 
     async def scenario() -> None:
@@ -148,7 +148,7 @@ def test_missing_command_fails_the_start_with_dockers_error_message(bench: Docke
 
 
 @pytest.mark.parametrize("image", ["nowhere.invalid/shop:1", "Not A Name", "sha256:" + "0" * 64])
-def test_unavailable_image_is_a_permanent_fault(bench: DockerHarness, run: Run, image: str) -> None:
+def test_unavailable_image_fails_the_task_without_a_retry(bench: DockerHarness, run: Run, image: str) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(image=image)) as task:
             with pytest.raises(TaskFault) as raised:
@@ -170,7 +170,7 @@ def test_image_given_by_id_is_used_without_a_registry(bench: DockerHarness, run:
     run(scenario)
 
 
-def test_bind_mount_of_a_missing_path_fails_during_prepare(bench: DockerHarness, run: Run) -> None:
+def test_bind_mount_of_a_missing_path_fails_when_the_container_is_created(bench: DockerHarness, run: Run) -> None:
     mount = Mount(type=MountType.BIND, source="/no/such/path", target="/data")
 
     async def scenario() -> None:

@@ -67,7 +67,9 @@ def test_container_started_early_runs_its_program_only_when_its_task_is_started(
     run(scenario)
 
 
-def test_prestarted_container_can_be_stopped_killed_or_started_early_without_leftovers(bench: DockerHarness, run: Run) -> None:
+def test_container_started_early_with_its_program_blocked_leaves_nothing_behind_when_it_ends(
+    bench: DockerHarness, run: Run
+) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             unneeded, killed, hurried, probed = (

@@ -165,7 +165,7 @@ def test_unknown_image_tag_is_a_permanent_fault_with_the_registrys_message(
     run(scenario)
 
 
-def test_cancelling_prepare_does_not_cancel_the_image_pull(bench: DockerHarness, registry: Registry, run: Run) -> None:
+def test_cancelling_a_tasks_setup_does_not_cancel_its_image_pull(bench: DockerHarness, registry: Registry, run: Run) -> None:
     image = f"{registry.address}/shop:1"
 
     async def scenario() -> None:

@@ -50,7 +50,7 @@ def test_restarted_daemon_adopts_a_running_container_and_sees_its_exit(bench: Do
     run(scenario)
 
 
-def test_restarted_daemon_adopts_and_starts_a_prepared_container(bench: DockerHarness, run: Run) -> None:
+def test_restarted_daemon_finds_and_starts_a_container_that_was_created_but_not_started(bench: DockerHarness, run: Run) -> None:
     context = a_context()
 
     async def scenario() -> None:
@@ -170,7 +170,9 @@ def test_docker_executor_starts_even_if_dockerd_hangs(mortal: PrivateDockerd, tm
 
 
 @pytest.mark.parametrize("how", ["kill", "stop"])
-def test_docker_controller_wait_survives_a_dockerd_restart(mortal: PrivateDockerd, tmp_path: Path, run: Run, how: str) -> None:
+def test_waiting_for_a_container_to_exit_survives_a_dockerd_restart(
+    mortal: PrivateDockerd, tmp_path: Path, run: Run, how: str
+) -> None:
     async def scenario() -> None:
         executor = DockerExecutor(mortal.url, tmp_path / "docker")
         await executor.start()

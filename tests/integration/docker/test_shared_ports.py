@@ -62,7 +62,7 @@ async def expect_backends(port: int, expected: set[str]) -> None:
             assert seen <= expected
 
 
-def test_shared_port_balances_across_all_running_containers_of_a_service(bench: DockerHarness, run: Run) -> None:
+def test_published_port_balances_across_all_running_containers_of_a_service(bench: DockerHarness, run: Run) -> None:
     port = free_port()
 
     async def scenario() -> None:
@@ -84,7 +84,7 @@ def test_shared_port_balances_across_all_running_containers_of_a_service(bench: 
     run(scenario)
 
 
-def test_shared_port_sends_traffic_to_a_container_only_once_it_is_healthy(bench: DockerHarness, run: Run) -> None:
+def test_published_port_sends_traffic_to_a_container_only_once_it_is_healthy(bench: DockerHarness, run: Run) -> None:
     port = free_port()
     check = Healthcheck(test=("CMD", "test", "-e", "/healthy"), interval_ns=Duration(SECOND // 5), retries=100)
 
@@ -104,7 +104,7 @@ def test_shared_port_sends_traffic_to_a_container_only_once_it_is_healthy(bench:
     run(scenario)
 
 
-def test_shared_port_keeps_its_backends_across_a_daemon_restart(bench: DockerHarness, run: Run) -> None:
+def test_published_port_reaches_the_same_containers_after_a_daemon_restart(bench: DockerHarness, run: Run) -> None:
     port = free_port()
 
     async def scenario() -> None:
@@ -124,7 +124,9 @@ def test_shared_port_keeps_its_backends_across_a_daemon_restart(bench: DockerHar
     run(scenario)
 
 
-def test_node_does_not_share_ports_while_a_container_from_an_older_version_runs(bench: DockerHarness, run: Run) -> None:
+def test_replicas_cannot_share_published_ports_while_a_container_from_an_older_stackd_runs(
+    bench: DockerHarness, run: Run
+) -> None:
     port = free_port()
 
     async def scenario() -> None:
@@ -166,7 +168,7 @@ def test_host_mode_port_is_published_by_docker_for_a_single_container(bench: Doc
 
 
 @pytest.mark.skipif(not shutil.which("iptables", path="/usr/sbin:/sbin:/usr/bin"), reason="no iptables")
-def test_shared_port_preserves_the_source_address_of_remote_clients(tmp_path: Path) -> None:
+def test_port_shared_by_replicas_preserves_the_source_address_of_remote_clients(tmp_path: Path) -> None:
     inner = Path(__file__).with_name("remote_clients.py")
     command = ["unshare", "--net", sys.executable, str(inner), str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=150)

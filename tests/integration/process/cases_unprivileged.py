@@ -52,7 +52,7 @@ def test_stopping_an_unprivileged_task_kills_all_its_descendants(tmp_path: Path)
     drive(tmp_path, script)
 
 
-def test_unprivileged_task_exits_when_its_monitor_is_killed(tmp_path: Path) -> None:
+def test_unprivileged_task_exits_when_its_supervising_process_is_killed(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         context = sh("sleep 67.5; :")
         task = await bench.running(context)
@@ -109,7 +109,7 @@ with socket.create_server(("", int(os.environ["PORT"]))) as server:
 """
 
 
-def test_unprivileged_tasks_with_assigned_ports_share_a_published_port(tmp_path: Path) -> None:
+def test_unprivileged_replicas_that_listen_on_different_host_ports_share_one_published_port(tmp_path: Path) -> None:
     with socket.socket() as probe:
         probe.bind(("", 0))
         published = probe.getsockname()[1]

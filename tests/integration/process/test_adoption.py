@@ -62,7 +62,7 @@ def with_no_traces(tmp_path: Path, script: object) -> None:
         drive(tmp_path, script)  # type: ignore[arg-type]
 
 
-def test_restarted_daemon_adopts_and_starts_a_prepared_task(tmp_path: Path) -> None:
+def test_restarted_daemon_finds_and_starts_a_task_that_was_set_up_but_not_started(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: ProcessHarness) -> None:
@@ -80,7 +80,7 @@ def test_restarted_daemon_adopts_and_starts_a_prepared_task(tmp_path: Path) -> N
     drive(tmp_path, script)
 
 
-def test_adopt_reports_the_exit_code_of_a_task_that_exited_while_the_daemon_was_down(tmp_path: Path) -> None:
+def test_restarted_daemon_reports_the_exit_code_of_a_task_that_exited_while_it_was_down(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         context = sh("echo last words; sleep 0.3; exit 42")
         await bench.running(context)
@@ -119,7 +119,7 @@ def test_task_keeps_running_when_the_daemon_is_killed(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_killing_the_monitor_kills_the_task_and_reports_exit_code_137(tmp_path: Path) -> None:
+def test_killing_a_tasks_supervising_process_kills_the_task_and_reports_exit_code_137(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         context = sh("sleep 64.5")
         task = await bench.running(context)
@@ -135,7 +135,7 @@ def test_killing_the_monitor_kills_the_task_and_reports_exit_code_137(tmp_path: 
     drive(tmp_path, script)
 
 
-def test_monitor_stops_its_task_gracefully_on_sigterm(tmp_path: Path) -> None:
+def test_supervising_process_stops_its_task_gracefully_on_sigterm(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         context = sh("trap 'echo bye; exit 4' TERM; echo ready; while :; do sleep 0.05; done")
         task = await bench.running(context)
@@ -164,7 +164,7 @@ def test_partly_prepared_task_is_prepared_again_after_a_daemon_restart(tmp_path:
     with_no_traces(tmp_path, script)
 
 
-def test_remove_cleans_up_after_a_cancelled_prepare(tmp_path: Path) -> None:
+def test_removing_a_task_cleans_up_after_its_setup_was_cancelled(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         for pause in (0.0, 0.005, 0.02, 0.04):
             task = bench.controller(sh("sleep 60"))
@@ -191,7 +191,7 @@ def test_restarted_daemon_removes_links_and_rules_of_dead_tasks(tmp_path: Path) 
     drive(tmp_path, script)
 
 
-def test_reused_pid_is_not_mistaken_for_a_tasks_monitor_process(tmp_path: Path) -> None:
+def test_reused_pid_is_not_mistaken_for_a_tasks_supervising_process(tmp_path: Path) -> None:
     (tmp_path / "monitor").write_text(f"{os.getpid()} 1 some-other-boot")
     assert TaskDirectory(tmp_path).monitor_pid() == 0
 

@@ -14,7 +14,7 @@ from tests.support.hosts.process_host import ProcessHarness, drive, sh
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_process_task_supports_the_docker_container_api(tmp_path: Path) -> None:
+def test_task_run_without_docker_supports_the_docker_container_api(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         await check_container_api(await bench.running(sh("sleep 1000000 & wait")))
 

@@ -90,7 +90,7 @@ async def fault_of(step: Awaitable[object]) -> TaskFault | None:
 
 
 @pytest.mark.parametrize("kind", [Bytes, Files])
-def test_full_disk_makes_prepare_retryable_and_does_not_affect_a_prepared_task(
+def test_full_disk_delays_the_setup_of_a_new_task_but_does_not_affect_one_already_set_up(
     small_disk: Path, kind: type[Bytes | Files]
 ) -> None:
     ballast = kind(small_disk)

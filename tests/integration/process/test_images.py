@@ -97,7 +97,7 @@ def test_task_runs_an_image_with_120_layers(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_adopted_task_uses_the_stop_signal_of_its_image(tmp_path: Path) -> None:
+def test_task_is_stopped_with_the_stop_signal_of_its_image_after_a_daemon_restart(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         context = in_container(
             "sh", "-c", "trap 'echo quit; exit 0' QUIT; trap 'echo term' TERM; echo up; while :; do sleep 0.1; done"
@@ -187,7 +187,7 @@ def test_concurrent_tasks_share_a_single_image_pull(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_prepare_reports_a_missing_command_or_image(tmp_path: Path) -> None:
+def test_task_setup_fails_with_an_error_for_a_missing_command_or_image(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         with pytest.raises(TaskFault, match="neither the service nor app:1 specifies") as nothing:
             await bench.controller(in_container()).prepare()

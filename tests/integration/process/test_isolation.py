@@ -22,7 +22,7 @@ from tests.support.images.rootfs import busybox_archive
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_process_task_runs_in_its_own_namespaces(tmp_path: Path) -> None:
+def test_task_run_without_docker_has_its_own_namespaces(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         inside = "for n in mnt uts ipc net pid; do readlink /proc/self/ns/$n; done; hostname; ls /proc | grep -c '^[0-9]'"
         _, output = await bench.ended(sh(inside, hostname="box"))
@@ -48,7 +48,7 @@ def test_files_written_by_a_task_are_invisible_to_the_host_and_other_tasks(tmp_p
     drive(tmp_path, script)
 
 
-def test_host_mount_nested_in_a_skipped_mount_is_skipped_too(tmp_path: Path) -> None:
+def test_host_mount_is_hidden_from_a_task_if_the_mount_that_contains_it_is_hidden(tmp_path: Path) -> None:
     chroot = Path(tempfile.mkdtemp(dir="/var/tmp"))  # not under /tmp, which is always hidden from tasks
     below = chroot / "fs" / "cgroup"
 
@@ -248,7 +248,7 @@ def test_configs_and_secrets_are_read_only_files_with_the_configured_owner_and_m
     drive(tmp_path, script)
 
 
-def test_prepare_is_retried_later_if_a_config_has_not_arrived(tmp_path: Path) -> None:
+def test_task_setup_is_retried_later_if_a_config_has_not_arrived_from_the_manager(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         with pytest.raises(TaskFault) as fault:
             await bench.controller(sh("true", configs=(FileRef(source="motd", target="/m", digest=BlobDigest("c")),))).prepare()
@@ -297,7 +297,7 @@ def test_task_mounts_binds_named_volumes_anonymous_volumes_and_tmpfs(tmp_path: P
     assert (tmp_path / "state/volumes/shop_db/_data/mark").exists()
 
 
-def test_prepare_fails_if_a_bind_source_does_not_exist(tmp_path: Path) -> None:
+def test_task_setup_fails_if_a_bind_source_does_not_exist(tmp_path: Path) -> None:
     mounts = (Mount(type=MountType.BIND, source="/no/such/place", target="/data"),)
 
     async def script(bench: ProcessHarness) -> None:
@@ -307,7 +307,7 @@ def test_prepare_fails_if_a_bind_source_does_not_exist(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_registered_root_directory_is_used_as_the_image_and_populates_new_volumes(tmp_path: Path) -> None:
+def test_local_directory_named_like_the_image_is_the_tasks_root_and_populates_new_volumes(tmp_path: Path) -> None:
     root = tmp_path / "roots/example:1"
     root.mkdir(parents=True)
     with tarfile.open(fileobj=io.BytesIO(busybox_archive())) as archive:

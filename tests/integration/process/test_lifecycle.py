@@ -30,7 +30,7 @@ from tests.support.hosts.process_host import (
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_process_task_reports_exit_code_and_output_and_is_removed_cleanly(tmp_path: Path) -> None:
+def test_task_run_without_docker_reports_exit_code_and_output_and_is_removed_cleanly(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         with assert_no_leaks(tmp_path):
             task = await bench.running(sh("echo out; echo err >&2; exit 3"))
@@ -181,7 +181,7 @@ def test_task_without_a_command_is_rejected_with_a_hint(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-def test_failed_prepare_leaks_no_host_resources(tmp_path: Path) -> None:
+def test_failed_task_setup_leaks_no_host_resources(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         context = sh("exit 0", user="nobody-of-that-name")
         task = bench.controller(context)
@@ -247,7 +247,7 @@ def test_health_check_that_times_out_is_killed_and_counts_as_failed(tmp_path: Pa
     drive(tmp_path, script)
 
 
-def test_tasks_keep_running_and_starting_after_the_monitor_fork_server_is_killed(tmp_path: Path) -> None:
+def test_tasks_keep_running_and_starting_after_the_server_that_forks_their_supervisors_is_killed(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         first = await bench.running(a_task("sleep", "60"))
         zygote = parent_of(monitor_of(first))

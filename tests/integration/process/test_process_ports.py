@@ -90,7 +90,7 @@ def test_published_port_forwards_to_the_target_port_of_the_task(tmp_path: Path) 
 
 
 @pytest.mark.usefixtures("relayed")
-def test_port_relay_accepts_connections_on_ipv6_loopback(tmp_path: Path) -> None:
+def test_userspace_proxy_for_a_published_port_accepts_connections_on_ipv6_loopback(tmp_path: Path) -> None:
     port = free_port()
 
     async def script(bench: ProcessHarness) -> None:
@@ -113,7 +113,7 @@ def test_port_can_be_published_on_an_ipv6_address_when_nftables_is_available(tmp
 
 
 @pytest.mark.parametrize("nftables", [False, True])
-def test_relayed_port_survives_a_daemon_restart_even_if_nftables_becomes_available(
+def test_port_on_a_userspace_proxy_survives_a_daemon_restart_even_if_nftables_becomes_available(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, nftables: bool
 ) -> None:
     port = free_port()

@@ -373,7 +373,7 @@ def test_log_stream_of_an_unknown_task_ends_with_an_error() -> None:
     scenario(main)
 
 
-def test_partitioned_node_stops_its_fenced_tasks_when_its_lease_expires() -> None:
+def test_partitioned_node_stops_tasks_with_the_fence_option_when_its_heartbeat_lease_expires() -> None:
     async def main(host: FakeHost, manager: ScriptedManager) -> None:
         fenced = msgspec.structs.replace(a_spec(), fence=True)
         tasks = [an_assignment("t1", spec=fenced), an_assignment("t2")]
@@ -429,7 +429,7 @@ def states(host: FakeHost) -> list[TaskState]:
     return [task.status.state for task in host.states.load()]
 
 
-def test_agent_restart_during_a_partition_does_not_extend_the_lease() -> None:
+def test_agent_restart_during_a_partition_does_not_postpone_stopping_tasks_with_the_fence_option() -> None:
     async def main(host: FakeHost, manager: ScriptedManager) -> None:
         await run_fenced(host, manager)
         await asyncio.sleep(16)
@@ -440,7 +440,7 @@ def test_agent_restart_during_a_partition_does_not_extend_the_lease() -> None:
     scenario(main)
 
 
-def test_agent_restart_keeps_fenced_tasks_running_until_the_lease_expires() -> None:
+def test_tasks_with_the_fence_option_survive_an_agent_restart_until_the_heartbeat_lease_expires() -> None:
     async def main(host: FakeHost, manager: ScriptedManager) -> None:
         await run_fenced(host, manager)
         await asyncio.sleep(3)
@@ -475,7 +475,7 @@ def test_agent_reports_a_docker_outage_or_full_disk_within_seconds() -> None:
     scenario(main)
 
 
-def test_lease_that_could_not_be_saved_is_expired_after_an_agent_restart() -> None:
+def test_heartbeat_lease_that_could_not_be_saved_is_expired_after_an_agent_restart() -> None:
     async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(spec=FENCED), specs=[FENCED])
@@ -492,7 +492,7 @@ def test_lease_that_could_not_be_saved_is_expired_after_an_agent_restart() -> No
     scenario(main)
 
 
-def test_fenced_task_does_not_start_after_a_reboot_until_a_manager_grants_a_lease() -> None:
+def test_task_with_the_fence_option_does_not_start_after_a_reboot_until_a_manager_responds() -> None:
     async def main(host: FakeHost, manager: ScriptedManager) -> None:
         await run_fenced(host, manager)
         prepared = an_assignment("t2", spec=FENCED, state=TaskState.READY)
@@ -513,7 +513,7 @@ def test_fenced_task_does_not_start_after_a_reboot_until_a_manager_grants_a_leas
     scenario(main)
 
 
-def test_fenced_task_is_stopped_when_the_host_resumes_from_suspend_after_its_lease() -> None:
+def test_task_with_the_fence_option_is_stopped_if_a_suspend_outlasts_the_heartbeat_lease() -> None:
     class SleepyClock(VirtualClock):
         slept_seconds = 0.0
 

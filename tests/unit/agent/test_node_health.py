@@ -42,7 +42,7 @@ def test_short_docker_outage_is_reported_and_cleared_immediately() -> None:
     assert host.seconds_until_recovery() == 0
 
 
-def test_lasting_outage_is_cleared_only_after_a_healthy_period() -> None:
+def test_node_reports_recovery_from_a_long_outage_only_after_staying_healthy_for_a_while() -> None:
     host = Host()
     host.advance(10)
     host.advance(LASTING_SECONDS, AWAY)
@@ -63,7 +63,7 @@ def test_time_between_slow_health_probes_counts_towards_a_lasting_outage() -> No
     assert health.condition.lasting
 
 
-def test_recovery_period_doubles_with_each_relapse() -> None:
+def test_time_that_a_node_must_stay_healthy_doubles_with_each_repeated_outage() -> None:
     host = Host()
     rests = []
     for _ in range(8):
@@ -83,7 +83,7 @@ def test_flapping_docker_engine_counts_as_a_lasting_outage() -> None:
     assert host.is_lasting
 
 
-def test_outage_long_after_the_previous_one_is_not_a_relapse() -> None:
+def test_outage_long_after_the_previous_one_does_not_lengthen_the_wait_for_recovery() -> None:
     host = Host()
     host.advance(3, AWAY)
     host.advance(1 + RELAPSE_SECONDS)

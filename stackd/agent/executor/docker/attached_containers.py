@@ -28,7 +28,9 @@ from stackd.net.desired_state import NodeNetworks
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 3.0
-"""Delay before a failed attachment is retried, or an unacknowledged status is reported again."""
+"""Delay before connecting a standalone container to a cluster network is retried, or its status is reported to the manager
+again.
+"""
 
 JOIN_SECONDS = 15.0
 """Timeout for `stackd network attach` to wait for the container's interface."""
@@ -58,7 +60,9 @@ class AttachedContainers:
         self._loop_task = asyncio.get_running_loop().create_task(self._reconcile_loop(), name="guests")
 
     async def close(self) -> None:
-        """Finish pending work and stop reconciling. The containers stay on their networks."""
+        """Finish connecting and disconnecting standalone containers, then stop following their state. The containers stay on
+        their networks.
+        """
         if self._loop_task is None:
             return
         with suppress(TimeoutError):
@@ -74,7 +78,9 @@ class AttachedContainers:
             self._enqueue((*before, *self._desired, *self._networks.attached_containers()))
 
     def event(self, event: ContainerEvent) -> None:
-        """Reconcile an attached container after Docker reports that it started, exited or was removed."""
+        """Update a standalone container's cluster network connections after Docker reports that it started, exited or was
+        removed.
+        """
         if event.action in _WATCHED and event.container_id in self._desired:
             self._enqueue([TaskId(event.container_id)])
 

@@ -106,7 +106,9 @@ class TaskContainer:
         return watched.ended
 
     async def call(self, operation: Callable[..., Future[T]], *arguments: Any) -> T:
-        """Run a Docker call on the container. If the caller is cancelled, `wait_pending` can still wait for the call."""
+        """Make a Docker API call that changes the task's container. The call is remembered, so that if the caller is cancelled,
+        the next operation can wait for it to finish.
+        """
         future = operation(*arguments)
         self._pending = future
         return await asyncio.wrap_future(future)

@@ -18,19 +18,25 @@ from pathlib import Path
 from stackd.agent.executor.docker.engine.container_config import START_GATE_DIR, START_GATE_PATH, Body, FileMount
 
 ARRIVAL_SECONDS = 30.0
-"""Timeout for a started container to begin waiting in its entrypoint wrapper (start gate), allowing for a loaded machine."""
+"""Timeout for a started container to reach the point where stackd's entrypoint wrapper waits for permission to run the program.
+It allows for a loaded machine.
+"""
 
 _EXEC_SECONDS = 10.0
-"""Timeout for the entrypoint wrapper (start gate) to execute the container's program once it is released."""
+"""Timeout for stackd's entrypoint wrapper to execute the container's real program once it has been told to."""
 
 _PROGRAMS = Path(__file__).with_name("gate_binaries")
 _OPEN, _REFUSED = "open", "refused"
 _POLL_SECONDS = (0.0005, 0.01)
-"""Initial and maximum interval between checks whether a container is waiting in its entrypoint wrapper (start gate)."""
+"""Initial and maximum interval between checks whether stackd's entrypoint wrapper in a container is ready to be told to run the
+program.
+"""
 
 
 def gate_binary() -> Path | None:
-    """Return the binary of the entrypoint wrapper (start gate) for this host's architecture, or None if there is none."""
+    """Return the path of the entrypoint wrapper that delays a container's program until its networks are ready, built for this
+    host's architecture, or None if there is none.
+    """
     path = _PROGRAMS / f"enter-{platform.machine()}"
     return path if path.exists() else None
 
@@ -55,7 +61,8 @@ def create_gate(directory: Path) -> FileMount:
 
 
 def with_start_gate(body: Body, image: Body) -> Body:
-    """Return a copy of the create request `body` with an entrypoint wrapper (start gate) that delays the program.
+    """Return a copy of the container create request `body` whose entrypoint is stackd's wrapper, which delays the real program
+    until its networks are ready.
 
     The entrypoint and command default to the image's. As in Docker, the image's command is used only with the image's
     entrypoint.
@@ -94,7 +101,9 @@ def open_gate(directory: Path, is_alive: Callable[[], bool], on_open: Callable[[
 
 
 def abort_gate(directory: Path) -> None:
-    """Make a container exit if it is still waiting in its entrypoint wrapper (start gate) to run its program."""
+    """Make a container exit if stackd's entrypoint wrapper is still waiting for permission to run its program. `directory`
+    holds the wrapper's FIFOs.
+    """
     try:
         os.close(os.open(directory / _OPEN, os.O_WRONLY | os.O_NONBLOCK))
     except OSError:
@@ -102,7 +111,9 @@ def abort_gate(directory: Path) -> None:
 
 
 def _wait_for_reader(directory: Path, is_alive: Callable[[], bool]) -> int | None:
-    """Wait until the container's entrypoint wrapper opens its FIFO, and return the write end, or None on exit or timeout."""
+    """Wait until stackd's entrypoint wrapper in a container opens the FIFO on which it awaits permission to run the program.
+    Return the write end, or None on exit or timeout.
+    """
     deadline = time.monotonic() + ARRIVAL_SECONDS
     pause, longest = _POLL_SECONDS
     while True:

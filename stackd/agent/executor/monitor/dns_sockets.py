@@ -49,7 +49,9 @@ class DnsSocketHolder:
         _send_response(daemon, b"held\n", ())
 
     def borrow(self, daemon: socket.socket) -> None:
-        """Pass the task's DNS sockets back to a restarted daemon, so that it can serve queries on them again."""
+        """Send the task's DNS sockets, which this helper process kept open, back to a restarted daemon so that it can answer
+        queries on them again.
+        """
         self._hand_over_to(daemon)
         _send_response(daemon, b"held\n" if self._sockets else b"none\n", self._sockets)
 
@@ -72,7 +74,7 @@ class DnsSocketHolder:
         self._watch(daemon.fileno(), self._start_fallback)
 
     def _start_fallback(self) -> None:
-        """Start serving DNS queries after the daemon has disconnected."""
+        """Start answering the task's DNS queries in this helper process, because the stackd daemon has disconnected."""
         assert self._daemon is not None
         self._unwatch(self._daemon.fileno())
         self._daemon.close()

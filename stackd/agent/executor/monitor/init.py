@@ -56,7 +56,9 @@ class TaskInit:
         self._buffer = b""
 
     def run(self) -> None:
-        """Set up the container, then handle commands until the task exits. Never returns; exits through `os._exit`."""
+        """Set up the container, then handle the supervising process's commands (start, signal, kill, health check) until the
+        task exits. Never returns; exits through `os._exit`.
+        """
         try:
             self._launcher = self._prepare()
         except (OSError, LookupError, ValueError) as error:
@@ -173,7 +175,9 @@ class TaskInit:
         return (null, self._output, self._errors), (null, self._output, self._errors)
 
     def _copy_terminal(self) -> bool:
-        """Copy terminal output to the log pipe. Return False once the pty slave has been closed."""
+        """Copy output from the task's pseudoterminal to the pipe that feeds its log. Return False once the pty slave has been
+        closed.
+        """
         try:
             output = os.read(self._terminal, 65536)
         except OSError:

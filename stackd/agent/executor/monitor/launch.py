@@ -34,7 +34,9 @@ class Launcher:
     """Starts the task's main process and its health checks inside the task's namespaces."""
 
     def __init__(self, plan: MonitorPlan, user: TaskUser | None, groups: list[int]) -> None:
-        """Create a launcher. If `user` is None, programs keep the current user. `groups` are open `cgroup.procs` files."""
+        """Store the settings with which a task's programs are started. If `user` is None, programs keep the current user.
+        `groups` are open `cgroup.procs` files of the cgroups to join.
+        """
         self._plan = plan
         self._user = user
         self._cgroup_fds = groups

@@ -23,7 +23,7 @@ class NullLog:
 
 
 class LogFile:
-    """Appends to the log in the current directory and rotates it."""
+    """Appends a task's output to the file `log` in the current directory, and rotates that file when it is full."""
 
     def __init__(self, limit_bytes: int, files: int) -> None:
         """Open the log. `files` is the maximum number of log files, including the current file."""

@@ -65,7 +65,9 @@ class TaskResolver:
         self._set_visible(task_id, present=False)
 
     def apply(self, known: DesiredNetworks) -> None:
-        """Replace the DNS tables of the overlay networks."""
+        """Replace the DNS records of all overlay networks with those in `known`, and save them to disk for use while the daemon
+        is down.
+        """
         with self._lock:
             self._cluster.apply(NodeNetworks(generation=0, complete=True, networks=tuple(known.values())))
             for id, table in self._cluster.items():

@@ -146,8 +146,8 @@ class HostsFiles:
         return {(network, name) for networks in own for network, names in networks.items() for name in names}
 
     def _mark_shadowed(self, stack: str, before: set[tuple[str, str]]) -> None:
-        """Mark a stack's hosts files for rewriting if, since `before`, it gained or lost a service name that another stack also
-        uses.
+        """Mark a stack's /etc/hosts files for rewriting if it has gained or lost a service name that another stack also uses.
+        `before` holds the stack's earlier (network, name) pairs.
         """
         changed = self._own_names(stack) ^ before
         others = [member.names for member in self._members.values() if member.stack != stack]

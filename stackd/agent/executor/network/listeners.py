@@ -83,8 +83,8 @@ async def wait_listening(pid: int, ports: Iterable[Port] = (), extra_ports: Set[
 def awaited_ports(published: Set[int], others: Sequence[Set[int]], before: Set[int], *, has_replicas: bool) -> set[int]:
     """Return the TCP ports on which a task without a health check must listen before it receives traffic.
 
-    The only replica of a service receives traffic at once. Unpublished ports are inferred from the service's other local tasks
-    (`others`), or else from the task's predecessor (`before`).
+    The only replica of a service receives traffic at once. Unpublished ports are inferred from the listening ports of the
+    service's other local tasks (`others`), or else of the task that this one replaces (`before`).
     """
     known = set.intersection(*map(set, others)) if others else set(before if has_replicas else ())
     return (set(published) if has_replicas else set()) | {port for port in known if port < FIRST_EPHEMERAL_PORT}

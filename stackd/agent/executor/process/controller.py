@@ -326,8 +326,8 @@ class ProcessController:
         raise TaskExitedError(await self._exit())
 
     async def _until_ready(self, pid: int) -> None:
-        """Wait until a task without a health check listens on its ports, if other replicas can serve clients in the
-        meantime.
+        """Wait a limited time until a task without a health check listens on its ports. The wait is skipped if no other replica
+        can serve clients in the meantime.
         """
         has_company = await in_thread(lambda: self._host.shares_ports(self._context.id))
         others, before = [], frozenset[int]()

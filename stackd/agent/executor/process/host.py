@@ -274,7 +274,9 @@ class ProcessHost:
         return frozenset(str(port.host_port) for port in published if port not in alone)
 
     def free_port(self) -> int:
-        """Return a free host port for a task without a network namespace. Raises TaskFault if there is none."""
+        """Return a free host port for a task without a network namespace to listen on, as its `{{.Task.Port}}`. Raises
+        TaskFault if there is none.
+        """
         taken = {port.target for _, record in self._live_tasks() for port in record.relayed or ()}
         free = [number for number in ASSIGNABLE_PORTS if number not in taken]
         for number in random.sample(free, len(free)):

@@ -41,12 +41,12 @@ def host(tmp_path: Path) -> Host:
     return Host(tmp_path)
 
 
-def test_host_policy_allows_paths_inside_an_allowed_directory(host: Host) -> None:
+def test_bind_mount_inside_an_allowlisted_directory_is_allowed(host: Host) -> None:
     host.check(host.open / "app")
     host.check(host.open / "not there yet")
 
 
-def test_host_policy_checks_the_target_of_a_symlink(host: Host) -> None:
+def test_bind_mount_allowlist_is_checked_against_the_target_of_a_symlink(host: Host) -> None:
     (host.open / "inside").symlink_to(host.open / "app")
     (host.open / "outside").symlink_to(host.closed)
     host.check(host.open / "inside")
@@ -54,19 +54,19 @@ def test_host_policy_checks_the_target_of_a_symlink(host: Host) -> None:
         host.check(host.open / "outside")
 
 
-def test_host_policy_resolves_an_allowed_path_that_is_a_symlink(host: Host) -> None:
+def test_bind_mount_allowlist_resolves_a_listed_path_that_is_a_symlink(host: Host) -> None:
     link = host.closed / "link"
     link.symlink_to(host.open)
     host.check(link / "app", link)
 
 
-def test_host_policy_ignores_an_allowed_symlink_that_a_task_could_have_created(host: Host) -> None:
+def test_bind_mount_allowlist_ignores_a_listed_symlink_that_a_task_could_have_created(host: Host) -> None:
     (host.open / "mine").symlink_to("/")
     with pytest.raises(TaskFault):
         host.check(host.closed, host.open, host.open / "mine")
 
 
-def test_host_policy_rejects_a_template_that_escapes_the_allowed_directory(host: Host) -> None:
+def test_templated_bind_mount_that_escapes_the_allowlisted_directory_is_rejected(host: Host) -> None:
     path = f"{host.open}/{{{{.Service.Labels.where}}}}"
     host.check(path, labels=(("where", "app"),))
     with pytest.raises(TaskFault):
@@ -74,13 +74,13 @@ def test_host_policy_rejects_a_template_that_escapes_the_allowed_directory(host:
 
 
 @pytest.mark.parametrize("folder", ["", "lib", "lib/stackd", "lib/stackd/tls"])
-def test_host_policy_never_allows_the_data_directory_through_a_path_entry(host: Host, tmp_path: Path, folder: str) -> None:
+def test_no_allowlisted_path_permits_mounting_the_daemons_data_directory(host: Host, tmp_path: Path, folder: str) -> None:
     host.check(host.closed, "/")
     with pytest.raises(TaskFault, match="overlaps stackd's data directory"):
         host.check(tmp_path / folder, "/")
     host.check(tmp_path / folder, "host")
 
 
-def test_host_policy_rejects_a_privileged_container(host: Host) -> None:
+def test_privileged_container_is_rejected_if_its_deployer_may_use_only_allowlisted_paths(host: Host) -> None:
     with pytest.raises(TaskFault, match="requests privileged mode"):
         host.check(host.open, privileged=True)

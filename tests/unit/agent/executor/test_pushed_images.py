@@ -52,7 +52,9 @@ def prepared(engine: FakeEngine, tmp_path: Path, carrier: ContentFetcher, *, is_
 
 
 @pytest.mark.parametrize("is_manager", [False, True])
-def test_pushed_image_is_loaded_into_docker_once_without_a_registry_pull(tmp_path: Path, is_manager: bool) -> None:
+def test_image_uploaded_to_the_cluster_is_loaded_into_docker_once_without_a_registry_pull(
+    tmp_path: Path, is_manager: bool
+) -> None:
     road = carrier(tmp_path)
     with fake_engine(tmp_path / "docker.sock") as engine:
         prepared(engine, tmp_path, road, is_manager=is_manager, tasks=2)
@@ -60,7 +62,7 @@ def test_pushed_image_is_loaded_into_docker_once_without_a_registry_pull(tmp_pat
     assert road.store.has(CONTENT) is is_manager, "only managers keep the archive"
 
 
-def test_prepare_fails_if_no_manager_can_provide_the_pushed_image(tmp_path: Path) -> None:
+def test_task_setup_fails_if_no_manager_can_provide_an_image_uploaded_to_the_cluster(tmp_path: Path) -> None:
     with fake_engine(tmp_path / "docker.sock") as engine, pytest.raises(TaskFault) as fault:
         prepared(engine, tmp_path, carrier(tmp_path, is_there=False))
     assert fault.value.code == "content.nowhere"

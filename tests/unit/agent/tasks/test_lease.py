@@ -16,13 +16,13 @@ def a_lease(since: float, lasts: float, boot: str = "boot-1") -> Lease:
     return lease
 
 
-def test_lease_is_expired_before_the_first_acknowledgement() -> None:
+def test_nodes_lease_to_run_tasks_is_expired_until_a_manager_acknowledges_a_heartbeat() -> None:
     lease = Lease("boot-1")
     lease.begin_heartbeat(at(0))
     assert lease.remaining(at(0)) == 0
 
 
-def test_lease_starts_when_the_heartbeat_was_sent() -> None:
+def test_nodes_lease_to_run_tasks_counts_from_when_the_acknowledged_heartbeat_was_sent() -> None:
     lease = a_lease(since=10, lasts=20)
     assert lease.remaining(at(25)) == at(5)
     assert lease.remaining(at(30)) == lease.remaining(at(31)) == 0
@@ -34,7 +34,7 @@ def test_lease_renewal_without_a_duration_keeps_the_previous_duration() -> None:
     assert lease.remaining(at(15)) == at(20)
 
 
-def test_late_acknowledgement_does_not_shorten_the_lease() -> None:
+def test_late_heartbeat_acknowledgement_does_not_shorten_the_nodes_lease_to_run_tasks() -> None:
     lease = a_lease(since=0, lasts=20)
     first, second = lease.begin_heartbeat(at(10)), lease.begin_heartbeat(at(15))
     lease.grant(second)
@@ -52,21 +52,21 @@ def test_lease_with_duration_zero_never_expires() -> None:
     assert a_lease(since=0, lasts=0).remaining(at(1e9)) == UNLIMITED
 
 
-def test_agent_restart_does_not_change_the_lease_expiry() -> None:
+def test_agent_restart_does_not_change_when_the_nodes_heartbeat_lease_expires() -> None:
     noted = a_lease(since=10, lasts=20).record
     assert Lease("boot-1", noted).remaining(at(25)) == at(5)
     assert Lease("boot-1", noted).remaining(at(40)) == 0
 
 
-def test_lease_can_be_renewed_after_an_agent_restart() -> None:
+def test_nodes_heartbeat_lease_can_be_renewed_after_an_agent_restart() -> None:
     lease = Lease("boot-1", a_lease(since=10, lasts=20).record)
     lease.grant(lease.begin_heartbeat(at(40)), at(15))
     assert lease.remaining(at(40)) == at(15)
 
 
-def test_reboot_expires_the_lease() -> None:
+def test_reboot_expires_the_nodes_heartbeat_lease() -> None:
     assert Lease("boot-2", a_lease(since=10, lasts=20).record).remaining(at(1)) == 0
 
 
-def test_saved_lease_is_ignored_if_the_boot_id_is_unknown() -> None:
+def test_saved_heartbeat_lease_is_ignored_if_the_boot_id_is_unknown() -> None:
     assert Lease("", LeaseRecord("", at(10), at(20))).remaining(at(11)) == 0

@@ -93,7 +93,7 @@ def scenario(main: Callable[[FakeHost], Awaitable[None]]) -> None:
     run(whole())
 
 
-def test_runner_moves_a_task_through_every_state_in_order() -> None:
+def test_agent_moves_a_task_through_every_state_in_order() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
@@ -117,7 +117,7 @@ def test_task_whose_desired_state_is_ready_is_prepared_but_not_started() -> None
     scenario(main)
 
 
-def test_raising_the_desired_state_does_not_interrupt_prepare() -> None:
+def test_raising_a_tasks_desired_state_does_not_interrupt_the_creation_of_its_container() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:pulls-in-60s", desired=TaskState.READY) as bench:
             await asyncio.sleep(59)
@@ -165,7 +165,7 @@ async def _broken_log(**_wishes: object) -> AsyncIterator[list[LogLine]]:
     yield []
 
 
-def test_fault_rejects_a_task_during_prepare_and_fails_it_during_start() -> None:
+def test_permanent_error_marks_a_preparing_task_rejected_and_a_starting_task_failed() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:missing") as bench:
             await bench.reach(TaskState.REJECTED)
@@ -216,7 +216,7 @@ def test_stopped_task_is_shutdown_with_its_exit_code_and_keeps_its_container() -
     scenario(main)
 
 
-def test_removed_and_discarded_task_leaves_no_container_or_state_file() -> None:
+def test_task_deleted_by_the_manager_leaves_no_container_or_state_file() -> None:
     async def main(host: FakeHost) -> None:
         bench = RunnerHarness(host, a_spec(), TaskState.ASSIGNED, TaskState.RUNNING)
         async with asyncio.TaskGroup() as group:
@@ -245,7 +245,7 @@ def test_runner_ignores_an_assignment_with_a_lower_desired_state() -> None:
     scenario(main)
 
 
-def test_runner_retries_prepare_while_docker_is_unavailable() -> None:
+def test_agent_retries_creating_a_container_while_docker_is_unavailable() -> None:
     async def main(host: FakeHost) -> None:
         host.engine_up = False
         async with working(host) as bench:
@@ -275,7 +275,7 @@ def test_runner_retries_stop_until_docker_is_available() -> None:
     scenario(main)
 
 
-def test_runner_reports_that_it_is_waiting_for_secrets() -> None:
+def test_task_status_says_that_it_is_waiting_for_secrets() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, secrets=(b"a", b"b")) as bench:
             await asyncio.sleep(60)
@@ -333,7 +333,7 @@ def test_task_stopped_on_a_full_disk_before_it_ran_leaves_no_state_file() -> Non
     scenario(main)
 
 
-def test_restarted_runner_adopts_a_running_task() -> None:
+def test_restarted_agent_resumes_managing_a_running_task() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
@@ -394,7 +394,7 @@ def test_ready_task_that_is_missing_from_the_host_is_prepared_again() -> None:
     scenario(main)
 
 
-def test_new_desired_state_does_not_interrupt_task_adoption() -> None:
+def test_new_desired_state_does_not_interrupt_looking_up_a_task_after_an_agent_restart() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)

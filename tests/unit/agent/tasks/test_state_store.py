@@ -41,7 +41,7 @@ def test_state_store_delete_is_idempotent(store: TaskStateStore) -> None:
     assert store.load() == ()
 
 
-def test_state_store_loads_the_latest_lease(store: TaskStateStore) -> None:
+def test_agent_loads_the_most_recently_saved_heartbeat_lease(store: TaskStateStore) -> None:
     assert store.load_lease() is None
     for lasts in (Duration(10**15), Duration(0), Duration(15 * SECOND)):
         store.save_lease(LeaseRecord(BOOT, Duration(7), lasts))
@@ -49,7 +49,7 @@ def test_state_store_loads_the_latest_lease(store: TaskStateStore) -> None:
     assert store.load() == ()
 
 
-def test_state_store_treats_a_corrupt_lease_file_as_no_lease(tmp_path: Path) -> None:
+def test_agent_treats_a_corrupt_heartbeat_lease_file_as_no_lease(tmp_path: Path) -> None:
     store = FileTaskStateStore(tmp_path)
     for damage in (b"", b"boot 1\n", b"boot one two\n", b"\xff\xfe 1 2\n"):
         (tmp_path / "lease").write_bytes(damage)

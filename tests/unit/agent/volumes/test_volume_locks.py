@@ -57,7 +57,7 @@ def test_new_task_waits_until_its_volume_is_unlocked() -> None:
     run_with_task_set(story)
 
 
-def test_interrupted_volume_move_keeps_the_lock_until_complete_assignments_arrive() -> None:
+def test_volume_stays_locked_after_an_interrupted_move_until_a_manager_resends_all_assignments() -> None:
     async def until_it_is_over(tasks: TaskSet) -> None:
         async with tasks.lock_for_move("shop_data"):
             await asyncio.Event().wait()

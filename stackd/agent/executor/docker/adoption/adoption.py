@@ -116,7 +116,8 @@ class Adoption:
         return [replace(match, slot=next(slots, None)) for match in found]
 
     async def _differences(self, task: TaskContext, body: Body, container: Body) -> tuple[str, ...]:
-        """Return the stack file keys in which a container differs from the task.
+        """Return the stack file keys in which an existing Compose or Swarm `container` differs from the one that the create
+        request `body` describes for the task.
 
         Configs and secrets always differ, because only stackd's own containers mount stackd's files.
         """
@@ -222,7 +223,9 @@ class Adoption:
         self.store.forget(adopted.container)
 
     async def remaining_containers(self, stack: str) -> tuple[str, ...]:
-        """Return the names of the containers, adopted or created, that still belong to the stack's tasks."""
+        """Return the names of the containers that still belong to the stack's tasks, whether stackd created them or took them
+        over from Compose or Swarm.
+        """
         adopted = [one.name for one in self.store.adopted if one.stack == stack]
         with adoption_errors():
             own = await self._containers.list_names({DATA_LABEL: self._data_id, STACK_LABEL: stack})

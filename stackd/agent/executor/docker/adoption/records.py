@@ -25,7 +25,9 @@ DockerRestartPolicy = dict[str, str | int]
 
 
 class ContainerOffer(msgspec.Struct, frozen=True, kw_only=True):
-    """An existing Compose or Swarm container that a task may adopt or replace, until OFFER_SECONDS after `at`."""
+    """A running Compose or Swarm container that is reserved for a task to take over or replace, until OFFER_SECONDS after the
+    time `at`.
+    """
 
     container: str
     at: float
@@ -79,7 +81,9 @@ class AdoptionStore:
         return found if found is not None and 0 <= time.time() - found.at < OFFER_SECONDS else None
 
     def offer(self, offers: dict[str, ContainerOffer]) -> None:
-        """Replace the list of existing containers that tasks may adopt with `offers`."""
+        """Replace the list of running Compose or Swarm containers that tasks may take over. `offers` is keyed by task slot,
+        such as `shop_web.1`.
+        """
         self._write(msgspec.structs.replace(self._records, offers=offers))
 
     def adopted_by(self, task: TaskId) -> AdoptedContainer | None:

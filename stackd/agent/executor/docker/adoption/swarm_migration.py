@@ -198,7 +198,9 @@ class SwarmMigration:
         )
 
     def _record(self, stacks: Sequence[str], chosen: dict[str, ListenMode]) -> None:
-        """Record the services as migrating from Swarm. A service that has already taken over its published ports keeps them."""
+        """Record the services in `chosen` as migrating from Swarm, each with the ports that stackd listens on (published,
+        alternate or both). A service that has already taken over its published ports keeps them.
+        """
         migrations = dict(self._migrations)
         for service, mode in chosen.items():
             stack = max((one for one in stacks if service.startswith(f"{one}_")), key=len, default="")

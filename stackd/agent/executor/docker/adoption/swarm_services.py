@@ -86,8 +86,8 @@ class SwarmServices:
         await self._change(service, scaled_down)
 
     async def pin(self, service: str, host: str) -> None:
-        """Constrain a scaled-down service to `host`, so that a rollback starts it where its data is. Swarm doesn't track
-        volumes.
+        """Constrain a Swarm service that was scaled down for a migration to the node `host`, so that a rollback starts it where
+        its volumes are. Swarm doesn't track volumes.
         """
         constraint = f"node.hostname == {host}"
 
@@ -103,7 +103,9 @@ class SwarmServices:
         await self._change(service, pinned)
 
     async def scale_up(self, service: str) -> None:
-        """Restore a scaled-down service's tasks. Does nothing if it wasn't scaled down or doesn't exist."""
+        """Restore the tasks of a Swarm service that was scaled down for a migration to stackd. Does nothing if it wasn't scaled
+        down or doesn't exist.
+        """
 
         def restored(spec: Body, _tasks: int) -> Body:
             labels = dict(spec.get("Labels") or {})

@@ -286,7 +286,9 @@ class DockerEngine:
         return self._pools[Lane.LOGS].submit(work)
 
     def submit(self, lane: Lane, operation: Callable[[DockerApiClient], T]) -> Future[T]:
-        """Run a docker-py operation in the thread pool for `lane`. Raises TaskFault while Docker is unavailable."""
+        """Run a docker-py operation in the thread pool for its category of calls (`lane`), such as pulls or starts. Raises
+        TaskFault while Docker is unavailable.
+        """
         client = self._client
         if client is None or self._closing.is_set():
             raise engine_unavailable("no connection")

@@ -42,7 +42,7 @@ class WatchedContainer:
         self._next = asyncio.Event()
 
     def update(self, container: ContainerInfo) -> None:
-        """Update the state from the container's inspect data."""
+        """Update the container's cached state from a `docker inspect` result."""
         self.stale = False
         self.started = self.started or container.started
         self.ended = self.ended or container.ended
@@ -61,7 +61,9 @@ class ContainerWatch:
         self._watched: dict[str, WatchedContainer] = {}
 
     def track(self, container_id: str) -> WatchedContainer:
-        """Start tracking a container. Its state is stale until it has been inspected."""
+        """Start following a container's Docker events, and return its cached state. That state is marked stale until the
+        container has been inspected.
+        """
         return self._watched.setdefault(container_id, WatchedContainer(container_id))
 
     def forget(self, container_id: str) -> None:

@@ -65,7 +65,9 @@ class ContainerNetworks:
         self.overlay = OverlayNetworks(state_dir, self._resolver.apply, tuple)
         self._dns_keeper = DnsKeeperClient(state_dir / "keeper")
         self._without_addresses: dict[TaskId, tuple[TaskContext, ContainerInfo]] = {}
-        """Containers on Docker networks that have no overlay addresses yet, because the leader runs an older version."""
+        """Running containers that are only on Docker networks and wait for overlay addresses, which a leader with an older
+        stackd version doesn't assign.
+        """
         self._connecting: set[asyncio.Task[None]] = set()
 
     @property
@@ -238,7 +240,9 @@ class ContainerNetworks:
             raise TaskFault("agent.docker.start", start_gate.exec_error_message(exec_errno, command))
 
     def abort_start(self, task_id: TaskId) -> None:
-        """Make a container exit if its program is still waiting for network setup. Otherwise do nothing."""
+        """Make a container exit if stackd's entrypoint wrapper is still holding back its program until the networks are ready.
+        Otherwise do nothing.
+        """
         start_gate.abort_gate(self._directory(task_id).path / _START_GATE)
 
     async def add_overlay(self, context: TaskContext, container: ContainerInfo) -> None:

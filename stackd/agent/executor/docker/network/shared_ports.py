@@ -162,8 +162,8 @@ class SharedPorts:
         self._save(task_id, shared)
 
     def _alternate_ports(self, shared: SharedPortsRecord) -> tuple[int, ...]:
-        """Return the ports to listen on while Swarm holds the published ones: those of the service's other local tasks, or else
-        free ones.
+        """Choose the substitute ports on which stackd listens for a migrating service while Swarm has its published ports
+        bound: those of the service's other local tasks, or else free ones.
         """
         others = (one.aside for one in self._shared.values() if one.aside and (one.service, one.ports) == _sharing_key(shared))
         return next(others, None) or tuple(map(_free_port, shared.ports))
@@ -179,7 +179,7 @@ class SharedPorts:
                 await self._reserve(task_id, msgspec.structs.replace(shared, has_own=has_own))
 
     async def open(self, task_id: TaskId, container: ContainerInfo) -> None:
-        """Start forwarding new connections to a running, healthy container.
+        """Start forwarding new connections on the published ports to a running, healthy container.
 
         A container without a health check must first listen on its ports, unless it is the only backend.
         """

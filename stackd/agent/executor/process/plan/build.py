@@ -73,7 +73,8 @@ class TaskAllocation:
 
 
 def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAllocation) -> MonitorPlan:
-    """Build the runtime configuration of a task whose templates are expanded and that has passed `check_supported`.
+    """Build the runtime configuration (command, mounts, files, privileges) of a task run without Docker. Its templates must be
+    expanded, and it must have passed `check_supported`.
 
     Raises TaskFault, with Retry.LATER if a config or secret has not arrived yet.
     """

@@ -34,8 +34,8 @@ def may_isolate() -> bool:
 
 @cache
 def image_support_error(folder: Path) -> str:
-    """Return the reason why images stored in `folder` cannot be run, or "" if they can. Without root, this tests user
-    namespaces.
+    """Return the reason why this daemon can't run container images stored in `folder` without Docker, or "" if it can. Without
+    root, this tests user namespaces.
     """
     if may_isolate():
         return ""

@@ -22,7 +22,7 @@ WEB = AdoptedContainer(
 DB = ReplacedContainer(task=TaskId("t2"), stack="shop", container="c2", name="shop-db-1", restart={"Name": "no"})
 
 
-def test_adoption_records_survive_a_daemon_restart(tmp_path: Path) -> None:
+def test_records_of_containers_taken_over_from_compose_survive_a_daemon_restart(tmp_path: Path) -> None:
     store = AdoptionStore(tmp_path / "taken.json")
     store.offer(
         {
@@ -38,13 +38,13 @@ def test_adoption_records_survive_a_daemon_restart(tmp_path: Path) -> None:
         assert (known.offered("shop_web.1"), known.offered("shop_db.1")) == (None, None)
 
 
-def test_container_marked_for_adoption_is_no_longer_adoptable_after_a_timeout(tmp_path: Path) -> None:
+def test_reservation_of_a_compose_container_for_takeover_expires_after_a_timeout(tmp_path: Path) -> None:
     store = AdoptionStore(tmp_path / "taken.json")
     store.offer({"shop_web.1": ContainerOffer(container="c1", at=time.time() - OFFER_SECONDS)})
     assert store.offered("shop_web.1") is None
 
 
-def test_handing_adopted_containers_back_affects_only_the_given_stack(tmp_path: Path) -> None:
+def test_handing_containers_back_to_compose_affects_only_the_given_stack(tmp_path: Path) -> None:
     store = AdoptionStore(tmp_path / "taken.json")
     store.record_adopted("shop_web.1", WEB)
     store.release("other", True)
@@ -55,7 +55,9 @@ def test_handing_adopted_containers_back_affects_only_the_given_stack(tmp_path: 
     assert AdoptionStore(tmp_path / "taken.json").adopted == ()
 
 
-def test_adoption_records_sync_both_the_file_and_its_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_saving_container_takeover_records_fsyncs_both_the_file_and_its_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     synced: list[Path] = []
     monkeypatch.setattr("os.fsync", lambda descriptor: synced.append(Path(f"/proc/self/fd/{descriptor}").readlink()))
     AdoptionStore(tmp_path / "taken.json").offer({})

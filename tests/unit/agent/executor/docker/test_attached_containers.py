@@ -114,7 +114,7 @@ def container_event(action: str) -> ContainerEvent:
     return ContainerEvent(container_id=SHELL, action=action, at=Instant(1))
 
 
-def test_attached_container_is_connected_only_while_it_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_standalone_container_is_connected_to_its_overlay_network_only_while_it_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(host: Host, attached: AttachedContainers) -> None:
         attached.apply(network_update(an_attached_container()))
         await attached.wait_connected(SHELL, FRONT)
@@ -199,7 +199,7 @@ def test_detaching_a_container_restores_its_resolv_conf(tmp_path: Path) -> None:
     assert not kept.exists()
 
 
-def test_attached_container_keeps_dockers_embedded_dns_as_its_upstream(tmp_path: Path) -> None:
+def test_standalone_container_on_an_overlay_keeps_dockers_embedded_dns_as_its_upstream(tmp_path: Path) -> None:
     files = tmp_path / "containers" / SHELL
     files.mkdir(parents=True)
     file = files / "resolv.conf"

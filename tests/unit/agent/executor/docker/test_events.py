@@ -15,7 +15,7 @@ def event(action: str, *, exit_code: int = 0, health: str = "") -> ContainerEven
     return ContainerEvent(container_id="c1", action=action, at=Instant(9), exit_code=exit_code, health=health)
 
 
-def test_container_watch_records_the_exit_code_time_and_oom_flag() -> None:
+def test_docker_event_tracker_records_a_containers_exit_code_time_and_oom_flag() -> None:
     watch = ContainerWatch()
     watched = watch.track("c1")
     watch.event(event("start"))
@@ -24,7 +24,7 @@ def test_container_watch_records_the_exit_code_time_and_oom_flag() -> None:
     assert (watched.started, watched.ended, watched.exit_code, watched.oom, watched.ended_at) == (True, True, 137, True, 9)
 
 
-def test_container_watch_keeps_the_exit_code_after_the_container_is_removed() -> None:
+def test_docker_event_tracker_keeps_the_exit_code_after_the_container_is_removed() -> None:
     watch = ContainerWatch()
     watched = watch.track("c1")
     watch.event(event("die", exit_code=3))
@@ -32,7 +32,7 @@ def test_container_watch_keeps_the_exit_code_after_the_container_is_removed() ->
     assert (watched.ended, watched.gone, watched.exit_code) == (True, True, 3)
 
 
-def test_container_watch_marks_state_stale_and_wakes_waiters_on_reconnect() -> None:
+def test_reconnecting_to_docker_marks_cached_container_state_stale_and_wakes_waiters() -> None:
     watch = ContainerWatch()
     watched = watch.track("c1")
     watched.stale = False
@@ -42,7 +42,7 @@ def test_container_watch_marks_state_stale_and_wakes_waiters_on_reconnect() -> N
     assert change.is_set()
 
 
-def test_container_watch_does_not_miss_a_change_that_precedes_the_wait() -> None:
+def test_waiter_does_not_miss_a_container_event_that_arrives_just_before_it_waits() -> None:
     async def scenario() -> None:
         watch = ContainerWatch()
         watched = watch.track("c1")
@@ -55,7 +55,7 @@ def test_container_watch_does_not_miss_a_change_that_precedes_the_wait() -> None
     asyncio.run(scenario())
 
 
-def test_container_watch_ignores_events_of_untracked_containers() -> None:
+def test_docker_event_tracker_ignores_events_of_untracked_containers() -> None:
     watch = ContainerWatch()
     watch.event(event("die"))
     assert watch.track("c1").stale

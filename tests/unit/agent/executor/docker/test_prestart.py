@@ -29,13 +29,13 @@ WEB = Port(target=80, published=8080)
         ({}, {"ports": (WEB, Port(target=81, published=8081))}, False),
     ],
 )
-def test_container_is_prestarted_only_if_its_start_has_no_outside_effects(
+def test_container_is_started_before_its_predecessor_stops_only_if_that_has_no_outside_effects(
     container: dict[str, Any], task: dict[str, Any], expected: bool
 ) -> None:
     assert may_prestart(a_context(task=task, **container).spec, (WEB,)) is expected
 
 
-def test_prestart_detects_a_health_check_in_the_image() -> None:
+def test_image_health_check_is_detected_so_that_its_container_is_not_started_early() -> None:
     assert image_has_health_check({"Healthcheck": {"Test": ["CMD", "true"]}})
     assert not image_has_health_check({"Healthcheck": {"Test": ["NONE"]}})
     assert not image_has_health_check({"Healthcheck": None})

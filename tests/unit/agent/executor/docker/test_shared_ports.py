@@ -59,7 +59,7 @@ def test_shared_port_gets_a_loopback_binding_only_if_docker_uses_nat_rules(
     assert body["Labels"]["stackd.ports"] == "shared"
 
 
-def test_container_is_labelled_as_not_sharing_ports_if_it_has_no_shared_ones() -> None:
+def test_container_label_records_that_docker_publishes_its_ports_if_replicas_share_none() -> None:
     before = create_body(a_context(task={"ports": (ADMIN,)}), "data1", ())
     body = with_shared_ports(before, [], forwarded=True)
     assert body["HostConfig"] == before["HostConfig"]
@@ -123,7 +123,7 @@ def test_docker_publishes_all_ports_if_stackd_lacks_nftables_or_root(monkeypatch
 
 @pytest.mark.usefixtures("as_root")
 @pytest.mark.parametrize(("said", "expected"), [("0.0.0.0", ""), ("127.0.0.5", "127.0.0.5")])
-def test_shared_ports_use_dockers_default_host_address(said: str, expected: str) -> None:
+def test_ports_shared_by_replicas_bind_to_dockers_default_host_address(said: str, expected: str) -> None:
     found = parse_engine_network({}, bridge("127.0.0.1", **{"com.docker.network.bridge.host_binding_ipv4": said}))
     assert found is not None
     assert found.default_ip == expected

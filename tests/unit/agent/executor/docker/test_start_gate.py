@@ -35,7 +35,7 @@ IMAGE = {"Entrypoint": ["/entry"], "Cmd": ["serve"]}
         ({}, {"Entrypoint": None, "Cmd": ["serve"]}, ([ENTER], ["serve"])),
     ],
 )
-def test_start_gate_wraps_the_entrypoint_and_command_that_docker_would_run(
+def test_entrypoint_wrapper_is_put_before_the_entrypoint_and_command_that_docker_would_run(
     given: dict[str, list[str]], image: dict[str, object], expected: tuple[list[str], list[str]]
 ) -> None:
     body = with_start_gate(given, image)

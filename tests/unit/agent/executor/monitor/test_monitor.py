@@ -42,7 +42,7 @@ def loaded_with(module: str) -> list[str]:
     return done.stdout.split()
 
 
-def test_monitor_imports_no_memory_heavy_modules() -> None:
+def test_per_task_supervising_process_imports_no_memory_heavy_modules() -> None:
     """There is one monitor per task, and `re` alone costs a megabyte."""
     loaded = loaded_with("stackd.agent.executor.monitor.supervisor")
     assert not set(HEAVY) & set(loaded)
@@ -51,7 +51,7 @@ def test_monitor_imports_no_memory_heavy_modules() -> None:
     assert {name for name in ours if not name.startswith("stackd.agent.executor.monitor")} == parents
 
 
-def test_port_relay_imports_no_memory_heavy_modules() -> None:
+def test_userspace_port_proxy_imports_no_memory_heavy_modules() -> None:
     """The relay runs inside the monitor process."""
     assert not set(HEAVY) & set(loaded_with("stackd.net.relay.server"))
 
@@ -159,20 +159,22 @@ def test_task_directory_parses_the_exit_record_of_an_oom_kill(tmp_path: Path) ->
     assert ended.error == "task: non-zero exit (137): killed by the kernel: out of memory"
 
 
-def test_corrupt_exit_record_is_reported_as_damaged(tmp_path: Path) -> None:
+def test_corrupt_exit_status_file_is_reported_in_the_tasks_error(tmp_path: Path) -> None:
     (tmp_path / "exit").write_text("code=")
     ended = TaskDirectory(tmp_path).exit()
     assert ended is not None
     assert ended.error.endswith("the task's exit record is corrupt")
 
 
-def test_exit_status_of_a_task_with_a_dead_monitor_is_persisted(tmp_path: Path) -> None:
+def test_exit_status_is_saved_for_a_task_whose_supervising_process_died(tmp_path: Path) -> None:
     directory = TaskDirectory(tmp_path)
     assert directory.exit() is None
     assert directory.write_lost(Instant(7)) == directory.exit()
 
 
-def test_overlay_stays_on_disk_if_the_kernel_lacks_the_volatile_option(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_overlayfs_upper_directory_stays_on_disk_if_the_kernel_lacks_the_volatile_option(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Before Linux 5.10 the option fails with EINVAL, which must not trigger the fallback to tmpfs."""
     mounted = []
 
@@ -206,7 +208,7 @@ class FakeEventLoop:
         self.names = DnsSocketHolder(self.handlers.__setitem__, lambda descriptor: self.handlers.pop(descriptor, None))
 
 
-def test_monitor_serves_dns_only_while_no_daemon_is_connected() -> None:
+def test_tasks_supervising_process_serves_dns_only_while_no_daemon_is_connected() -> None:
     monitor = FakeEventLoop()
     questions, stream = socket.socket(socket.AF_INET, socket.SOCK_DGRAM), socket.socket()
     first, ours = socket.socketpair()
@@ -225,7 +227,7 @@ def test_monitor_serves_dns_only_while_no_daemon_is_connected() -> None:
         one.close()
 
 
-def test_task_monitor_tolerates_a_daemon_that_disconnects_while_taking_over_dns_sockets() -> None:
+def test_standby_dns_server_tolerates_a_daemon_that_disconnects_while_taking_over_its_sockets() -> None:
     monitor = FakeEventLoop()
     daemon, ours = socket.socketpair()
     daemon.close()

@@ -23,7 +23,7 @@ def is_free(listener: tuple[str, int]) -> bool:
     return listener not in {("tcp", DYNAMIC_LAST)}
 
 
-def test_first_task_on_a_node_gets_the_services_stable_dynamic_port() -> None:
+def test_first_task_on_a_node_gets_the_host_port_that_the_manager_allocated_to_its_service() -> None:
     assert numbers(Port(target=80), Port(target=443, published=8443)) == [30_000, 8443]
 
 

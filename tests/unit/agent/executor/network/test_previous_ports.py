@@ -18,7 +18,7 @@ def test_record_of_the_ports_that_services_last_used_survives_a_daemon_restart(t
         assert (one.get("shop_web"), one.get("shop_db")) == ({80, 443}, frozenset())
 
 
-def test_corrupt_previous_ports_file_is_ignored(tmp_path: Path) -> None:
+def test_corrupt_file_of_the_ports_that_services_last_used_is_ignored(tmp_path: Path) -> None:
     PreviousPorts(tmp_path).record("shop_web", {80})
     (tmp_path / "former-ports").write_bytes(b'{"shop_web": [8')
     assert PreviousPorts(tmp_path).get("shop_web") == frozenset()

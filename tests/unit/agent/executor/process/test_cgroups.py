@@ -148,7 +148,7 @@ def test_cgroup_v2_enables_only_the_required_controllers_in_subtree_control(tmp_
         assert (above / "cgroup.subtree_control").read_text() == "+memory"
 
 
-def test_detect_returns_none_on_a_host_without_cgroups(tmp_path: Path) -> None:
+def test_no_cgroup_driver_is_detected_on_a_host_without_cgroups(tmp_path: Path) -> None:
     assert detect(HOME, tmp_path) is None
 
 

@@ -72,7 +72,9 @@ def test_top_and_stats_report_the_processes_and_resource_usage_of_a_task() -> No
         ("POST wait", 200, '"StatusCode":4'),
     ],
 )
-def test_container_api_returns_the_expected_status_and_message(text: str, status: int, words: str) -> None:
+def test_emulated_docker_api_answers_each_request_with_the_right_http_status_and_message(
+    text: str, status: int, words: str
+) -> None:
     head, body = call_api(text, a_task())
     assert (head.status, words in body.decode()) == (status, True), body
 

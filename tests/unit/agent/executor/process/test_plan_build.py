@@ -42,14 +42,14 @@ def test_task_argv_is_the_entrypoint_followed_by_the_command() -> None:
     assert plan(a_task("b", "c", entrypoint=("a",))).argv == ("a", "b", "c")
 
 
-def test_task_on_the_host_root_inherits_the_path_of_the_daemon(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_task_on_the_hosts_filesystem_inherits_the_daemons_path_variable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/opt/python/bin:/usr/bin")
     assert f"PATH={DEFAULT_PATH}:/opt/python/bin" in plan(a_task("a")).env
     assert f"PATH={DEFAULT_PATH}" in plan(a_task("a"), replace(PLACE, lower="/state/roots/x")).env
     assert "PATH=/mine" in plan(a_task("a", env=("PATH=/mine",))).env
 
 
-def test_task_on_the_host_root_starts_in_an_empty_working_directory() -> None:
+def test_task_on_the_hosts_filesystem_starts_in_an_empty_working_directory() -> None:
     """A file server that serves its working directory must not expose the host's files."""
     assert plan(a_task("a")).working_dir == "/tmp"
     assert plan(a_task("a"), replace(PLACE, lower="/state/roots/x")).working_dir == "/"
@@ -93,7 +93,7 @@ def test_task_mounts_are_resolved_to_source_paths_on_the_host(tmp_path: Path) ->
     assert (made[0].read_only, made[3].size_bytes) == (True, 5)
 
 
-def test_new_volume_is_populated_from_an_image_but_not_from_the_host_root() -> None:
+def test_new_volume_is_populated_from_an_image_but_not_from_the_hosts_filesystem() -> None:
     """The host's files at the mount target are not image content and must not be copied."""
     named = Mount(type=MountType.VOLUME, source="v", target="/etc")
     (_, mount) = plan(a_task("a", mounts=(named,))).mounts
@@ -148,7 +148,7 @@ def test_encoded_task_configuration_can_be_unmarshalled_and_its_repr_hides_secre
     assert "\\xff" not in repr(plan(context))
 
 
-def test_image_name_that_is_a_path_cannot_select_a_root_outside_the_roots_directory(tmp_path: Path) -> None:
+def test_image_name_that_is_a_path_cannot_select_an_arbitrary_host_directory_as_the_tasks_root(tmp_path: Path) -> None:
     host = ProcessHost(tmp_path, tmp_path, isolated=True, groups=None)
     (host.roots / "team" / "app").mkdir(parents=True)
     (tmp_path / "tls").mkdir()

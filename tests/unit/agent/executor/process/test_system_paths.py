@@ -41,5 +41,5 @@ def test_visible_paths_exclude_credentials_and_data_of_the_host(path: str) -> No
     assert not any(is_within(path, shown) for shown in visible_paths(("/srv",), "/usr/bin"))
 
 
-def test_task_is_confined_unless_the_allowlist_covers_the_whole_host() -> None:
+def test_task_sees_only_part_of_the_hosts_filesystem_unless_the_allowlist_covers_all_of_it() -> None:
     assert [is_confined(allowed) for allowed in ((), ("/srv",), ("/",), ("host",))] == [True, True, False, False]
