@@ -135,8 +135,9 @@ class MoveManagerRequest(Message, frozen=True, kw_only=True):
 
 
 class NameSourceRequest(Message, frozen=True, kw_only=True):
-    """Request to register the git repository or directory given on a manager's command line as a deployment source. `kind` is
-    directory | git. `allowed` is the host access permitted to its stack files, or None for the cluster default.
+    """Request to register the git repository or directory given on a manager's command line, so that the cluster deploys stacks
+    from it. `kind` is directory | git. `allowed` lists the host paths and privileges that its stack files may use, or is None
+    for the cluster default.
     """
 
     name: str
@@ -149,8 +150,8 @@ class NameSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class BecomeManagerResponse(Message, frozen=True, kw_only=True):
-    """The data that a new manager needs to start. `raft.membership.decode_membership` decodes `membership`. `cluster_key` may
-    only be written to the key file.
+    """The data that a node needs to start as a new manager. `membership` is the encoded list of Raft members. `cluster_key` is
+    secret, and may be stored only in the manager's key file.
     """
 
     cluster: str
@@ -219,8 +220,8 @@ CLUSTER_METHODS = methods_in(globals())
 
 
 def ambiguous_node_error(name: str, nodes: Iterable[tuple[str, str]]) -> Refused:
-    """Return the error for an ambiguous node name, listing each node's ID and state. Duplicate names occur after a restore,
-    which keeps the old nodes.
+    """Return the error for a name that several nodes have, listing each node's ID and state. Duplicate names occur after the
+    cluster is restored from a backup, which keeps the records of the old nodes.
     """
     listing = ", ".join(f"{node_id} ({state})" for node_id, state in nodes)
     return Refused(

@@ -31,8 +31,8 @@ class ContentPiece(Message, frozen=True, kw_only=True):
 
 
 class SendContentRequest(Message, frozen=True, kw_only=True):
-    """Request to upload the chunk at `offset` of a blob of `size_bytes`. Without data, it queries how much has been
-    received.
+    """Request to upload the chunk at `offset` of a blob of `size_bytes`, such as an image archive, to the leader. A request
+    without data asks how many bytes have been received.
     """
 
     digest: str
@@ -53,7 +53,9 @@ class ContentArrived(Message, frozen=True, kw_only=True):
 
 
 class HoldContentsRequest(Message, frozen=True, kw_only=True):
-    """Request for a manager to keep these blobs, and to fetch any missing ones from other managers."""
+    """Request for a manager to store a replica of these blobs (such as image archives), fetching any that it lacks from other
+    managers.
+    """
 
     digests: tuple[str, ...]
 

@@ -76,8 +76,9 @@ class LocalNodeView(Message, frozen=True, kw_only=True):
 
 
 class InPlaceRequest(Message, frozen=True, kw_only=True):
-    """Request to preview the adoption of the local Compose or Swarm containers of these stacks. With `offer`, the stacks' next
-    tasks may adopt these containers, and any earlier offer is withdrawn.
+    """Request to preview which local containers, started by Compose or Swarm, stackd could take over as tasks of these stacks
+    without restarting them. With `offer`, the stacks' next tasks may actually take them over, and any earlier such permission
+    is withdrawn.
     """
 
     stacks: tuple[StackSpec, ...]
@@ -85,7 +86,8 @@ class InPlaceRequest(Message, frozen=True, kw_only=True):
 
 
 class ContainerView(Message, frozen=True, kw_only=True):
-    """A container that stackd doesn't manage. `node` is set for a Swarm container. `fate` is one of:
+    """A container started by Compose or Swarm, and what happens to it when stackd takes over its stack. `node` is set for a
+    Swarm container. `fate` is one of:
 
     - adopted: a task takes it over, and its processes keep running.
     - followed: a task starts next to it, and it stops once that task serves its clients.
@@ -109,9 +111,9 @@ class InPlaceView(Message, frozen=True, kw_only=True):
 
 
 class ReleaseRequest(Message, frozen=True, kw_only=True):
-    """Request to hand a stack's adopted Docker containers back to Docker, sent before and after the stack's removal. `step` is
-    begin (keep the containers running when their tasks end) | undo | finish (restart replaced containers once the stack's tasks
-    are gone).
+    """Request to stop managing the existing Docker containers that stackd took over for a stack, sent before and after the
+    stack's removal. `step` is begin (keep the containers running when their tasks end) | undo | finish (restart the original
+    containers that stackd had stopped, once the stack's tasks are gone).
     """
 
     stack: str
@@ -119,8 +121,8 @@ class ReleaseRequest(Message, frozen=True, kw_only=True):
 
 
 class ReleaseView(Message, frozen=True, kw_only=True):
-    """The result of handing adopted containers back to Docker, by container name: `kept` keep running, `restored` were or will
-    be restarted, and `waiting` are still undecided.
+    """The result of undoing stackd's takeover of existing Docker containers, by container name: `kept` keep running, `restored`
+    were or will be restarted, and `waiting` are still undecided.
     """
 
     kept: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""Public views, `stackd/v1`: the objects that clients and `-o json` see.
+"""The public representations ("views") of cluster objects, `stackd/v1`, which API clients and `-o json` see.
 
 They use names instead of IDs, RFC 3339 times and strings for states, and never contain secrets. They are separate from the
 stored records, so that the storage format can change.
@@ -17,7 +17,9 @@ API_VERSION = "stackd/v1"
 
 
 class View(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=False):
-    """Base class of public views, which are JSON objects with snake_case keys."""
+    """Base class of the representations of cluster objects that API clients see, which are JSON objects with snake_case
+    keys.
+    """
 
 
 def rfc3339(at: Instant) -> str | None:
@@ -120,7 +122,9 @@ class RolloutView(View, frozen=True, kw_only=True):
 
 
 class RefusalView(View, frozen=True, kw_only=True):
-    """The reason why a task can't start no matter how long it waits, and the time since when."""
+    """The reason for an error that keeps a task from starting and that waiting won't fix, and the time when it first
+    occurred.
+    """
 
     reason: str
     at: str | None
@@ -221,7 +225,8 @@ class NodeView(View, frozen=True, kw_only=True):
 
 class BackupView(View, frozen=True, kw_only=True):
     """The last successful backup of a volume; `at` is None if there is none. `error` is set if a later backup failed.
-    `added_bytes` were new to the target, and writes were blocked for `held_seconds`.
+    `added_bytes` is the data that the backup repository didn't have yet, and writes to the volume were blocked for
+    `held_seconds`.
     """
 
     volume: str
@@ -241,9 +246,9 @@ class ClusterView(View, frozen=True, kw_only=True):
 
     - `rebalance_tasks`: how many tasks are moved at a time when a node joins or returns; 0 disables rebalancing.
     - `address_pools`: networks without explicit subnets get a /`subnet_bits` subnet from these.
-    - `allowed`: the host access permitted to stack files from deployers and git sources: absolute paths, or "host" for
+    - `allowed`: what stack files from git or from users with the deployer role may use on a host: absolute paths, or "host" for
       everything.
-    - `backup_to`: the backup target for the cluster state, or "" for none.
+    - `backup_to`: the repository that the cluster state is backed up to, or "" for none.
     - `audit_days`: the retention of the audit log, or 0 until all managers support it.
     """
 
@@ -361,8 +366,8 @@ class NetworkNodeView(View, frozen=True, kw_only=True):
 
 
 class VolumeView(View, frozen=True, kw_only=True):
-    """The copy of a volume on one node. `state` is current (it has the data of the slots in `used_by`), stale (kept but not
-    mounted) or removing. `since` is the time of the first write.
+    """The copy of a volume on one node. `state` is current (it has the live data of the service replicas in `used_by`), stale
+    (an old copy that is kept but not mounted) or removing. `since` is the time of the first write.
     """
 
     name: str
@@ -414,7 +419,9 @@ class FileKeyView(View, frozen=True, kw_only=True):
 
 
 class SuspensionView(View, frozen=True, kw_only=True):
-    """A pause in the syncing of a git or directory source. `until` is None if it lasts until a user resumes the source."""
+    """A user's pause of deployments from a watched git repository or directory. `until` is None if it lasts until a user
+    resumes them.
+    """
 
     reason: str
     principal: str
@@ -423,7 +430,7 @@ class SuspensionView(View, frozen=True, kw_only=True):
 
 
 class HoldView(View, frozen=True, kw_only=True):
-    """A pause in git sync after a user rolled back from `commit`. The earlier revision stays deployed until a new commit
+    """A pause in deploying from git after a user rolled back `commit`. The earlier version stays deployed until a new commit
     arrives.
     """
 
@@ -568,7 +575,9 @@ class EventView(View, frozen=True, kw_only=True):
 
 
 class ChangeView(View, frozen=True, kw_only=True):
-    """One field changed by a plan, with its position in the stack file. Secrets are only marked as changed, never shown."""
+    """One field that a deploy would change, as reported by a dry run, with its position in the stack file. Secrets are only
+    marked as changed, never shown.
+    """
 
     field: str
     before: str
@@ -579,7 +588,7 @@ class ChangeView(View, frozen=True, kw_only=True):
 
 
 class PlanStepView(View, frozen=True, kw_only=True):
-    """One simulated step of a planned rollout, `at_seconds` after its start."""
+    """One predicted action on a task in the dry run of a deploy, `at_seconds` after the rollout would start."""
 
     at_seconds: float
     action: str
@@ -631,7 +640,7 @@ class ViolationView(View, frozen=True, kw_only=True):
 
 
 class PlanView(View, frozen=True, kw_only=True):
-    """The plan for a deploy, computed by running the real orchestration engine on a copy of the live state at
+    """The result of a dry run of a deploy, computed by running the real orchestrator on a copy of the cluster state at version
     `base_version`.
     """
 

@@ -23,7 +23,9 @@ def run_up(options: UpOptions, observer: Observer | None = None) -> int:
 
 
 def run_down(options: UpOptions, observer: Observer | None = None) -> int:
-    """Remove every task and stack of a node whose daemon is not running. Raises StackdError like `run_up`."""
+    """Remove every task and stack of a node whose daemon is not running, and return the exit code. Raises StackdError, without
+    changing anything, if the node can't be started for this.
+    """
     from stackd.daemon.main import run_node_down
 
     return run_node_down(options, observer)

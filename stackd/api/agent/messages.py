@@ -30,7 +30,7 @@ class Assignment(Record):
     - `service_labels`: used to expand templates.
     - `generic`: the generic resources allocated to the task on its node.
     - `ports`: the service's stable numbers for ports published without an explicit number, if the task may use them.
-    - `allowed`: the host access that the task is permitted (`engine.policy`).
+    - `allowed`: the host paths and privileges that the task may use (`engine.policy`).
     - `attachments`: the task's addresses on cluster networks.
     """
 
@@ -93,7 +93,7 @@ class TaskReports(Record, tag="reports"):
 
 
 class Heartbeat(Record, tag="heartbeat"):
-    """A periodic liveness message, which the manager acknowledges by `number`. It includes the node's description and
+    """An agent's periodic liveness message, which the manager acknowledges by `number`. It includes the node's description and
     certificate when they have changed.
     """
 
@@ -139,10 +139,11 @@ class NodeConfig(Record, tag="standing"):
 
 
 class Welcome(Record, tag="welcome"):
-    """The manager's reply to `Hello`: the session is open, and a heartbeat is expected every `heartbeat_ns`.
+    """The manager's reply to an agent's first message: the session is open, and a heartbeat is expected every `heartbeat_ns`.
 
-    An agent whose heartbeats go unacknowledged for `lease_ns`, by its own clock, stops the tasks that require fencing (0:
-    never). `standing` is sent again whenever it changes.
+    If heartbeats go unacknowledged for `lease_ns` by the agent's clock (0: never), it stops the tasks that must not run twice,
+    because the manager may restart them elsewhere. `standing` has the node's cluster settings, and is sent again whenever they
+    change.
     """
 
     session: str
@@ -152,8 +153,8 @@ class Welcome(Record, tag="welcome"):
 
 
 class LeaseRenewal(Record, tag="renewal"):
-    """The manager's acknowledgement of a heartbeat. It renews the agent's lease to run fenced tasks, counted from when the
-    agent sent the last acknowledged heartbeat.
+    """The manager's acknowledgement of a heartbeat. It extends the time for which the agent may keep running tasks that must
+    never run on two nodes at once, counted from when the agent sent that heartbeat.
     """
 
     number: int
@@ -227,20 +228,24 @@ class RemoveVolumes(Record, tag="remove-volumes"):
 
 
 class VolumesRemoved(Record, tag="volumes-removed"):
-    """The agent's confirmation that the requested volumes were deleted, or didn't exist."""
+    """The agent's confirmation that the volumes which the manager asked it to delete are gone from its node, or never
+    existed.
+    """
 
     names: tuple[str, ...]
 
 
 CLUSTER_NETWORKS_FEATURE = "cluster-networks"
-"""Node feature flag: the agent supports `NodeNetworks`. It receives each network before any task attached to that network."""
+"""Feature flag by which a node tells managers that its agent accepts the desired state of cluster networks (`NodeNetworks`). It
+receives each network before any task attached to that network.
+"""
 
 OVERLAY_FEATURE = "networks-span-nodes"
 """Node feature flag: the node's overlay networks connect to the other nodes that have this flag."""
 
 OVERLAY_ENCRYPTION_FEATURE = "network:encrypted"
-"""Node feature flag: the node can encrypt overlay traffic. Its public key is in a separate feature
-(`engine.state.nodekeys`).
+"""Feature flag by which a node tells managers that it can encrypt overlay traffic. The node advertises its public key as a
+separate flag (`engine.state.nodekeys`).
 """
 
 ROUTING_MESH_FEATURE = "ports-span-nodes"
@@ -248,7 +253,9 @@ ROUTING_MESH_FEATURE = "ports-span-nodes"
 
 
 INGRESS_FEATURE = "takes-names"
-"""Node feature flag: the node can be an ingress node, and its agent supports `NodeIngress`."""
+"""Feature flag by which a node tells managers that it can run the HTTP ingress proxy, and accepts routes for it
+(`NodeIngress`).
+"""
 
 INGRESS_ERROR_PREFIX = "it takes no requests for host names"
 """Prefix of the warning that an ingress node reports when its proxy can't serve requests."""
@@ -263,7 +270,9 @@ class NetworkBarrier(Record, tag="settle"):
 
 
 class NetworkBarrierAck(Record, tag="settled"):
-    """The agent's acknowledgement that it has applied all network updates sent before the `NetworkBarrier` with this number."""
+    """The agent's confirmation that it has applied all network updates that the manager sent before its request
+    (`NetworkBarrier`) with this number.
+    """
 
     number: int
 
@@ -282,21 +291,23 @@ class NetworkReport(Record, tag="network-report"):
 
 
 EXEC_FEATURE = "runs-commands"
-"""Node feature flag: the agent supports `CommandRequest`."""
+"""Feature flag by which a node tells managers that its agent can run commands in tasks, like `docker exec`."""
 
 TASK_REQUESTS_FEATURE = "opens-tasks"
-"""Node feature flag: the agent supports the `request` and `detached` fields of `CommandRequest`."""
+"""Feature flag by which a node tells managers that its agent can run detached commands in tasks, and serve Docker container API
+requests for them, such as file copies and stats.
+"""
 
 COMMAND_WINDOW = 256 * 1024
 """Flow-control window of an exec session, in bytes, for input and for output."""
 
 
 class CommandRequest(Record, tag="command"):
-    """Request to run a command in a task.
+    """A manager's request for an agent to run a command in a task, like `docker exec`.
 
     An empty `user` or `working_dir` means the task's own. `rows` and `columns` give the size of the `terminal`, if there is
-    one. A `detached` command keeps running after the client disconnects. A `request` (`api.agent.task_request`) may replace the
-    command; the output is then its response.
+    one. A `detached` command keeps running after the client disconnects. `request` may replace the command with a Docker
+    container API request, such as a file copy; the output is then the response to it.
     """
 
     task_id: TaskId
@@ -316,8 +327,8 @@ class CommandRequest(Record, tag="command"):
 
 
 class CommandInput(Record, tag="command-input"):
-    """A message to a running command: stdin data or its `end`, a terminal resize, credit for `more` bytes of output, or
-    `cancel`.
+    """A message to a command running in a task: stdin data or its `end`, a terminal resize, flow-control credit for `more`
+    bytes of output, or `cancel`.
     """
 
     number: int = 0
@@ -347,14 +358,18 @@ class CommandOutput(Record, tag="command-output"):
 
 
 class SwarmMigrationRequest(Record, tag="swarm-question"):
-    """Request to run one step of a Swarm migration. Sent only to agents with the `SWARM_MIGRATION_FEATURE` feature."""
+    """Request for an agent to run one step of moving stacks from Docker Swarm to stackd. Sent only to agents that advertise
+    `SWARM_MIGRATION_FEATURE`.
+    """
 
     request: int
     asked: SwarmRequest
 
 
 class SwarmMigrationResponse(Record, tag="swarm-answer"):
-    """The node's state after a Swarm migration step, or the error if the step failed."""
+    """An agent's reply after one step of moving stacks from Docker Swarm to stackd: the stacks' containers and services on its
+    node, or the error if the step failed.
+    """
 
     request: int
     view: SwarmView = SwarmView()

@@ -1,7 +1,8 @@
 """Requests to a running task, written like Docker's container API: `GET archive?path=%2Fetc`.
 
-The Docker Engine handles the request for a container, and the agent handles it for a process. The response is streamed like the
-output of a command: the first chunk is the response head, on the stream `HEAD`, and the rest is the body.
+The Docker Engine handles the request for a container, and the agent handles it for a task run without Docker. The response is
+streamed like the output of an exec command: the first chunk has the HTTP status and headers, on the stream `HEAD`, and the rest
+is the body.
 """
 
 from __future__ import annotations
@@ -28,15 +29,17 @@ _AUDIT_TEXTS = {
     ("POST", "resize"): "",
     ("POST", "wait"): "",
 }
-"""The Docker container API requests that tasks support, each with its audit event text. The text is "" for requests that only
-accompany another request.
+"""The Docker container API requests that tasks support, each with its text for the audit log. The text is "" for requests that
+only accompany another request, such as a terminal resize.
 """
 
 _DEFAULT_PARAMETERS = {"path": "/", "signal": "SIGKILL"}
 
 
 class TaskResponseHead(Message, frozen=True, kw_only=True):
-    """The HTTP status and the relevant headers of a task's response."""
+    """The HTTP status and relevant headers of the response to a Docker container API request (such as a file copy) sent to a
+    task.
+    """
 
     status: int
     headers: dict[str, str] = msgspec.field(default_factory=dict)
@@ -66,7 +69,9 @@ class TaskRequest:
 
     @property
     def audit_text(self) -> str:
-        """Return the audit event text for the request, or "" if the request isn't audited."""
+        """Return the audit log text for this request to a task, such as "attaching to the task", or "" if the request isn't
+        audited.
+        """
         return _AUDIT_TEXTS[self.method, self.step].format_map({**_DEFAULT_PARAMETERS, **self.query})
 
     deed = audit_text  # the name in earlier releases

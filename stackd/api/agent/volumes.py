@@ -1,4 +1,4 @@
-"""Volume backup and restore requests, and their progress reports, on the agent stream (`api.agent.messages`)."""
+"""Volume backup and restore requests that a manager sends to a node's agent, and the agent's progress reports."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from stackd.base.time import Duration
 from stackd.spec.stack import Keep
 
 BACKUP_FEATURE = "backup:restic"
-"""Node feature flag: restic is installed, and the agent supports `VolumeRequest`."""
+"""Feature flag by which a node tells managers that restic is installed, and that its agent can back up and restore volumes."""
 
 
 class OpenRepository(Record, tag="open-repository"):
@@ -23,11 +23,11 @@ class ListSnapshots(Record, tag="list-snapshots"):
 
 
 class BackUp(Record, tag="back-up"):
-    """Request to take a snapshot of a volume.
+    """Request for an agent to back up a volume as a restic snapshot.
 
-    `parent` is the last snapshot known to be complete, or "". `before` is a shell command to run in a task that uses the
-    volume. Without it, writers are held off during the final pass: tasks are paused, or stopped if `stops` is set. `leaves`
-    means that the volume is moving to another node: its tasks are stopped, and none starts here until the request is ended.
+    `parent` is the last snapshot known to be complete, or "". `before` is a shell command to run first in a task that uses the
+    volume. Without it, the volume's tasks are paused during the final copy pass, or stopped if `stops` is set. `leaves` means
+    that the volume is moving to another node: its tasks are stopped, and none starts here until the request is ended.
     """
 
     volume: str
@@ -49,8 +49,8 @@ class Restore(Record, tag="restore"):
 
 
 class ExpireSnapshots(Record, tag="tidy"):
-    """Request to expire snapshots with this label according to `keep`, counting days in `time_zone`. `prune` also frees their
-    disk space, which takes longer.
+    """Request to delete the backup snapshots with this label that the retention policy `keep` no longer covers, counting days
+    in `time_zone`. `prune` also frees their disk space, which takes longer.
     """
 
     label: str

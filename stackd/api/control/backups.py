@@ -9,7 +9,9 @@ from stackd.engine.state.values import UserRole
 
 
 class BackupTargetView(View, frozen=True, kw_only=True):
-    """A backup target. `credentials` describes the stored credentials without revealing them."""
+    """A named repository that volume backups are written to. `credentials` describes the stored credentials without revealing
+    them.
+    """
 
     name: str
     location: str
@@ -22,7 +24,9 @@ class BackupTargets(Message, frozen=True, kw_only=True):
 
 
 class AddTargetRequest(Message, frozen=True, kw_only=True):
-    """Request to add a backup target under this name. The repository is created if it doesn't exist."""
+    """Request to register a restic repository under this name as a destination for backups. The repository is created if it
+    doesn't exist.
+    """
 
     name: str
     repository: Repository
@@ -33,8 +37,9 @@ class TargetRequest(Message, frozen=True, kw_only=True):
 
 
 class BackupRequest(Message, frozen=True, kw_only=True):
-    """Request to back up a volume. `to` is the target; "" means the only target, or that of the last backup. `node` is required
-    if several nodes have the volume. For `before` and `stops`, see `api.agent.volumes.BackUp`.
+    """Request to back up a volume. `to` names the backup repository; "" means the only one, or that of the last backup. `node`
+    is required if several nodes have the volume. `before` is a shell command to run first in a task that uses the volume.
+    `stops` stops its tasks during the final copy pass instead of pausing them.
     """
 
     volume: str
@@ -52,8 +57,8 @@ class BackupProgress(Message, frozen=True, kw_only=True):
 
 
 class SnapshotsRequest(Message, frozen=True, kw_only=True):
-    """Request to list a volume's snapshots. `source` is the backup target to read ("" for the only target, or that of the last
-    backup). `node` is the node whose copy was backed up.
+    """Request to list a volume's backups. `source` names the backup repository to read ("" for the only one, or that of the
+    last backup). `node` is the node whose copy of the volume was backed up.
     """
 
     volume: str
@@ -90,7 +95,9 @@ class RestoreRequest(Message, frozen=True, kw_only=True):
 
 
 class RestoredView(View, frozen=True, kw_only=True):
-    """The result of a restore. `kept` is the volume that holds the previous content, or "" if there was none."""
+    """The result of restoring a volume from a backup. `kept` names the volume that now has the data from before the restore, or
+    is "" if there was none.
+    """
 
     volume: str
     node: str
@@ -107,8 +114,8 @@ class RestoreProgress(Message, frozen=True, kw_only=True):
 
 
 class MoveRequest(Message, frozen=True, kw_only=True):
-    """Request to move a volume to the node `to`, along with all other volumes of the same services. The data passes through a
-    backup target, chosen as in `BackupRequest.to`.
+    """Request to move a volume to the node `to`, along with all other volumes of the same services. The data is backed up to
+    the repository `through` ("" for the only one, or that of the last backup) and restored from there.
     """
 
     volume: str

@@ -15,7 +15,9 @@ from stackd.engine.state.values import UserRole
 
 Table = Mapping[str, View]
 DashboardSnapshot = Mapping[str, Table]
-"""The dashboard's tables by name. An unchanged table or record is the same object as in the previous snapshot."""
+"""The cluster state that the web dashboard shows, as tables (services, tasks and so on) by name. An unchanged table or record
+is the same object as in the previous snapshot, so changes are found by identity.
+"""
 
 KEYS: Mapping[str, Callable[[Any], str]] = {
     "clusters": lambda view: view.cluster_id,
@@ -28,7 +30,7 @@ KEYS: Mapping[str, Callable[[Any], str]] = {
     "revisions": lambda view: view.id,
     "events": lambda view: str(view.seq),
 }
-"""The key function of each table in a snapshot. Must match the dashboard's `store.js`."""
+"""For each dashboard table, the function that returns a row's unique key. Must match the dashboard's `store.js`."""
 
 EVENTS_SHOWN = 300
 REVISIONS_SHOWN = 50
@@ -48,7 +50,9 @@ DASHBOARD_METHODS = methods_in(globals())
 
 
 def build_table(name: str, views: Iterable[View], before: DashboardSnapshot) -> Table:
-    """Build a dashboard table of `views` by key, in order, reusing unchanged objects from the snapshot `before`."""
+    """Build the web dashboard's table `name` as an ordered mapping from key to row. Rows that are unchanged since the snapshot
+    `before` reuse its objects, so that changes can be found by identity.
+    """
     known, key_of = before.get(name, {}), KEYS[name]
     found: dict[str, View] = {}
     is_new = False
@@ -61,8 +65,8 @@ def build_table(name: str, views: Iterable[View], before: DashboardSnapshot) -> 
 
 
 def update_table(known: Table, views: Mapping[str, View | None]) -> Table:
-    """Return the dashboard table `known` with `views` applied, where None deletes a record. Return `known` itself if nothing
-    changes.
+    """Return a copy of the web dashboard's table `known` with the rows in `views` added or replaced, where None deletes a row.
+    Return `known` itself if nothing changes.
     """
     changed = {key: view for key, view in views.items() if known.get(key) != view}
     if not changed:
@@ -77,7 +81,9 @@ def update_table(known: Table, views: Mapping[str, View | None]) -> Table:
 
 
 def snapshot_delta(before: DashboardSnapshot, after: DashboardSnapshot) -> dict[str, Any]:
-    """Return the delta from the snapshot `before` to `after`, which is empty if nothing has changed."""
+    """Return the update to send to dashboard viewers: the rows that changed between two snapshots of the cluster, by table, and
+    the removed keys under "gone". It is empty if nothing has changed.
+    """
     delta: dict[str, Any] = {}
     gone: dict[str, list[str]] = {}
     for name, rows in after.items():

@@ -13,8 +13,8 @@ from stackd.engine.state.values import UserRole
 
 class DockerRequest(Message, frozen=True, kw_only=True):
     """A Docker API request. `path` is the URL path without the version, in segments: ("services", "web"). `node` is the node
-    that received it. `override` allows changing objects that a git source owns, until the next sync. The repr omits the body,
-    which may be a secret.
+    that received it. `override` allows changing objects that were deployed from git, until the next sync. The repr omits the
+    body, which may be a secret.
     """
 
     method: str
@@ -42,7 +42,9 @@ class DockerResponse(Message, frozen=True, kw_only=True):
 
 
 class EngineRequestRecord(Message, frozen=True, kw_only=True):
-    """Request to audit a request that `node` passes to its Docker Engine. `request` is its HTTP method and path."""
+    """Request to write an audit log entry for an API call that `node` proxies to its local Docker Engine. `request` is the
+    call's HTTP method and path.
+    """
 
     node: str
     request: str

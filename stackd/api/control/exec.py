@@ -1,5 +1,5 @@
-"""RPC methods that run a command in a task, or send it a request. Output is a server stream and input is sent in separate unary
-calls, so any manager can forward both like other calls.
+"""RPC methods that run a command in a task, or send it a Docker container API request such as a file copy. Output is a server
+stream and input is sent in separate unary calls, so any manager can forward both to the leader like other calls.
 """
 
 from __future__ import annotations
@@ -11,8 +11,9 @@ class ExecRequest(Message, frozen=True, kw_only=True):
     """Request to run `command` in a task, or in the first running task of a service.
 
     An empty `user` or `working_dir` means the task's own. With a `terminal`, all output is one stream. A `detached` command
-    keeps running after the caller disconnects. It has no input or output, except for a response head that confirms its start. A
-    `request` (`api.agent.task_request`) may replace the command, and its response also begins with a head.
+    keeps running after the caller disconnects. It has no input or output, except for an HTTP status that confirms its start.
+    `request` may replace the command with a Docker container API request, such as a file copy, whose response also begins with
+    an HTTP status.
     """
 
     name: str
@@ -31,8 +32,8 @@ class ExecRequest(Message, frozen=True, kw_only=True):
 
 
 class ExecPiece(Message, frozen=True, kw_only=True):
-    """One message of an exec session's output. The first has the `session` ID for input, and the task. The last has `is_over`
-    set, with the exit code, and an `error` if the command failed to start.
+    """One message of an exec session's output. The first names the task, and has the `session` ID with which the client sends
+    input. The last has `is_over` set, with the exit code, and an `error` if the command failed to start.
     """
 
     session: str = ""

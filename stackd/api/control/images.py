@@ -1,4 +1,6 @@
-"""Control service methods for images pushed to the cluster. The archives are transferred as blobs (`api.content`)."""
+"""RPC methods for images that users upload directly to the cluster, without a registry. The image archives themselves are
+transferred by `api.content`.
+"""
 
 from __future__ import annotations
 

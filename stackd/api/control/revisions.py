@@ -1,4 +1,6 @@
-"""Public views of deployed revisions, and the Control service methods that compare revisions and roll back to one."""
+"""The API for deployment history: public descriptions of past deployments (revisions), and RPC methods that compare two of them
+or roll back to one.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +10,9 @@ from stackd.engine.state.values import UserRole
 
 
 class RevisionChangeView(View, frozen=True, kw_only=True):
-    """One change made by a revision. `action` is create | update | remove. For an update, `field` is the key in the stack file,
-    and the values are shown as written there. Values of lists are omitted because they often contain secrets.
+    """One change that a deployment made to a service. `action` is create | update | remove. For an update, `field` is the key
+    in the stack file, and the values are shown as written there. Values of lists are omitted because they often contain
+    secrets.
     """
 
     service: str
@@ -22,7 +25,9 @@ class RevisionChangeView(View, frozen=True, kw_only=True):
 
 
 class EvidenceView(View, frozen=True, kw_only=True):
-    """The failure of one task during the rollout of a revision. `last_lines` is the end of the task's log."""
+    """The failure of one task during a deployment, kept to show why the deployment failed. `last_lines` is the end of the
+    task's log.
+    """
 
     task: str
     node: str
@@ -67,8 +72,9 @@ class RevisionView(View, frozen=True, kw_only=True):
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):
-    """Request to compare two revisions, each given by a commit or a commit prefix. An empty `before` means the last converged
-    revision before the current one. An empty `after` means the latest deployment from the source of `before`.
+    """Request to compare two past deployments, each given by a commit or a commit prefix. An empty `before` means the last
+    successful deployment before the current one. An empty `after` means the latest deployment from the same repository or
+    directory as `before`.
     """
 
     before: str
@@ -76,8 +82,8 @@ class DiffRequest(Message, frozen=True, kw_only=True):
 
 
 class DiffView(View, frozen=True, kw_only=True):
-    """The changes between the deployed revisions `before` and `after`. A change to a config or secret has its name in `field`,
-    and never its content.
+    """The changes between the deployments `before` and `after`. A change to a config or secret has its name in `field`, and
+    never its content.
     """
 
     before: RevisionView
@@ -86,9 +92,9 @@ class DiffView(View, frozen=True, kw_only=True):
 
 
 class RollbackRevisionRequest(Message, frozen=True, kw_only=True):
-    """Request to roll back all stacks of a git source to a revision ("" for the last converged revision before the current
-    one). `source` is needed only if it is ambiguous. `approve_prune` allows the rollback even if it removes most current
-    stacks.
+    """Request to roll back all stacks deployed from a git repository to an earlier deployment ("" for the last successful one
+    before the current one). `source` names the repository, and is needed only if that is ambiguous. `approve_prune` allows the
+    rollback even if it removes most current stacks.
     """
 
     revision: str = ""
@@ -97,8 +103,8 @@ class RollbackRevisionRequest(Message, frozen=True, kw_only=True):
 
 
 class RollbackRevisionResponse(Message, frozen=True, kw_only=True):
-    """The result of a rollback to a deployed revision. `left` is the commit that was rolled back, and `gone` lists the services
-    that the revision doesn't have. The other fields describe the resulting deploy (see `ApplyResponse`).
+    """The result of rolling back to an earlier deployment. `left` is the commit that was undone, and `gone` lists the services
+    that the earlier deployment doesn't have. `submissions` has the new spec version of each of `services`.
     """
 
     revision: RevisionView

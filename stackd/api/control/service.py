@@ -46,9 +46,9 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     """Request to deploy stacks.
 
     - `files`: the file that each stack came from, in the same order.
-    - `base_version`: refuse if the state has changed since the plan with this version (0: don't check).
+    - `base_version`: refuse if the cluster state has changed since a dry run saw this version (0: don't check).
     - `places`: the position of each key in the stack files.
-    - `reverts`: on failure, roll back to the last converged revision.
+    - `reverts`: on failure, roll back to the last successful deployment.
     - `alone`: create each stack as a single service with the stack's name.
     - `as_written`: don't resolve image tags to digests.
     - `homes`: the nodes that already have the volumes' data.
@@ -67,8 +67,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
-    """The result of a deploy. `submissions` has the deployed `spec_version` of each of `services`; a higher version belongs to
-    a later change.
+    """The result of a deploy. `submissions` has the spec version that this deploy gave each of `services`, so that a client
+    waiting for the rollout can recognize a later change by its higher version.
     """
 
     revision: str
@@ -78,8 +78,8 @@ class ApplyResponse(Message, frozen=True, kw_only=True):
 
 
 class PlanRequest(Message, frozen=True, kw_only=True):
-    """Request to plan a deploy. `brief` asks for the changes only, without simulating the rollout; an older manager returns
-    both.
+    """Request for a dry run of a deploy. `brief` asks only for the spec changes, without simulating the rollout; an older
+    manager returns both.
     """
 
     stacks: tuple[StackSpec, ...]
@@ -90,9 +90,9 @@ class PlanRequest(Message, frozen=True, kw_only=True):
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):
-    """Request to sync a git or directory source now ("" for all). `approve_prune` approves stack removals that await approval,
-    and `adopt` takes over stacks that have another owner. With `only_news`, manual changes are kept if the source hasn't
-    changed.
+    """Request to deploy from a watched git repository or directory now ("" for all of them). `approve_prune` approves stack
+    removals that await approval, and `adopt` takes over stacks that were deployed from elsewhere. With `only_news`, manual
+    changes to services are kept if the files haven't changed.
     """
 
     source: str = ""
@@ -114,9 +114,9 @@ class EventsRequest(Message, frozen=True, kw_only=True):
 
 
 class HistoryRequest(Message, frozen=True, kw_only=True):
-    """Request for the latest `limit` deployed revisions (0: all) of one `source`, or of all sources if it is "". `passed`
-    includes commits that were not deployed; those overtaken by a newer commit are listed after it and don't count towards the
-    limit.
+    """Request for the latest `limit` deployments (0: all) from the git repository or directory `source`, or from all of them if
+    it is "". `passed` includes commits that were not deployed; those skipped for a newer commit are listed after it and don't
+    count towards the limit.
     """
 
     source: str = ""
@@ -125,7 +125,7 @@ class HistoryRequest(Message, frozen=True, kw_only=True):
 
 
 class Revisions(Message, frozen=True, kw_only=True):
-    """A list of deployed revisions, newest first."""
+    """A list of past deployments, newest first."""
 
     items: tuple[RevisionView, ...]
 
@@ -148,7 +148,9 @@ class Stacks(Message, frozen=True, kw_only=True):
 
 
 class Services(Message, frozen=True, kw_only=True):
-    """A list of services. `index` is the version of the state; `Watch` sends a new list when it changes."""
+    """A list of services. `index` is the version of the cluster state that it was read from; the `Watch` RPC sends a new list
+    when that changes.
+    """
 
     items: tuple[ServiceView, ...]
     index: int = 0
@@ -206,7 +208,9 @@ class Volumes(Message, frozen=True, kw_only=True):
 
 
 class ReleaseVolumeRequest(Message, frozen=True, kw_only=True):
-    """Request to let a volume's services start without their data, or with the copy on the node `to` (name or ID)."""
+    """Request to unpin a volume's services from the node that has its data, so that they can start elsewhere: without the data,
+    or with the copy on the node `to` (name or ID).
+    """
 
     name: str
     to: str = ""

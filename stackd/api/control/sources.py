@@ -8,8 +8,8 @@ from stackd.engine.state.values import UserRole
 from stackd.gitops.credentials import Credentials
 
 MAIN = "main"
-"""Name of the deployment source that `stackd up` and `stackd cluster init` create. It remains the same source if its location
-changes: stacks with the same name keep running, and stacks missing from the new location are removed after approval.
+"""Name under which `stackd up` and `stackd cluster init` register the repository or directory to deploy from. If its location
+changes, stacks with the same name keep running, and stacks missing from the new location are removed after approval.
 """
 
 
@@ -18,13 +18,13 @@ class SourcesView(Message, frozen=True, kw_only=True):
 
 
 class PutSourceRequest(Message, frozen=True, kw_only=True):
-    """Request to add or update a git source. None leaves a setting unchanged.
+    """Request to add or update a git repository that the cluster deploys from. None leaves a setting unchanged.
 
-    - `new`: the source must not exist yet; otherwise it must exist.
+    - `new`: `name` must not be registered yet; otherwise it must be.
     - `credentials`: each given part replaces the stored one, and an empty value removes them all.
-    - `default_allowed`: use the cluster's default host access policy for its stacks.
+    - `default_allowed`: use the cluster's default for the host paths and privileges that its stacks may use.
     - `signers`: the SSH or PGP keys that may sign its commits, as file content; "" accepts any commit, signed or not.
-    - `reverts`: roll a failed commit back to the last converged one.
+    - `reverts`: roll a failed commit back to the last successful one.
     """
 
     name: str
@@ -42,14 +42,16 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class RemoveSourceRequest(Message, frozen=True, kw_only=True):
-    """Request to remove a git or directory source. The stacks deployed from it keep running unless `with_stacks` is set."""
+    """Request to unregister a git repository or directory that the cluster deploys from. Its stacks keep running unless
+    `with_stacks` is set.
+    """
 
     name: str
     with_stacks: bool = False
 
 
 class SuspendSourceRequest(Message, frozen=True, kw_only=True):
-    """Request to stop syncing a git or directory source for `span_ns` (0: until it is resumed)."""
+    """Request to pause deployments from a watched git repository or directory for `span_ns` (0: until they are resumed)."""
 
     name: str
     reason: str = ""
@@ -67,13 +69,15 @@ class ApproveSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class NotificationTestRequest(Message, frozen=True, kw_only=True):
-    """Request to send a test notification to every notification target of a git source."""
+    """Request to send a test message to every destination that is notified of deployments from the git repository `name`."""
 
     name: str
 
 
 class NotificationResultView(View, frozen=True, kw_only=True):
-    """The result of a test notification for one target. `name` is the target's secret, and `error` is "" on success."""
+    """The result of sending a test deployment notification to one destination. `name` is the secret that configures the
+    destination, and `error` is "" on success.
+    """
 
     name: str
     error: str = ""

@@ -23,12 +23,13 @@ from __future__ import annotations
 from stackd.api.rpc.method import Message, Unary, methods_in
 
 SWARM_MIGRATION_FEATURE = "moves-stacks"
-"""Node feature flag: the agent supports `SwarmMigrationRequest`."""
+"""Feature flag by which a node tells managers that its agent can take part in moving stacks from Docker Swarm to stackd."""
 
 
 class SwarmRequest(Message, frozen=True, kw_only=True):
-    """Request to run a Swarm migration step on all nodes, or only on `node_id`. `services` are full names, and `beside` is a
-    subset of them. `ports` are the ports that their containers listen on, and `seconds` is how long to wait for clients.
+    """Request to run one step of moving stacks from Docker Swarm to stackd, on all nodes or only on `node_id`. `services` are
+    full names, and `beside` lists those whose new tasks start while Swarm's still run. `ports` are the ports that their
+    containers listen on, and `seconds` is how long to wait for clients.
     """
 
     step: str
@@ -65,12 +66,12 @@ class SwarmServiceView(Message, frozen=True, kw_only=True):
 
 
 class SwarmView(Message, frozen=True, kw_only=True):
-    """The Swarm migration state of the stacks on one node.
+    """One node's report on stacks that are being moved from Docker Swarm to stackd.
 
     - `swarm_node`, `swarm_host`: the node's ID and name in the swarm, or "" if it isn't in one.
     - `services`: known only if the node is a Swarm manager (`manages`).
-    - `leads_ports`: the node can redirect clients away from the current holder of a port. It does so for the services in
-      `beside`.
+    - `leads_ports`: the node can redirect clients to stackd's tasks while Swarm still has the port bound. It does so for the
+      services in `beside`.
     - `own`: the names of stackd's containers for the stacks. `running` lists the running ones.
     """
 

@@ -26,8 +26,9 @@ class NodeVerdictView(View, frozen=True, kw_only=True):
 
 
 class WaitingView(View, frozen=True, kw_only=True):
-    """An unscheduled task, and the number of others (`more`) waiting for the same reason. The first of `nodes` is the closest
-    to fitting, and `nearest` says what would make it fit.
+    """A task that the scheduler can't place on any node, and the number of others (`more`) waiting for the same reason. `nodes`
+    says why each node was rejected, starting with the one closest to fitting, and `nearest` says what change would make that
+    one fit.
     """
 
     task: str

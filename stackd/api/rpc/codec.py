@@ -20,10 +20,14 @@ CONTROL_SERVICE = "stackd.v1.Control"
 DISPATCHER_SERVICE = "stackd.v1.Dispatcher"
 
 FAILURE_KEY = "stackd-failure-bin"
-"""Trailing metadata key for a `Failure`. gRPC allows binary values only under keys that end in `-bin`."""
+"""Key of the gRPC trailing metadata that carries an encoded error. gRPC allows binary values only under keys that end in
+`-bin`.
+"""
 
 MAX_MESSAGE_BYTES = 32 * 1024 * 1024
-"""Maximum RPC message size. It fits all stacks and configs of a git source; larger messages are rejected early."""
+"""Maximum RPC message size. It fits all stacks and configs deployed from one git repository; larger messages are rejected
+early.
+"""
 
 TEXT_LIMIT = 2000
 """Maximum length of an error's message and hint. Failures are sent in metadata, which HTTP/2 peers limit to 8 KiB."""
@@ -90,7 +94,9 @@ def error_in(metadata: Iterable[tuple[str, Any]] | None) -> StackdError | None:
 
 
 def error_of(failure: Failure) -> StackdError:
-    """Convert a `Failure` back to an error. An unknown kind becomes a plain StackdError."""
+    """Convert an error received over RPC back to an exception of its original class. An unknown class becomes a plain
+    StackdError.
+    """
     kind = _KINDS.get(failure.kind, StackdError)
     error = kind(failure.code, failure.message, hint=failure.hint or None)
     if failure.file:

@@ -21,7 +21,9 @@ CALL_SECONDS = 60.0
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True):
-    """Base class of requests and responses. They are encoded as maps, so that either side may be newer."""
+    """Base class of RPC requests and responses. They are encoded as maps by field name, so that client and server may be
+    different versions.
+    """
 
 
 class Empty(Message, frozen=True, kw_only=True):
@@ -29,8 +31,9 @@ class Empty(Message, frozen=True, kw_only=True):
 
 
 class Caller(Record):
-    """The authenticated caller, filled in by the transport and never by the client. For a remote user, `role` is the lower of
-    the roles in the certificate and in the user record. Other callers are not limited by `role`.
+    """The authenticated caller of an RPC, filled in by the server and never by the client. For a remote user, `role` is the
+    less privileged of the roles in the certificate and in the cluster's user record. Nodes and local callers are not limited by
+    `role`.
     """
 
     principal: Principal
@@ -42,11 +45,15 @@ class Caller(Record):
     carried: bool = False
     """True if another manager forwarded the call. That manager has already verified the certificate."""
     generation: int = 0
-    """The generation of the user record that a remote user's credential belongs to, or 0 if an older manager forwarded it."""
+    """The generation of the user's account that the credential was issued for, which tells it apart from an earlier account
+    with the same name. It is 0 if an older manager forwarded the call.
+    """
 
     @property
     def sees_values(self) -> bool:
-        """Return True if the caller may see values that often contain passwords."""
+        """Return True if the caller's role (deployer or admin) may see values that often contain passwords, such as environment
+        variables.
+        """
         return self.role.allows(UserRole.DEPLOYER)
 
 

@@ -45,7 +45,7 @@ def handles(method: AnyMethod) -> Callable[[Any], Any]:
 
 
 def handlers_of(*parts: object) -> Handlers:
-    """Collect the RPC handlers of these objects, by method."""
+    """Collect the methods of these objects that are decorated with `@handles`, keyed by the RPC that each one serves."""
     found: Handlers = {}
     for part in parts:
         for name in dir(type(part)):
@@ -64,7 +64,7 @@ class Access(Protocol):
         ...
 
     def scope(self, caller: Caller, method: AnyMethod) -> AbstractAsyncContextManager[None]:
-        """Return a context manager that ends a stream when the caller loses access to it."""
+        """Return a context manager that ends a streaming RPC when the caller loses permission to call it."""
         ...
 
 
@@ -101,9 +101,9 @@ class RpcRouter:
         otherwise: StackdError | None = None,
         called: CallObserver | None = None,
     ) -> None:
-        """Create a router. `leader` returns the target for non-local methods, or None if this node is the leader; it raises
-        Unavailable("manager.no_leader") if there is none. `otherwise` is raised for a method without a handler. `called` is
-        notified of each call.
+        """Create an RPC router. `leader` returns the connection on which to forward calls, or None if this node is the Raft
+        leader; it raises Unavailable("manager.no_leader") if there is no leader. `otherwise` is raised for a method without a
+        handler. `called` receives each call's outcome and duration, for metrics.
         """
         self._handlers = handlers
         self._access = access or AllowAll()
@@ -125,8 +125,8 @@ class RpcRouter:
                 yield codec.decode(payload, method.response)
 
     async def answer(self, method: AnyMethod, payload: bytes, caller_of: Callable[[], Caller]) -> bytes:
-        """Handle an encoded unary request and return the encoded response. A call that fails authentication (`caller_of`) also
-        counts in the metrics.
+        """Authorize an encoded unary RPC request, run its handler or forward it to the leader, and return the encoded response.
+        `caller_of` authenticates the caller; a call that fails there also counts in the metrics.
         """
         with CallTimer(method, self._on_call) as call:
             caller = caller_of()

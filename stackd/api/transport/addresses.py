@@ -19,7 +19,9 @@ _MAX_BASE_PORT = 65535 - 2
 
 @dataclass(frozen=True, slots=True)
 class ManagerAddress:
-    """A manager's address. `host` is a host name or an IP address (IPv6 without brackets), and `port` is the base port."""
+    """A manager's address. `host` is a host name or an IP address (IPv6 without brackets). `port` is its gRPC port; Raft and
+    node joins use the next two ports.
+    """
 
     host: str
     port: int = DEFAULT_PORT
@@ -38,7 +40,9 @@ class ManagerAddress:
 
     @classmethod
     def of_consensus(cls, text: str) -> ManagerAddress:
-        """Return the address of the manager whose Raft address is `text`. Raises StackdError("api.address.bad")."""
+        """Return a manager's gRPC address, given its Raft address, whose port is one higher. Raises
+        StackdError("api.address.bad").
+        """
         address = cls.parse(text)
         return cls(address.host, address.port - 1)
 

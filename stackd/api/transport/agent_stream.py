@@ -1,8 +1,7 @@
-"""Both ends of the agent stream, as a bidirectional gRPC call.
+"""Both ends of the message stream between a node's agent and a manager, as a bidirectional gRPC call.
 
-Messages arrive complete, in order and exactly once, or StreamClosed is raised.
-gRPC's connection errors appear only as that error's reason. Cancelling a `receive` ends the call, so sessions cancel it only
-when they end.
+Messages arrive complete, in order and exactly once, or StreamClosed is raised. gRPC's connection errors appear only as that
+error's reason. Cancelling a `receive` ends the call, so sessions cancel it only when they end.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import Unavailable
 
 CLOSE_SECONDS = 1.0
-"""Timeout for the peer to end its half of the gRPC call when the agent stream closes."""
+"""Time to wait for the manager to end its half of the gRPC call after an agent closes its session."""
 
 In = TypeVar("In")
 Out = TypeVar("Out")
@@ -34,7 +33,9 @@ call ends when the handler returns.
 
 
 class _CallStream(Generic[In, Out]):
-    """Base class of both ends of the stream: encodes messages, serializes writes and translates gRPC errors."""
+    """Base class of both ends of the gRPC stream between an agent and a manager. It encodes messages, serializes writes and
+    translates gRPC errors.
+    """
 
     def __init__(self, call: Any, incoming: Any) -> None:
         self._call = call
@@ -79,7 +80,7 @@ def _retrieve_exception(writing: asyncio.Future[None]) -> None:
 
 
 class ServerStream(_CallStream[FromAgent, FromManager]):
-    """The manager's end of the agent stream. The gRPC call ends when its handler returns."""
+    """The manager's end of the gRPC stream to a node's agent. The gRPC call ends when its handler returns."""
 
     def __init__(self, context: Any) -> None:
         super().__init__(context, FromAgent)
@@ -89,7 +90,7 @@ class ServerStream(_CallStream[FromAgent, FromManager]):
 
 
 class ClientStream(_CallStream[FromManager, FromAgent]):
-    """The agent's end of the agent stream."""
+    """The agent's end of its gRPC stream to a manager."""
 
     def __init__(self, call: Any) -> None:
         super().__init__(call, FromManager)
@@ -109,7 +110,7 @@ class ClientStream(_CallStream[FromManager, FromAgent]):
 
 
 def dispatcher_handlers(serve: Serve) -> Any:
-    """Return the generic gRPC handler for `stackd.v1.Dispatcher`."""
+    """Return the gRPC handler for `stackd.v1.Dispatcher`, which runs `serve` for each agent that opens a session."""
 
     async def session(_requests: Any, context: Any) -> None:
         stream = ServerStream(context)
@@ -123,7 +124,9 @@ def dispatcher_handlers(serve: Serve) -> Any:
 
 
 async def open_session(channel: grpc.aio.Channel) -> ClientStream:
-    """Open the agent's stream; raises Unavailable("api.manager.unreachable")."""
+    """Open the bidirectional gRPC stream from an agent to a manager's dispatcher. Raises
+    Unavailable("api.manager.unreachable").
+    """
     call = channel.stream_stream(f"/{codec.DISPATCHER_SERVICE}/{_METHOD}")()
     try:
         await call.wait_for_connection()

@@ -39,8 +39,8 @@ _decode_caller = decoder(Caller).decode
 
 
 def by_certificate(identify: Callable[[Peer, Caller | None], Caller]) -> Callable[[Any], Caller]:
-    """Return a function that authenticates the caller from the gRPC context of a `serve_tls` listener. `identify` receives the
-    peer, and the original caller if the call was forwarded.
+    """Return a function that identifies the caller of a gRPC request by its mTLS client certificate, and logs rejections.
+    `identify` receives the TLS peer and, if another manager forwarded the call, the original caller.
     """
 
     def caller_of(context: Any) -> Caller:
@@ -72,7 +72,9 @@ def forwarded_caller(context: Any, peer: Peer) -> Caller | None:
 
 
 class LeaderForwarder:
-    """Forwards calls to the leader over `channel`, on behalf of their callers. Implements `api.rpc.router.Leader`."""
+    """A follower's client that forwards RPC calls to the Raft leader over `channel`, with the original caller's identity in the
+    metadata.
+    """
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self._channel = channel

@@ -34,7 +34,9 @@ from stackd.security.tokens import JoinToken
 log = logging.getLogger(__name__)
 
 MAX_MESSAGE_BYTES = 64 * 1024
-"""Maximum message size. Roots, signing requests and certificates take only a few KiB."""
+"""Maximum size of a message between a joining node and a manager. CA roots, signing requests and certificates take only a few
+KiB.
+"""
 
 CONNECTIONS_LIMIT = 64
 """Maximum number of concurrent connections. A new connection evicts the oldest, so idle connections can't lock out joining
@@ -73,7 +75,9 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, tag="join"):
 
 
 class RenewalRequest(msgspec.Struct, frozen=True, kw_only=True, tag="renew"):
-    """Request to renew a member's expired `certificate`. `request` must use the same key, which proves the node's identity."""
+    """A node's request to renew its expired `certificate`. `request` is a certificate signing request, and must use the same
+    key, which proves the node's identity.
+    """
 
     certificate: bytes
     request: bytes
@@ -99,7 +103,7 @@ class JoinResponse(msgspec.Struct, frozen=True, kw_only=True, tag="joined"):
 
 
 class Redirect(msgspec.Struct, frozen=True, kw_only=True, tag="ask"):
-    """A redirect to the leader's join address."""
+    """A follower's reply that tells a joining node to repeat its request at the leader's `address`."""
 
     address: str
 
@@ -132,7 +136,9 @@ class JoinHandler(Protocol):
 
 @asynccontextmanager
 async def serve_joiners(host: str, port: int, material: Callable[[], TlsMaterial], handler: JoinHandler) -> AsyncIterator[int]:
-    """Serve the join protocol for the duration of the block, and yield the port. Raises Refused("api.listen.failed")."""
+    """Listen for requests from new nodes to join the cluster, or to renew an expired certificate, for the duration of the
+    block. Yield the port. Raises Refused("api.listen.failed").
+    """
     listener = _Listener(handler, server_context(material))
     try:
         server = await asyncio.start_server(listener.connected, host, port, backlog=CONNECTIONS_LIMIT)
@@ -148,8 +154,8 @@ async def serve_joiners(host: str, port: int, material: Callable[[], TlsMaterial
 
 
 class _Listener:
-    """The join listener. It counts connections before the TLS handshake, because asyncio's TLS server would allow any number of
-    stalled handshakes.
+    """The TLS server that new nodes contact to join the cluster. It counts connections before the TLS handshake, because
+    asyncio's TLS server would allow any number of stalled handshakes.
     """
 
     def __init__(self, handler: JoinHandler, context: ssl.SSLContext) -> None:

@@ -14,7 +14,7 @@ from stackd.api.transport.forwarding import LeaderForwarder
 from stackd.api.transport.mtls import TlsMaterial, secure_channel
 
 RETIRE_SECONDS = 600.0
-"""Grace period for calls that are still running on a replaced connection."""
+"""Time that forwarded calls get to finish on the old connection after a follower opens a new connection to the leader."""
 
 
 class LeaderRoute:
@@ -35,8 +35,8 @@ class LeaderRoute:
         self._retired: set[asyncio.Task[None]] = set()
 
     def leader(self) -> LeaderForwarder | None:
-        """Return the forwarder to the leader, or None if this manager is the leader. Errors from looking up the leader's
-        address propagate.
+        """Return a client that forwards calls to the Raft leader, or None if this manager is the leader. It reconnects if the
+        leader or this node's certificate has changed. Errors from looking up the leader's address propagate.
         """
         leader_address = self._leader_address()
         if leader_address is None:

@@ -25,8 +25,8 @@ MANAGER_NAME = "stackd-manager"
 """The server name in every manager's certificate, regardless of the manager's address."""
 
 USER_STREAMS_LIMIT = 1024
-"""Maximum number of concurrent streams for all users together. The remaining calls are reserved for nodes, whose tasks would be
-rescheduled if they couldn't connect.
+"""Maximum number of concurrent streaming RPCs for all users of a manager together. The rest of its capacity is reserved for
+nodes, whose tasks would be rescheduled if they couldn't connect.
 """
 
 CALLS_LIMIT = 4096 + USER_STREAMS_LIMIT
@@ -113,15 +113,15 @@ class Peer:
 
 
 def peer_of(context: Any) -> Peer:
-    """Return the peer of a call on a `serve_tls` listener. Raises StackdError("security.certificate.bad") if its certificate
-    doesn't name a node.
+    """Return the client certificate and IP address of an mTLS gRPC call. Raises StackdError("security.certificate.bad") if the
+    certificate doesn't name a node.
     """
     return Peer(_parse_certificate(context.auth_context()["x509_pem_cert"][0]), _address(context.peer()))
 
 
 _parse_certificate = lru_cache(CERTIFICATE_CACHE_SIZE)(read_certificate)
-"""Cached certificate parser. Caching is safe because a certificate is immutable, and its validity is checked against the state
-on each call.
+"""Cached certificate parser. Caching is safe because a certificate is immutable, and each call still checks against the cluster
+state that it is valid.
 """
 
 

@@ -20,8 +20,8 @@ from stackd.api.transport.mtls import TlsMaterial, secure_channel, unreachable
 from stackd.base.errors import Unavailable
 
 CONNECT_SECONDS = 3.0
-"""Connection timeout before an agent tries the next manager. It is longer than any handshake and shorter than any grace
-period.
+"""Connection timeout before an agent tries the next manager. It is longer than any TLS handshake, and shorter than the time
+after which a silent node is marked down.
 """
 
 RESPONSE_TIMEOUT_SECONDS = 30.0
@@ -29,7 +29,7 @@ RESPONSE_TIMEOUT_SECONDS = 30.0
 
 
 class NodeStream:
-    """An agent stream that owns its gRPC channel."""
+    """An agent's message stream to a manager, which closes its gRPC channel when the stream is closed."""
 
     def __init__(self, channel: grpc.aio.Channel, stream: ClientStream) -> None:
         self._channel = channel

@@ -37,7 +37,9 @@ CALLS_LIMIT = 256
 """Maximum number of concurrent calls. Each client that follows logs or events holds one."""
 
 STREAMS_LIMIT = 192
-"""Maximum number of concurrent streams. The remaining calls are reserved, so that `status` and `down` always work."""
+"""Maximum number of concurrent streaming RPCs on the Unix socket. The rest of its capacity is reserved, so that `stackd status`
+and `stackd down` always work.
+"""
 
 OPTIONS = (
     ("grpc.max_receive_message_length", codec.MAX_MESSAGE_BYTES),
@@ -80,7 +82,7 @@ def grpc_handlers(
     room: Callable[[AnyMethod], AbstractContextManager[None]] = lambda _method: nullcontext(),
 ) -> tuple[Any, ...]:
     """Return generic gRPC handlers for these methods. `caller_of` authenticates the caller from the gRPC context, or raises.
-    Each stream runs inside the context manager that `room` returns.
+    Each streaming call runs inside the context manager that `room` returns, which can limit their number.
     """
     services: dict[str, dict[str, Any]] = {}
     for method in methods:
@@ -89,8 +91,8 @@ def grpc_handlers(
 
 
 def _stream_limiter() -> Callable[[AnyMethod], AbstractContextManager[None]]:
-    """Return a limiter that allows at most STREAMS_LIMIT open streams, and raises Refused("api.streams.too_many") beyond that.
-    Local methods are never rejected.
+    """Return a limiter that allows at most STREAMS_LIMIT open streaming RPCs, and raises Refused("api.streams.too_many") beyond
+    that. Methods that concern only this daemon, such as stopping it, are never rejected.
     """
     open_streams = 0
 

@@ -19,7 +19,9 @@ from stackd.http.stream import Stream
 from stackd.manager.auth.authorization import Authorizer
 
 MANAGER_CHECK_SECONDS = 1.0
-"""Interval at which a connection to the Docker Engine checks that this node is still a manager."""
+"""Interval at which a user's proxied connection to the Docker Engine checks that this node is still a manager. Only a manager
+learns when the user's access is revoked.
+"""
 
 
 class DockerAccess:

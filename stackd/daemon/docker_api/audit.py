@@ -29,7 +29,9 @@ _FILE_READS = ("archive", "export")
 
 
 def is_audited(head: RequestHead, path: tuple[str, ...]) -> bool:
-    """Return True if a request changes something, opens a two-way connection, or copies files out of a container."""
+    """Return True if a Docker Engine request belongs in the audit log: it changes something, opens a two-way connection, or
+    copies files out of a container.
+    """
     if "upgrade" in head.headers:
         return True
     step = path[2] if len(path) == 3 and path[0] in ("containers", "exec") else ""

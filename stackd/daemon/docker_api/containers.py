@@ -1,6 +1,7 @@
-"""Docker container endpoints for tasks that the local Docker Engine doesn't have: tasks on other nodes, and process tasks.
+"""Docker container endpoints for tasks that the local Docker Engine doesn't have: tasks on other nodes, and tasks run without
+Docker.
 
-Each request becomes a task request (`api.agent.task_request`), which is sent like an exec command.
+Each request is relayed to the task's node over the same RPC as an exec command (`api.agent.task_request`).
 """
 
 from __future__ import annotations
@@ -69,7 +70,9 @@ async def open_exec(calls: RpcRouter, caller: Caller, request: ExecRequest) -> E
 async def forward_to_task(
     calls: RpcRouter, caller: Caller, task: str, task_request: TaskRequest, request: Request
 ) -> Response | Hijack:
-    """Forward a client's request to a task and return the task's response. Raises StackdError."""
+    """Forward a Docker client's container request, such as a file copy, stats or attach, to the node that runs `task`, and
+    return the response. Raises StackdError.
+    """
     connection = await open_exec(calls, caller, ExecRequest(name=task, command=(), request=task_request.text))
     if task_request.step == "attach":
         return await _attach(connection, request)

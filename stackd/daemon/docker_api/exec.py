@@ -1,4 +1,4 @@
-"""`docker exec` for tasks that the local Docker Engine doesn't have: tasks on other nodes, and process tasks.
+"""`docker exec` for tasks that the local Docker Engine doesn't have: tasks on other nodes, and tasks run without Docker.
 
 A client creates an exec instance, starts it on a hijacked connection, and then inspects it for the exit code. All three
 requests go to the same daemon, so the state is kept here.

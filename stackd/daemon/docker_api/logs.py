@@ -20,7 +20,9 @@ FRAMES = "application/vnd.docker.multiplexed-stream"
 RAW = "application/vnd.docker.raw-stream"
 
 _SYSTEM = "system"
-"""Docker's stream for daemon errors. Clients print its content and exit with an error."""
+"""Name of the stream in Docker's multiplexed log format that carries daemon errors. Clients print its content and exit with an
+error.
+"""
 
 _STREAMS = {"stdout": 1, "stderr": 2, _SYSTEM: 3}
 
@@ -83,7 +85,9 @@ def parse_log_format(request: DockerApiRequest, inspected: Mapping[str, Any]) ->
 
 
 async def log_frames(lines: AsyncGenerator[Any, None], log_format: LogFormat) -> AsyncGenerator[bytes, None]:
-    """Yield the frames of a log response. Unreachable nodes are reported in a final error frame."""
+    """Yield a service's or task's log lines in Docker's multiplexed stream format. Nodes whose logs couldn't be read are
+    reported in a final error frame.
+    """
     missing: dict[str, None] = {}
     try:
         async with aclosing(lines) as blocks:

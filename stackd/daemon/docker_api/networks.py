@@ -50,9 +50,10 @@ class SendToLeader(Protocol):
 
 
 class NetworkHandlers:
-    """Handlers of Docker's network endpoints. `own` is the router of the local Node service, or None for remote clients.
-    `engine` returns the proxy to the local Docker Engine, or None if there is none. `pass_on` forwards a request to the Docker
-    Engine, along with its body if that was already read. `prune_engine` prunes its networks with a query, if the caller may.
+    """Handlers of Docker's network endpoints. `own` makes RPC calls to this daemon, and is None for remote clients. `engine`
+    returns the proxy to the local Docker Engine, or None if there is none. `ask` sends a request to the leader. `pass_on`
+    forwards one to the Docker Engine, along with its body if that was already read. `prune_engine` prunes the Docker Engine's
+    networks, if the caller may.
     """
 
     def __init__(
@@ -189,7 +190,9 @@ class NetworkHandlers:
 
 
 def _redact_options(network: dict[str, Any]) -> dict[str, Any]:
-    """Return a Docker Engine network's JSON without the values of its driver's and its IPAM driver's options."""
+    """Return a Docker network's JSON with the values of its driver options and IPAM options hidden, because they may contain
+    passwords.
+    """
 
     def redact(part: dict[str, Any]) -> dict[str, Any]:
         return {**part, "Options": dict.fromkeys(part["Options"], HIDDEN)} if part.get("Options") else part

@@ -9,10 +9,14 @@ from stackd.docker_api.errors import error_body
 from stackd.http.messages import HttpError, Response
 
 BODY_BYTES = 4 * 1024 * 1024
-"""Maximum body size of a cluster request. It fits the largest config or secret in base64, with a margin."""
+"""Maximum body size of a Docker API request that stackd handles itself. It fits the largest config or secret in base64, with a
+margin.
+"""
 
 JSON = {"Content-Type": "application/json"}
-"""JSON content type without parameters. With any suffix, the Docker CLI prints an error's raw body."""
+"""The Content-Type header of JSON responses. It has no parameter such as a charset, because the Docker CLI would then print an
+error's raw JSON instead of its message.
+"""
 
 
 def json_response(value: object, status: int = 200) -> Response:
