@@ -119,7 +119,9 @@ async def _send(client: Stream, engine: socket.socket, request: bytes) -> None:
 
 
 def rewrite_request(raw: bytes, oldest: tuple[int, int], body: bytes | None = None) -> bytes:
-    """Return the request head to send to Docker, followed by `body` if that has already been read."""
+    """Rewrite a client's raw HTTP request head for the Docker Engine: raise its API version to at least `oldest`, and add
+    `Connection: close` unless it upgrades. Append `body` if that has already been read.
+    """
     line, *fields = raw.rstrip(b"\r\n").split(b"\r\n")
     if (found := _VERSION.match(line)) and (int(found[2]), int(found[3])) < oldest:
         line = b"%s/v%d.%d/%s" % (found[1], *oldest, line[found.end() :])

@@ -21,18 +21,18 @@ _DEFAULT_SOCKET = "/var/run/docker.sock"
 
 
 def docker_host(options: UpOptions, identity: Identity | None = None) -> str:
-    """Return the Docker Engine's address: from the options, the saved identity, $DOCKER_HOST or the default socket, in that
-    order.
+    """Return the Docker Engine's address: from the command-line options, the node's saved settings, $DOCKER_HOST or the default
+    socket, in that order.
     """
     remembered = identity.docker_host if identity is not None else ""
     return options.docker_host or remembered or os.environ.get("DOCKER_HOST", "") or f"unix://{_DEFAULT_SOCKET}"
 
 
 def choose_executor(options: UpOptions, identity: Identity | None, tasks_known: bool) -> str:
-    """Return the kind of executor to use.
+    """Return how this node runs its tasks: "docker", or "process" for running them without Docker.
 
-    "auto" is resolved once and saved, so that the node doesn't lose track of its containers if Docker is down at a later start.
-    Raises Refused("daemon.executor.changed") if the kind changes while tasks of the old kind may be running.
+    The option "auto" is resolved once and saved, so that the node doesn't lose track of its containers if Docker is down at a
+    later start. Raises Refused("daemon.executor.changed") if the choice changes while tasks started the old way may be running.
     """
     if identity is None:
         return _detect_executor(options) if options.executor == AUTO else options.executor
@@ -59,8 +59,8 @@ def docker_address_of(options: UpOptions, identity: Identity | None) -> str:
 
 
 def _detect_executor(options: UpOptions) -> str:
-    """Choose Docker if its address was given explicitly or its socket is usable and responds, and otherwise the process
-    executor.
+    """Decide how a new node runs its tasks: with Docker if its address was given explicitly or its socket is usable and
+    responds, and otherwise as host processes.
     """
     if options.docker_host:
         return DOCKER
@@ -86,14 +86,16 @@ def _responds(host: str) -> bool:
 
 
 def import_executor(options: UpOptions, identity: Identity | None) -> None:
-    """Preload the task executor's modules while the node waits to join a cluster, when the tenth of a second that it takes
-    delays nothing.
+    """Import the modules that run tasks (with or without Docker) ahead of time. This takes a tenth of a second, which delays
+    nothing while the node is still waiting to join a cluster.
     """
     import_module(f"stackd.agent.executor.{choose_executor(options, identity, tasks_known=False)}")
 
 
 def build_executor(identity: Identity, data_dir: Path) -> Executor:
-    """Create the node's executor, importing its libraries lazily."""
+    """Create the component that runs this node's tasks, as Docker containers or as host processes. Only the chosen one is
+    imported.
+    """
     if identity.executor == DOCKER:
         from stackd.agent.executor.docker import DockerExecutor
 

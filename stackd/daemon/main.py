@@ -1,7 +1,8 @@
-"""The daemon process. It locks the data directory, runs the supervisor and serves the local API until it is stopped.
+"""The daemon process. It locks the data directory, runs the node as a manager or worker, and serves the API on a Unix socket
+until it is stopped.
 
-The local API is available as soon as the node has its first role, even if it is in no cluster or is locked. A fatal error ends
-the process, but tasks keep running.
+The API is available as soon as the node has started, even if it is in no cluster or is waiting for its unlock key. A fatal
+error ends the process, but tasks keep running.
 """
 
 from __future__ import annotations
@@ -77,8 +78,8 @@ class Node:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Run the node, without the local API, for the duration of the block. The block starts once the node has its first
-        role. Raises StackdError.
+        """Run the node for the duration of the block, without serving the API on its Unix socket. The block starts once the
+        node is up as a manager or worker, or is waiting to be unlocked or to join a cluster. Raises StackdError.
         """
         if self.supervisor.data_dir.mode is NodeMode.IDLE and not self._options.waits:
             self.supervisor.create_cluster()
@@ -191,8 +192,8 @@ def _new_metrics() -> Metrics:
 
 
 def local_caller(uid: int) -> Caller:
-    """Return the caller for this node's Unix socket, such as `local-user:root@node3`. The host name distinguishes users with
-    the same name on other nodes.
+    """Return the identity under which calls on this node's Unix socket are recorded, such as `local-user:root@node3`. The host
+    name distinguishes users with the same name on other nodes.
     """
     try:
         name = pwd.getpwuid(uid).pw_name

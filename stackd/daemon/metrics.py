@@ -44,7 +44,9 @@ class Metrics:
         )
 
     def stepped(self, seconds: float, inputs: int) -> None:
-        """Record metrics for one run of the decision engine, which processed a batch of `inputs` commands and reports."""
+        """Record the duration of one pass of the leader's orchestration logic, and the number of commands and status reports
+        (`inputs`) that it processed.
+        """
         self._steps.observe(seconds)
         self._inputs.observe(inputs)
 
@@ -61,11 +63,13 @@ class Metrics:
         self._faults.labels(area).inc()
 
     def called(self, method: str, outcome: str, answered: str, seconds: float) -> None:
-        """Record a finished RPC call (`api.rpc.metrics.CallObserver`)."""
+        """Record the duration of a finished RPC call in a Prometheus histogram. `outcome` is an error code or ok, and
+        `answered` is here, or leader if the call was forwarded.
+        """
         self._calls.labels(method, outcome, answered).observe(seconds)
 
     def text(self, state: Iterable[Metric]) -> bytes:
-        """Return all metrics, including `state`, in Prometheus text format."""
+        """Return the daemon's counters and histograms, followed by the cluster gauges in `state`, in Prometheus text format."""
         registry = CollectorRegistry()
         registry.register(_StaticCollector(state))
         return generate_latest(self._registry) + generate_latest(registry)

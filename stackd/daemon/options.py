@@ -57,7 +57,9 @@ class Observer(Protocol):
     """
 
     def ready(self, socket: Path, executor: str) -> None:
-        """Report that the API is listening on `socket`. `executor` is "" while the node is in no cluster."""
+        """Report that the daemon's API is listening on `socket`. `executor` is how the node runs tasks (docker or process), or
+        "" while it is in no cluster.
+        """
         ...
 
     def note(self, message: str) -> None:

@@ -59,8 +59,8 @@ def back_up(data_dir: Path, path: Path, unlock_key: str = "") -> None:
 
 
 def force_new(data_dir: Path, unlock_key: str = "") -> Identity:
-    """Make the manager in `data_dir` the only manager of its cluster, keeping its whole log. Raises the same errors as
-    `back_up`.
+    """Make the stopped manager in `data_dir` the only manager of its cluster, keeping its whole Raft log, to recover from a
+    lost quorum. Raises Refused("daemon.not_a_manager"), or errors from opening the keys or the log.
     """
     with _manager_at(data_dir) as directory:
         keys = directory.open_keys(unlock_key)

@@ -1,4 +1,4 @@
-"""The `docker inspect` JSON of a task as a container, for any node and executor.
+"""The `docker inspect` JSON that presents a task as a container, on whichever node it runs, and even if it runs without Docker.
 
 It is built from the cluster state, so no request to the node is needed. The labels identify the container's task.
 """

@@ -1,7 +1,7 @@
-"""The Docker-compatible API's router. The cluster handles Swarm endpoints, and all others are proxied to the local Docker
+"""The Docker-compatible API's router. stackd handles the Swarm endpoints, and all others are proxied to the local Docker
 Engine.
 
-Access to the socket gives full access to the Docker Engine, so only the owner of the data directory may open it, and browsers
+Access to the API's Unix socket gives full access to the Docker Engine, so only the daemon's own user may open it, and browsers
 are always rejected.
 """
 
@@ -51,12 +51,16 @@ from stackd.manager.auth.authorization import Authorizer
 HandlerResult = Response | Hijack
 
 MAX_API_VERSION = "1.47"
-"""API version reported on a node without a Docker Engine. Other nodes report their Docker Engine's version."""
+"""Docker API version that stackd reports on a node without a Docker Engine. Other nodes report their Docker Engine's
+version.
+"""
 
 _PATH = re.compile(r"^(?:/v(\d{1,9})\.(\d{1,9}))?/(.*)$")
 _CLUSTER_ENDPOINTS = ("swarm", "nodes", "services", "tasks", "configs", "secrets")
 _CONTAINER_ENDPOINTS = ("json", "exec", "logs")
-"""Container endpoints handled here, in addition to those that are sent to the task (`api.agent.task_request`)."""
+"""Docker's `/containers/ID/...` endpoints that this daemon serves for tasks, in addition to those that it forwards to the
+task's node (`api.agent.task_request`).
+"""
 
 MANAGER_STATE = "active/manager"
 _STATES = {IDLE: "inactive", LOCKED: "locked", WORKER: "active/worker"}
@@ -69,16 +73,17 @@ _NO_LOGINS = ("", "e30=", "e30")
 """Values of X-Registry-Auth that mean no credentials. The Docker CLI sends an empty object in base64."""
 
 OVERRIDE = "x-stackd-override"
-"""HTTP header with which a client may change objects that are deployed from a git or directory source, which are otherwise
-protected.
+"""HTTP header with which a Docker client may change objects that are deployed from a watched git repository or directory.
+Without it, such changes are refused.
 """
 
 LIMITS = Limits(connections=1024, stalled_seconds=300.0)
 
 
 class DockerApi:
-    """Handles Docker API requests for one listener. `role` and `node_id` return the node's current role and ID.
-    `engine_address` returns the address of its Docker Engine, or "" if it has none.
+    """Handles the Docker API requests that arrive on one Unix socket or TLS port. `role` and `node_id` return the node's
+    current role (such as manager or worker) and ID. `engine_address` returns the address of its Docker Engine, or "" if it has
+    none.
     """
 
     def __init__(
@@ -90,8 +95,9 @@ class DockerApi:
         authorizer: Callable[[], Authorizer] | None = None,
         own: RpcRouter | None = None,
     ) -> None:
-        """Create the API. `caller` authenticates a request or raises Refused. `authorizer` is None if every caller is an
-        admin. `own` is the router of the local Node service, if clients may use it.
+        """Create the Docker API handler. `caller` authenticates a request or raises Refused. `authorizer` is None if every
+        caller is an admin. `own` makes RPC calls that act on this daemon, such as joining a cluster, and is None if clients may
+        not make them.
         """
         self._access = DockerAccess(authorizer)
         self._audit = EngineAudit(lambda: self._role().calls, node_id)
@@ -195,7 +201,9 @@ class DockerApi:
             return (await self._engine().get(f"/networks/prune?{query}", method="POST"))["NetworksDeleted"] or []
 
     async def _record(self, request: Request, caller: Caller) -> None:
-        """Write an audit event for a request to the Docker Engine. Only managers can write events."""
+        """Write a request that is proxied to the Docker Engine to the cluster's audit log, if it is of an audited kind. Do
+        nothing unless this node is a manager.
+        """
         path = _segments(request)
         if self._state() == MANAGER_STATE and is_audited(request.head, path):
             await self._audit.record(caller, request.head.method, quote("/".join(("", *path)), safe="/:@"))
@@ -211,7 +219,9 @@ class DockerApi:
         return self._engine() if self._engine_address() else None
 
     async def _check_version(self, *asked: int) -> None:
-        """Raise HttpError for an unsupported API version. The maximum isn't enforced while the Docker Engine is unreachable."""
+        """Raise HttpError if the Docker API version that the client asked for, as (major, minor), is unsupported. The maximum
+        isn't enforced while the Docker Engine is unreachable.
+        """
         word, oldest = ".".join(map(str, asked)), ".".join(map(str, OLDEST_API_VERSION))
         if asked < OLDEST_API_VERSION:
             text = f"client version {word} is too old. Minimum supported API version is {oldest}"
@@ -328,8 +338,8 @@ class DockerApi:
         return Response(200, self._access.guard_events(caller, body), {"Content-Type": "application/json"})
 
     async def _container(self, request: Request, path: tuple[str, ...], word: str) -> HandlerResult:
-        """Handle a Docker container request: proxy it to the local Docker Engine, or serve it for a task on another node or a
-        process task.
+        """Handle a Docker request for the container with the name or ID `word`. Proxy it to the local Docker Engine, unless it
+        refers to a task on another node or a task run without Docker, which stackd serves itself.
         """
         data = await self._find_remote_task(request, word)
         if data is None:
@@ -349,8 +359,8 @@ class DockerApi:
                 return await forward_to_task(self._role().calls, self._caller(request), task, rpc_request, request)
 
     async def _find_remote_task(self, request: Request, word: str) -> Any:
-        """Return the inspect JSON of the task that `word` refers to, or None if the local Docker Engine should handle the
-        request. Docker is checked first because it also works while there is no leader.
+        """Return the container inspect JSON of the cluster task with the name or ID `word`, or None if the local Docker Engine
+        should handle the request. Docker is checked first because it also works while there is no Raft leader.
         """
         if self._state() != MANAGER_STATE or await self._is_local_container(word):
             return None
@@ -392,7 +402,7 @@ class DockerApi:
         return bool(self._engine_address())
 
     async def _change(self, request: Request, path: tuple[str, ...]) -> HandlerResult:
-        """Handle a request that modifies the cluster."""
+        """Handle a Docker API request that creates, updates or removes a service, node, config or secret."""
         body = await request.body(BODY_BYTES)
         if path[0] == "nodes":
             return await self._change_node(request, path, body)

@@ -56,10 +56,12 @@ T = TypeVar("T")
 _IN_A_CLUSTER = (WORKER, MANAGER, LOCKED)
 
 Read = Callable[[str], Awaitable[Any]]
-"""Function that returns the cluster's JSON for a Docker API path, such as `swarm`."""
+"""Function that returns the decoded JSON response to a Docker API GET request for a path such as `swarm`."""
 
 NO_TOKEN = "none-before-docker-swarm-init"
-"""Placeholder that `docker swarm join-token` prints while the cluster can't be joined yet."""
+"""Placeholder token that `docker swarm join-token` prints on a single-node cluster that has no CA yet, and so can't be
+joined.
+"""
 
 LEAVE_SECONDS = 20.0
 """Time that `docker swarm leave --force` spends trying to leave gracefully. After that, the node leaves without the managers'
@@ -68,8 +70,9 @@ consent.
 
 
 class SwarmHandlers:
-    """Handlers of Docker's swarm endpoints. `own` is the router of the local Node service, or None for remote clients.
-    `cluster` returns the router for cluster calls, and raises StackdError if there is none.
+    """Handlers of Docker's `/swarm` endpoints. `own` makes RPC calls that act on this daemon (init, join, leave, unlock), and
+    is None for remote clients. `cluster` returns the router for cluster-wide RPC calls, and raises StackdError if there is
+    none.
     """
 
     def __init__(self, own: RpcRouter | None, cluster: Callable[[], RpcRouter]) -> None:
@@ -244,7 +247,9 @@ def _decode_body(body: bytes, form: type[T]) -> T:
 
 
 def _listen(address: str) -> str:
-    """Return the listen address, or "" for Docker's default, so that the daemon's own options apply."""
+    """Return the listen address that a Docker client asked for, or "" if it is just Docker's default, so that the address given
+    when the stackd daemon was started applies.
+    """
     return "" if address == swarm.DEFAULT_LISTEN_ADDRESS else address
 
 

@@ -1,4 +1,4 @@
-"""Pure checks that turn host facts into findings, each with a suggested fix.
+"""The checks of `stackd doctor`: pure functions that turn information about a host into findings, each with a suggested fix.
 
 A problem stops tasks or the node from running. A warning means that some tasks will lack a feature. Fixes are commands on
 Debian and its derivatives, and descriptions elsewhere.
@@ -17,15 +17,19 @@ from stackd.gitops.git import check_version
 
 GIGABYTE = 1_000_000_000
 LOW_DISK_BYTES = 2 * GIGABYTE
-"""Free space below which to warn. It fits an image or two and the state of a large cluster."""
+"""Free disk space below which `stackd doctor` warns. It fits an image or two and the state of a large cluster."""
 CRITICAL_DISK_BYTES = GIGABYTE // 10
-"""Free space below which to report a problem. The Raft log alone may need this much between snapshots."""
+"""Free disk space below which `stackd doctor` reports a problem instead of a warning. The Raft log alone may need this much
+between snapshots.
+"""
 LOW_INODES = 20_000
-"""Free inodes below which to warn. An image has several thousand files."""
+"""Number of free inodes below which `stackd doctor` warns. An image has several thousand files."""
 CRITICAL_INODES = 500
 
 LOW_FILE_LIMIT = 4096
-"""Open file limit below which to warn. A manager has a connection per node, and each watched task uses several descriptors."""
+"""Open file limit below which `stackd doctor` warns. A manager has a connection per node, and supervising a task takes several
+descriptors.
+"""
 LOW_PROCESS_LIMIT = 1024
 
 
@@ -37,8 +41,8 @@ class Level(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """One line of the doctor's report. `remedy` is a command or an instruction, or "" if no action is needed. A warning with
-    `matters` is also shown when a node first starts.
+    """One line of the `stackd doctor` report. `remedy` is a command or an instruction, or "" if no action is needed. A warning
+    with `matters` set is also shown when a node first starts.
     """
 
     name: str
@@ -236,8 +240,8 @@ def _networks(facts: HostFacts) -> Iterator[Finding]:
 
 
 def check_cluster_networks(nodes: Sequence[NetworkNodeView]) -> tuple[Finding, ...]:
-    """Return findings about the cluster's networks on all nodes. The result is empty if there are no networks or the nodes
-    couldn't be queried.
+    """Turn each node's report on the cluster networks into `stackd doctor` findings: a warning per fault, or one OK line. The
+    result is empty if there are no networks or the nodes couldn't be queried.
     """
     faults = [f"{one.network} on {one.node}: {fault}" for one in nodes for fault in one.faults]
     if nodes and not faults:
@@ -324,8 +328,8 @@ def _git(facts: HostFacts) -> Finding:
 
 
 def _haproxy(facts: HostFacts) -> Finding:
-    """Report whether HAProxy is installed. This is never a warning: only ingress nodes need it, and they report its absence
-    themselves.
+    """Report whether HAProxy is installed. This is never a warning: only nodes that run the HTTP ingress proxy need it, and
+    they report its absence themselves.
     """
     if facts.haproxy:
         return _ok("haproxy", "installed: this node can be an entry node and route HTTP requests by host name")

@@ -7,7 +7,9 @@ from dataclasses import dataclass
 
 
 class DockerState(enum.Enum):
-    """The state of the Docker Engine for the current user. It is UNASKED if the process executor was selected."""
+    """The result of trying to reach the Docker Engine as the current user. It is UNASKED if the node is configured to run tasks
+    without Docker.
+    """
 
     UNASKED = "unasked"
     NONE = "none"
@@ -17,7 +19,9 @@ class DockerState(enum.Enum):
 
 
 class PortMode(enum.Enum):
-    """The mechanism that forwards published ports to process tasks."""
+    """The way that published ports reach tasks run without Docker: through nftables rules, through a userspace proxy, or
+    directly because tasks use the host's network.
+    """
 
     RULES = "rules"
     RELAY = "relay"
@@ -26,7 +30,7 @@ class PortMode(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class DiskCapacity:
-    """The free and total amount of a filesystem resource. `whole` is 0 if the filesystem doesn't track it."""
+    """The free and total bytes or inodes of a filesystem. The total, `whole`, is 0 if the filesystem doesn't track it."""
 
     free: int
     whole: int
@@ -52,14 +56,14 @@ class PortConflict:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostFacts:
-    """Facts about a host, as seen by the current user. Unknown values are None.
+    """The information that `stackd doctor` collects about a host, as seen by the current user. Unknown values are None.
 
-    - `executor`: the node's executor, or "" if there is no node yet.
+    - `executor`: how the node runs tasks (docker or process), or "" if there is no node yet.
     - `confined`: root can't create namespaces, as in most containers.
     - `isolation`: why tasks can't have their own network, or "" if they can.
-    - `images_error`: why process tasks can't run images.
+    - `images_error`: why tasks run without Docker can't use images.
     - `port_reason`: why the port forwarding mode was chosen.
-    - `groups`: the cgroup version, or 0 if none is writable. `unlimited` lists the resources that it can't limit.
+    - `cgroup_version`: 0 if no cgroup is writable. `unlimited` lists the resources that cgroups can't limit.
     - `open_files`, `processes`: the hard limits, or -1 for unlimited.
     - `ports_checked`: the number of ports checked.
     - `interfaces`: the number of network interfaces that tasks should have. `network_faults` lists their faults.

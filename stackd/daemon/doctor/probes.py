@@ -39,7 +39,9 @@ _ANY_LIMIT = Resources(nano_cpus=1, memory_bytes=1, pids=1)
 _SOCKETS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 _GIT_SECONDS = 5.0
 _TIMEX_BYTES = 512
-"""Larger than `struct timex` on any platform. An all-zero struct only reads the clock state (adjtimex(2))."""
+"""Size of the buffer passed to adjtimex(2), larger than `struct timex` on any platform. With an all-zero buffer, the call only
+reads the clock's state.
+"""
 _TIME_ERROR = 5
 
 
@@ -53,10 +55,10 @@ OWN_PORTS = (
 def probe_host(
     data_dir: Path, *, docker_address: str | None = "", wanted: Iterable[RequiredPort] = (), daemon_version: str = ""
 ) -> HostFacts:
-    """Collect the facts about this host for a node in `data_dir`.
+    """Collect the information that `stackd doctor` checks about this host, for a node that keeps its state in `data_dir`.
 
-    A `docker_address` of "" means the default, and None skips the Docker probe. `daemon_version` is the version of the running
-    daemon, or "" if there is none; a running daemon's own ports aren't checked.
+    A `docker_address` of "" means the default, and None skips the Docker probe. `wanted` are ports that should be free.
+    `daemon_version` is the version of the running daemon, or "" if there is none; a running daemon's own ports aren't checked.
     """
     identity = _identity(data_dir)
     address = docker_host(UpOptions(data_dir=data_dir, docker_host=docker_address or ""), identity)
@@ -149,7 +151,9 @@ def _engine_networks(address: str, directory: Path) -> str:
 
 
 def _probe_isolation() -> str:
-    """Create a task network in a temporary namespace. Return the error, or "" on success."""
+    """Test whether the kernel can give tasks their own network, by creating a bridge and a veth pair in a temporary namespace.
+    Return the error, or "" on success.
+    """
     failed: list[str] = []
 
     def attempt() -> None:

@@ -1,8 +1,8 @@
-"""The dashboard on a manager's own address (`--ui-addr`), for example for phones. Access requires an invitation from this
-machine's admin (`stackd ui invite`).
+"""Serves the web dashboard on a manager's network address (`--ui-addr`), so that it can be opened from other devices such as
+phones. Access requires a sign-in link from this machine's admin (`stackd ui invite`).
 
-An invitation names a cluster user. Each dashboard call is made and authorized as that user, so roles apply and a removed user
-loses access. Invitations and sessions exist only in this daemon's memory.
+A link names a cluster user. Each dashboard call is made and authorized as that user, so roles apply and a removed user loses
+access. Links and sessions exist only in this daemon's memory.
 """
 
 from __future__ import annotations
@@ -48,8 +48,9 @@ _WILDCARD_HOSTS = ("", "0.0.0.0", "::")  # wildcard addresses
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DashboardDeps:
-    """The dashboard's dependencies on the node that serves it. `calls`, `view` and `issuer` raise StackdError while the node
-    isn't a manager. `places` returns the addresses and host names at which users reach it.
+    """The parts of a manager node that the web dashboard uses. `calls` (RPCs), `view` (the cluster state) and `issuer` (the CA)
+    raise StackdError while the node isn't a manager. `places` returns the addresses and host names at which users reach the
+    node.
     """
 
     calls: Callable[[], RpcRouter]
@@ -61,7 +62,9 @@ class DashboardDeps:
 
 
 class UserClient:
-    """A client that calls the cluster through this manager as a given user. Implements `web.cluster_client.Cluster`."""
+    """A client with which the web dashboard makes RPC calls through this manager, with the permissions of the signed-in user.
+    Implements `web.cluster_client.Cluster`.
+    """
 
     def __init__(self, node: DashboardDeps, user: User) -> None:
         self._node = node
@@ -113,7 +116,9 @@ class DashboardListener:
         return Invitation(url=link, role=user.role.value)
 
     def origins(self) -> tuple[str, ...]:
-        """Return the dashboard's origins, starting with the one used in links."""
+        """Return the web origins (scheme, host and port) at which browsers reach the dashboard, starting with the one used in
+        sign-in links.
+        """
         if self._url:
             return (self._url,)
         scheme, names = "http" if self._is_behind_proxy else "https", self._names()
@@ -148,8 +153,8 @@ class DashboardListener:
 
 
 def build_dashboard_listener(supervisor: Supervisor, address: str, url: str) -> DashboardListener:
-    """Create the dashboard's HTTP listener, which always uses the node's current role (it works only while the node is a
-    manager).
+    """Create the HTTP server of the web dashboard. It looks up the node's role on each use, and works only while the node is a
+    manager.
     """
 
     def role() -> ManagerRole:

@@ -26,8 +26,9 @@ _WILDCARD_HOSTS = ("", "0.0.0.0", "::")  # wildcard addresses
 
 @asynccontextmanager
 async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Caller, own: RpcRouter) -> AsyncIterator[None]:
-    """Serve the Docker-compatible API for the duration of the block. `owner` is the caller on the Unix socket, and `own` is the
-    router of the local Node service. Raises Refused("api.listen.failed").
+    """Serve the Docker-compatible API on a Unix socket, and on a TLS port if one is configured, for the duration of the block.
+    Clients of the socket act as `owner`, and can use `own` for RPC calls that act on this daemon, such as joining a cluster.
+    Raises Refused("api.listen.failed").
     """
 
     def node_id() -> NodeId:

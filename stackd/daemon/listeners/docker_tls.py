@@ -24,8 +24,9 @@ PORT = 2376
 
 
 class DockerPort:
-    """The TLS context and client authentication of the Docker API port. `issuer` and `access` come from the local manager, and
-    raise StackdError while the node isn't a manager. `places` returns the addresses and host names at which users reach it.
+    """The TLS context and client authentication of the Docker-compatible API's TCP port. `issuer` returns the local manager's
+    CA and `access` its authorizer; both raise StackdError while the node isn't a manager. `places` returns the addresses and
+    host names at which users reach the node.
     """
 
     def __init__(

@@ -27,10 +27,12 @@ from stackd.raft.consensus import Member
 ACTIVE_ROLLOUT_STATES = frozenset({RolloutState.UPDATING, RolloutState.ROLLBACK_STARTED})
 
 SLICE_ROWS = 2_000
-"""Number of cluster state rows that a metrics scrape counts (in about a millisecond) before yielding to the event loop."""
+"""Number of cluster state records, such as tasks, that a metrics scrape counts (in about a millisecond) before yielding to the
+event loop.
+"""
 
 _LIMITS = Limits(requests=1)
-"""One request per connection, because scripts read until the connection closes."""
+"""HTTP limits of the metrics server: one request per connection, because scripts read until the connection closes."""
 
 
 class Gauges:
@@ -84,8 +86,8 @@ def gather_manager(role: ManagerRole, members: Sequence[Member], gauges: Gauges)
 
 
 async def gather_state(view: View, gauges: Gauges) -> None:
-    """Add gauges that count objects in the cluster state. Counting yields to the event loop, so a row that changes meanwhile
-    may be counted in its old or new state.
+    """Add Prometheus gauges that count the cluster's services, tasks, nodes and rolling updates. Counting yields to the event
+    loop, so an object that changes meanwhile may be counted in its old or new state.
     """
     gauges.number("stackd_state_version", "Number of transactions applied since the cluster was created.", view.version)
     gauges.number("stackd_services", "Number of services, including those being removed.", len(view.services))

@@ -19,10 +19,10 @@ LIFETIME = Duration(7 * DAY)
 
 
 class ServerCertificate:
-    """An automatically renewed server certificate.
+    """An automatically renewed TLS certificate for a manager's HTTPS ports, whose clients verify the host name.
 
-    `issuer` comes from the local manager, and raises StackdError while the node isn't a manager. `places` returns the addresses
-    and host names to include. `context_of` builds the listener's TLS context, including any client authentication.
+    `issuer` returns the cluster's CA, and raises StackdError while the node isn't a manager. `places` returns the addresses and
+    host names to include. `context_of` builds the listener's TLS context, including any client authentication.
     """
 
     def __init__(

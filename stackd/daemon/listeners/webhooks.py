@@ -1,6 +1,7 @@
-"""The git webhook listener: `POST /hooks/NAME` on any manager triggers an immediate poll of the source NAME.
+"""The git webhook listener: `POST /hooks/NAME` on any manager triggers an immediate poll of the git repository registered as
+NAME.
 
-The listener has no other endpoints, and rejects requests that aren't authenticated with the source's webhook secret.
+The listener has no other endpoints, and rejects requests that aren't authenticated with that repository's webhook secret.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from stackd.http.server import Limits, serve_tcp
 log = logging.getLogger(__name__)
 
 MAX_PAYLOAD_BYTES = 25 * 1024 * 1024
-"""Maximum payload size, which is GitHub's limit. The payload is read but not stored."""
+"""Maximum size of a webhook payload, which is GitHub's limit. The payload is read to verify its signature, but not stored."""
 
 RENEWAL_SECONDS = 60.0
 """Interval between checks for a renewed certificate file."""
@@ -42,12 +43,16 @@ _REFUSAL = HttpError(403, "unknown webhook or invalid signature")
 
 
 class WebhookHandler:
-    """The webhook request handler. `role` returns the node's current role."""
+    """Handles push webhooks from git hosts by polling the repository for new commits. `role` returns the node's current role;
+    only a manager accepts webhooks.
+    """
 
     def __init__(self, role: Callable[[], Role | None]) -> None:
         self._role = role
         self._queued_polls: dict[str, asyncio.Task[SourceView]] = {}
-        """The webhook-triggered poll of each git source that is queued but hasn't started yet."""
+        """For each git repository, the poll that a webhook has requested but that hasn't started yet. Further webhooks share
+        it.
+        """
         self._polls: set[asyncio.Task[SourceView]] = set()
         self._locks: dict[str, asyncio.Lock] = {}
         self._caller = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name=f"hook@{socket.gethostname()}"))
@@ -75,7 +80,7 @@ class WebhookHandler:
         await asyncio.gather(*self._polls, return_exceptions=True)
 
     async def _authenticate(self, role: ManagerRole, request: Request, name: str) -> None:
-        """Raise HttpError unless the request is authenticated with the source's webhook secret."""
+        """Raise HttpError unless the request is authenticated with the webhook secret of the git repository `name`."""
         signature, size = WebhookSignature(role.manager.hook_secret(name), request.head.headers), 0
         while piece := await request.read():
             signature.update(piece)
@@ -86,8 +91,8 @@ class WebhookHandler:
             raise _REFUSAL
 
     def _queue_poll(self, role: ManagerRole, name: str) -> asyncio.Task[SourceView]:
-        """Return a poll of the git source that starts after this call. Concurrent webhooks share one poll, which follows the
-        running one.
+        """Return an asyncio task that checks the git repository `name` for new commits, starting after this call. Webhooks that
+        arrive during a check share one further check, which runs after it.
         """
         if (poll := self._queued_polls.get(name)) is None:
             poll = self._queued_polls[name] = asyncio.create_task(self._sync(role, name), name=f"webhook of {name}")
@@ -117,10 +122,10 @@ def _json(status: int, content: object) -> Response:
 async def serve_hooks(
     host: str, port: int, role: Callable[[], Role | None], certificate: Path | None, key: Path | None
 ) -> AsyncIterator[int]:
-    """Serve webhooks for the duration of the block, and yield the port.
+    """Serve the endpoint for git push webhooks for the duration of the block, and yield the port.
 
     Raises Refused("api.listen.failed"), or Refused("api.hooks.certificate") without a usable certificate. TLS is required
-    because GitLab sends the secret itself.
+    except on loopback, because GitLab sends the webhook secret itself instead of a signature.
     """
     hooks = WebhookHandler(role)
     tls = _context(certificate, key) if certificate is not None else None

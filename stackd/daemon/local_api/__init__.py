@@ -1,1 +1,3 @@
-"""Handlers of the Node and Image services, which act on the local node and are served only on its Unix socket."""
+"""Handlers of the RPC calls that act only on the local node, such as joining a cluster or managing its images. They are served
+only on its Unix socket.
+"""

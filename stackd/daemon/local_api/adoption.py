@@ -1,4 +1,6 @@
-"""Adoption and release of containers that run on the local Docker Engine outside stackd."""
+"""Taking over containers that were started on the local Docker Engine without stackd, such as by Compose, and handing them
+back.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +23,13 @@ if TYPE_CHECKING:
 
 
 _GLOBAL_SLOTS = range(1)
-"""The only slot of a global service's tasks, which is 0."""
+"""The slot numbers to generate for a global service. Its tasks have no replica number, so they all use slot 0."""
 
 
 async def plan_adoption(executor: Executor | None, request: InPlaceRequest) -> InPlaceView:
-    """Compare the stacks with their existing containers, and return what would happen to each container. Raises
-    Refused("daemon.in_place") without the Docker executor, and Unavailable while Docker is unreachable.
+    """Compare stack definitions with the containers that already run for them outside stackd, and return whether a takeover
+    would keep, replace or ignore each container. Raises Refused("daemon.in_place") if the node doesn't use Docker, and
+    Unavailable while Docker is unreachable.
     """
     docker = _docker(executor)
     node = await docker.describe()
@@ -42,8 +45,8 @@ async def plan_adoption(executor: Executor | None, request: InPlaceRequest) -> I
 
 
 async def release(executor: Executor | None, request: ReleaseRequest) -> ReleaseView:
-    """Hand a stack's adopted containers back to Docker Compose. This runs in steps, before and after the stack is removed from
-    stackd.
+    """Hand the containers that stackd took over for a stack back to Docker Compose. This is called before the stack is removed
+    from stackd, to keep them running, and afterwards, to restart the original containers that stackd had stopped.
     """
     adoption: Adoption = _docker(executor).adoption
     kept = tuple(one.name for one in adoption.store.adopted if one.stack == request.stack)
@@ -69,8 +72,8 @@ def _docker(executor: Executor | None) -> DockerExecutor:
 
 
 def _tasks(stack: StackSpec) -> Iterator[TaskContext]:
-    """Yield placeholders for the tasks that the stack would have on a single node, for comparison only. Jobs are skipped
-    because they always start afresh.
+    """Yield placeholders for the tasks that the stack would have on a single node, to compare with existing Compose containers.
+    Jobs are skipped because they always start afresh.
     """
     for service in stack.services:
         slots = {

@@ -52,7 +52,9 @@ async def detach(supervisor: Supervisor, request: AttachRequest, caller: Caller)
 
 
 async def _call_cluster(supervisor: Supervisor, method: Unary[Q, A], request: Q, caller: Caller) -> A:
-    """Call the cluster. A worker calls a manager with its own node certificate."""
+    """Make an RPC call to the cluster's managers. A worker calls a manager with its own node certificate, and a manager makes
+    the call as `caller`.
+    """
     role, membership = supervisor.role, supervisor.membership
     if role.state == WORKER and membership is not None:
         return await membership.manager_client.call(method, request)

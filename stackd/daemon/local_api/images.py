@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 
 class ImageHandlers:
-    """Handlers of the Image service (`api.local_images`)."""
+    """RPC handlers that list, load, pull, save and remove the images of a node that runs tasks without Docker."""
 
     def __init__(self, data_dir: DataDir, login_for: Callable[[str], RegistryLogin | None]) -> None:
         """Create the handlers. `login_for` returns the cluster's registry login for an image, if this node has it."""
@@ -120,7 +120,9 @@ class ImageHandlers:
         return PrunedImages(images=tuple(image.name for image in images), freed_bytes=freed)
 
     def _store(self) -> ImageStore:
-        """Return the node's image store. Raises Refused with daemon.no_cluster, image.engine or image.needs_root."""
+        """Return the node's own image store. Raises Refused with daemon.no_cluster, image.engine (Docker manages this node's
+        images) or image.needs_root.
+        """
         identity = self._data_dir.saved_identity
         if identity is None:
             raise NO_CLUSTER

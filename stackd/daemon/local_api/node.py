@@ -74,13 +74,15 @@ REMOVAL_TIMEOUT_SECONDS = 50.0
 
 _POLL_INTERVAL_SECONDS = 0.02
 _PLACEHOLDER_ADDRESS = "0.0.0.1"
-"""Placeholder for the address that a manager will see for this node. It allows validating the other addresses before
-joining.
+"""Stand-in for this node's IP address as a manager will see it, which is known only after joining. It allows validating the
+listen and advertise options before joining.
 """
 
 
 class NodeHandlers:
-    """Handlers of the Node service (`api.node`)."""
+    """RPC handlers for commands that act on this daemon, such as creating, joining or leaving a cluster and unlocking a
+    manager.
+    """
 
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
@@ -108,7 +110,9 @@ class NodeHandlers:
         )
 
     async def _waiting_for(self, role: base.Role) -> str:
-        """Describe what the node is waiting for. A missing leader takes precedence, because it causes all other problems."""
+        """Describe what keeps this node from working normally, for its status output, or return "". A missing Raft leader takes
+        precedence, because it causes all other problems.
+        """
         membership = self._supervisor.membership
         if membership is not None and membership.manager_client.is_removed:
             return "a cluster to join: the managers report that this node was removed"
@@ -190,7 +194,9 @@ class NodeHandlers:
 
     @handles(RELEASE)
     async def release(self, request: ReleaseRequest, caller: Caller) -> ReleaseView:
-        """Hand a stack's adopted containers back to Docker Compose (`stackd release`). Raises Refused("daemon.in_place")."""
+        """Hand the containers that stackd took over for a stack back to Docker Compose (`stackd release`). Raises
+        Refused("daemon.in_place").
+        """
         return await release(self._supervisor.executor, request)
 
     @handles(ATTACH)
@@ -231,7 +237,9 @@ class NodeHandlers:
     # Joining
 
     async def _request_join(self, request: JoinClusterRequest, key: NodeKey) -> JoinResponse:
-        """Send the join request and return the response. The user may give either the manager's join port or its base port."""
+        """Send a request to join the cluster to the manager that the user named, and return the response. The user may give the
+        manager's main port or its port for joining nodes, which is two higher.
+        """
         token = JoinToken.parse(request.token)
         join_request = JoinRequest(
             secret=token.secret, request=key.request(), hostname=socket.gethostname(), availability=request.availability
@@ -251,14 +259,18 @@ class NodeHandlers:
     # Creating a cluster
 
     async def _restrict_host_access(self, caller: Caller) -> None:
-        """Apply the default host policy of a new cluster, in which only admins have unrestricted host access."""
+        """Set a new cluster's default policy for what stacks may use on a host: only admins may use any path or privilege, and
+        others are limited to a few data directories.
+        """
         role = self._supervisor.role
         assert isinstance(role, ManagerRole)
         command = UpdateCluster(principal=caller.principal, allow=DATA_FOLDERS, disallow=EVERYTHING)
         accepted(await role.manager.writer.submit(command))
 
     def _is_initialized(self) -> bool:
-        """Return True once this node is a single-node cluster whose state has been upgraded to this release's feature level."""
+        """Return True once this node is a single-node cluster in which all features of this stackd release have been
+        enabled.
+        """
         role = self._supervisor.role
         cluster = role.manager.writer.view.cluster if isinstance(role, ManagerRole) and role.state == base.ALONE else None
         return cluster is not None and cluster.feature_level == FEATURE_LEVEL
@@ -329,8 +341,8 @@ class NodeHandlers:
     # Waiting
 
     async def _switch_role(self, settled: Callable[[], bool]) -> None:
-        """Tell the supervisor to start the node's next role (such as manager or worker), and wait for it. Then wait up to a
-        timeout for the condition `settled`. Raises the error if the role can't start.
+        """Make the daemon switch to the role (such as manager or worker) that its files on disk now specify, and wait until
+        that role has started. Then wait, up to a timeout, until `settled()` is true. Raises the error if the role can't start.
         """
         changes = self._supervisor.changes
         self._supervisor.switch_role()
@@ -344,7 +356,9 @@ class NodeHandlers:
             log.warning("timed out waiting for the node to become ready: seconds=%s", READY_TIMEOUT_SECONDS)
 
     def _has_its_role(self) -> bool:
-        """Return True once a joined node has the role in its certificate and, if it is a manager, knows the leader."""
+        """Return True once a node that has just joined is running as the worker or manager that its certificate names and, if
+        it is a manager, knows the Raft leader.
+        """
         role, credentials = self._supervisor.current_role, self._data_dir.credentials
         if credentials is None or credentials.presented.node.role is Role.WORKER:
             return role is not None

@@ -24,13 +24,17 @@ from stackd.raft.consensus import Cluster
 log = logging.getLogger(__name__)
 
 CHECK_INTERVAL_SECONDS = 5.0
-"""Interval between checks, even after a failure: the other managers have more urgent work until they have a leader."""
+"""Interval at which a manager checks that the cluster has its current advertise address. A failed update isn't retried sooner,
+because the other managers have more urgent work until they have a leader.
+"""
 
 
 async def keep_address(
     managers: ManagerPeers, consensus: Cluster, advertise: ManagerAddress, material: Callable[[], TlsMaterial]
 ) -> None:
-    """Keep this manager's published address equal to `advertise`, until cancelled."""
+    """Check periodically, until cancelled, that the address recorded for this manager in Raft is `advertise`, and have the
+    leader update it if it isn't.
+    """
     while True:
         known = managers.address_of(managers.me)
         if known is not None and known != advertise:

@@ -26,16 +26,18 @@ MANAGER = "manager"
 
 
 class Role(Protocol):
-    """The interface of a node's current role."""
+    """The interface of the mode in which the daemon currently runs: manager, worker, locked manager, or in no cluster."""
 
     @property
     def state(self) -> str:
-        """Return the role's name: IDLE, LOCKED, ALONE, WORKER or MANAGER."""
+        """Return the name of the node's role: IDLE (in no cluster), LOCKED (waiting for its unlock key), ALONE (a single-node
+        cluster), WORKER or MANAGER.
+        """
         ...
 
     @property
     def calls(self) -> RpcRouter:
-        """Return the router for Control and Cluster calls. It rejects the calls that this role can't handle."""
+        """Return the router for cluster management RPCs. If the node isn't a manager, it rejects most of them."""
         ...
 
     @property
@@ -44,7 +46,7 @@ class Role(Protocol):
         ...
 
     async def connect(self) -> Stream[FromManager, FromAgent]:
-        """Open a dispatcher stream for the node's agent. Raises StackdError."""
+        """Open the stream over which this node's agent receives tasks from the leader's dispatcher. Raises StackdError."""
         ...
 
     async def wait_ended(self) -> None:
@@ -55,8 +57,8 @@ class Role(Protocol):
 
 
 class NonManagerHandlers:
-    """The Control API of a node that isn't a manager: only `Version` and `Down`. Other calls are rejected with the error
-    `why`.
+    """The RPC handlers of a node that isn't a manager, which can only report its version and stop its daemon. Other requests
+    are rejected with the error `why`.
     """
 
     def __init__(self, why: Refused, version: VersionResponse, stop: Callable[[], Awaitable[None]]) -> None:
@@ -96,8 +98,8 @@ IS_LOCKED = Refused("daemon.locked", "this manager is locked", hint="run `stackd
 
 
 class WaitingRole:
-    """The role of a node that is in no cluster or is a locked manager, until a user command ends it. A locked manager's agent
-    keeps running.
+    """The daemon's mode while the node is in no cluster, or is a manager waiting for its unlock key. It lasts until a user runs
+    init, join or unlock. A locked manager's agent keeps running tasks.
     """
 
     def __init__(self, state: str, why: Refused, calls: RpcRouter, manager_client: ManagerClient | None = None) -> None:

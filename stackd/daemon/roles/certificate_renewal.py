@@ -29,7 +29,9 @@ from stackd.util.retry import wait_event
 log = logging.getLogger(__name__)
 
 CLOCK_CHECK_SECONDS = 300.0
-"""Maximum sleep before checking the clock again, which may have jumped, or the machine may have been suspended."""
+"""Maximum sleep while waiting for the certificate to become due for renewal. The clock is then checked again, because it may
+have jumped or the machine may have been suspended.
+"""
 
 EXPIRED_SECONDS = 15.0
 """Maximum retry interval once the certificate has expired. The node is cut off until it renews, and the managers may return at
@@ -38,8 +40,8 @@ any moment. A thousand nodes retrying at this rate cost the managers half a CPU.
 
 
 class CertificateRenewer:
-    """Renews the node's certificate in the background (`run`). `renewed` is called after each renewal. `renew_with_ca_copy`
-    self-signs a replacement for an expired certificate, if this node is able to.
+    """Renews the node's certificate in the background (`run`). `renewed` is called after each renewal. `renew_alone` signs a
+    replacement for an expired certificate locally, if this node has the CA key.
     """
 
     def __init__(
@@ -103,8 +105,8 @@ class CertificateRenewer:
         return by_age if self._requested_at is None else min(by_age, self._requested_at)
 
     def _retry_delay(self, failures: int) -> int:
-        """Return the retry delay in nanoseconds. It never extends past the certificate's expiry, when renewal becomes urgent
-        and other methods apply.
+        """Return the delay in nanoseconds before a failed certificate renewal is retried. It never extends past the
+        certificate's expiry, when renewal becomes urgent and has to use the managers' port for joining nodes.
         """
         left = self._credentials.presented.not_after - self._clock.now()
         return min(retry_after(failures), left if left > 0 else int(EXPIRED_SECONDS * SECOND))
@@ -129,8 +131,8 @@ class CertificateRenewer:
         return self._credentials.presented.expired(self._clock.now())
 
     async def _renew_expired(self) -> None:
-        """Renew an expired certificate over the join port, or self-sign if no manager responds. Raises StackdError if both
-        fail.
+        """Renew the node's expired certificate through a manager's port for joining nodes, which needs no valid certificate. If
+        no manager responds and this node has the CA key, sign it locally. Raises StackdError if both fail.
         """
         try:
             await self._renew_over_join_port()
@@ -142,7 +144,8 @@ class CertificateRenewer:
                 raise
 
     async def _renew_over_join_port(self) -> None:
-        """Request a renewal from each manager's join port in turn, reusing the current key as proof of identity.
+        """Ask each manager in turn to renew this node's expired certificate, on the port for joining nodes. The current key is
+        reused as proof of identity.
 
         A manager whose own certificate has expired, possibly this one, can't be verified and is skipped. Raises Refused if the
         cluster rejects the request.

@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 
 
 LEAD_SECONDS = 15.0
-"""Timeout for becoming the leader. A cluster's only manager is elected within a second or two."""
+"""Time that `stackd down` waits for this manager to become the Raft leader. A cluster's only manager is elected within a second
+or two.
+"""
 
 
 class NodeControl(Control):
@@ -66,8 +68,8 @@ class NodeControl(Control):
 
 @dataclass(frozen=True, slots=True)
 class ControlFactory:
-    """Builds Control handlers. `node_idle` waits until this node's agent has removed all tasks, and `stop` stops the daemon.
-    `metrics` is None if metrics are disabled.
+    """Builds the handlers of the RPC service that the CLI calls, for a manager or for any other node. `node_idle` waits until
+    this node's agent has removed all tasks, and `stop` stops the daemon. `metrics` is None if metrics are disabled.
     """
 
     options: UpOptions

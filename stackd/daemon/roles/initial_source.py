@@ -1,8 +1,7 @@
-"""Registers the git repository or directory given to `stackd up` as a source. It is sent to the leader once, right after
-startup.
+"""Registers the git repository or directory given to `stackd up`, so that the cluster deploys from it. It is sent to the leader
+once, right after startup.
 
-The source therefore takes effect when the user runs the command, and not on some later day when this manager becomes the
-leader.
+It therefore takes effect when the user runs the command, and not on some later day when this manager becomes the leader.
 """
 
 from __future__ import annotations
@@ -36,8 +35,8 @@ may be full.
 
 
 def source_from_options(options: UpOptions, node_id: NodeId) -> Source | None:
-    """Return the git or directory source given on the command line, or None. A path is made absolute, because a later start may
-    have another working directory. Raises StackdError `source.url.*`.
+    """Return the record of the git repository or directory that the command line says to deploy from, or None. A path is made
+    absolute, because a later start may have another working directory. Raises StackdError `source.url.*`.
     """
     if options.git is not None:
         return Source(
@@ -55,8 +54,8 @@ def source_from_options(options: UpOptions, node_id: NodeId) -> Source | None:
 
 
 class InitialSourceRegistration:
-    """Registers `asked`, the git or directory source given to `stackd up`. `done` is set once it is stored, or at once if there
-    is none.
+    """Stores `asked`, the git repository or directory given to `stackd up`, in the cluster state so that stacks are deployed
+    from it. `done` is set once it is stored, or at once if there is none.
     """
 
     def __init__(self, asked: Source | None) -> None:

@@ -47,8 +47,9 @@ def resolve_addresses(listen: str, advertise: str, seen_as: str = "") -> Address
 
 
 def update_addresses(former: Addresses, listen: str, advertise: str) -> Addresses:
-    """Return `former` updated with new addresses (HOST[:PORT], or "" to keep one). A node that listened only on its advertise
-    address listens on the new one. Raises the same errors as `resolve_addresses`.
+    """Return a node's saved listen and advertise addresses (`former`) updated with new ones (HOST[:PORT], or "" to keep one). A
+    node that listened only on its advertise address listens on the new one. Raises StackdError("api.address.bad") or
+    Refused("daemon.advertise.unclear").
     """
     if not listen and not advertise:
         return former
@@ -126,7 +127,9 @@ def _is_wildcard(host: str) -> bool:
 
 
 def check_free(listen: ManagerAddress) -> None:
-    """Check in advance that a manager's three ports are free. Raises Refused("api.listen.failed")."""
+    """Check in advance that the three consecutive ports that a manager listens on (gRPC, Raft and node joins) are free. Raises
+    Refused("api.listen.failed").
+    """
     family = socket.AF_INET6 if ":" in listen.host else socket.AF_INET
     for port in range(listen.port, listen.port + 3):
         with socket.socket(family, socket.SOCK_STREAM) as probe:

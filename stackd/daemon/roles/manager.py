@@ -145,7 +145,9 @@ class ManagerRole:
         return self.manager.autolock.opened()
 
     async def connect(self) -> Stream[FromManager, FromAgent]:
-        """Open the local agent's stream: in memory on the leader, otherwise over the network to the leader."""
+        """Open the stream from this node's agent to the leader's dispatcher: in memory if this node is the leader, and
+        otherwise over the network.
+        """
         network, managers = self._network, self.manager.managers
         if network is None or managers.is_leader:
             return self._connect_locally()
@@ -163,7 +165,9 @@ class ManagerRole:
         return ours
 
     async def serve_agent(self, stream: Stream[FromAgent, FromManager], context: Any) -> None:
-        """Authorize and serve an agent that has opened a stream on the node listener."""
+        """Check the certificate of a node's agent that has connected to this manager, then run its dispatcher session. An
+        unauthorized agent is sent the reason and disconnected.
+        """
         try:
             peer = peer_of(context)
             node_id = self.manager.access.authorize_agent(peer)
@@ -173,7 +177,9 @@ class ManagerRole:
         await self.manager.role.serve(stream, address=peer.address, peer=node_id)
 
     async def wait_registered(self) -> None:
-        """Wait until the local agent has registered. Return at once if the disk is full, which may last a long time."""
+        """Wait until this node's own agent is recorded in the cluster state. Return at once if the disk is full, because
+        nothing can be recorded then, possibly for a long time.
+        """
         writer = self.manager.writer
         if self.member.storage_error is not None:
             return
@@ -268,7 +274,9 @@ async def run_manager(
 
 
 def _make_hold_client(network: ManagerNetwork | None) -> Hold:
-    """Return a function that asks another manager to store a copy of a blob."""
+    """Return a function that asks another manager to keep a replica of large files stored outside Raft, such as image
+    archives.
+    """
 
     async def hold(address: str, request: HoldContentsRequest) -> ContentsHeld:
         assert network is not None
@@ -300,8 +308,8 @@ async def _run_background_tasks(
 
 
 async def ignore_shutdown_errors(life: Coroutine[Any, Any, None], ending: asyncio.Event) -> None:
-    """Await the background task `life`. Ignore a StackdError raised during role shutdown (`ending` is set), so that the next
-    role can start.
+    """Await the manager's background work, `life`. Ignore a StackdError raised while the node is ceasing to be a manager
+    (`ending` is set), so that the daemon can continue in its next role, such as worker.
     """
     try:
         await life
@@ -312,8 +320,8 @@ async def ignore_shutdown_errors(life: Coroutine[Any, Any, None], ending: asynci
 
 
 class _StoreHolder:
-    """A reference to the cluster state that peer certificates are checked against. The state is empty until the Raft log is
-    open.
+    """A replaceable reference to the cluster state, against which the certificates of Raft peers are checked. The Raft
+    transport is created before the state is loaded, so it starts out empty.
     """
 
     def __init__(self) -> None:

@@ -44,7 +44,9 @@ class ManagerClient:
         self._leader = leader
 
     def on_goodbye(self, goodbye: Goodbye) -> None:
-        """Record the reason and the leader's address from a manager that ended the session."""
+        """Handle a manager's message that ends the agent's session: remember which leader to try next, and whether this node
+        was removed from the cluster.
+        """
         self._leader = goodbye.leader
         self.is_removed = goodbye.code == ACCESS_DENIED
 
@@ -58,7 +60,9 @@ class ManagerClient:
         return (address for address in known if address and address != but)
 
     async def stream(self, but: str = "") -> Stream[FromManager, FromAgent]:
-        """Open an agent stream to the first reachable manager. Raises Unavailable."""
+        """Open the stream over which this node's agent receives its tasks, to the first reachable manager other than `but`.
+        Raises Unavailable.
+        """
         last: StackdError = _no_manager_error()
         for address in tuple(self.managers(but)):
             try:

@@ -42,8 +42,8 @@ log = logging.getLogger(__name__)
 
 
 class MountedFileStore:
-    """Stores the repository files that stacks deployed from git bind-mount, so that nodes can download them. Implements
-    `gitops.mounted.Shelf`.
+    """Packs the files from a git repository that its stacks bind-mount into an archive, and stores it by digest so that nodes
+    can download it. Implements `gitops.mounted.Shelf`.
     """
 
     def __init__(self, store: ContentStore) -> None:
@@ -57,8 +57,8 @@ class MountedFileStore:
 
 
 class HostLabelledOrigin:
-    """Wraps a git source's reader to add the host name to its errors, because SSH keys, known hosts and networks differ by
-    manager.
+    """Wraps the reader of a git repository or directory to add this manager's host name to its errors, because SSH keys, known
+    hosts and networks differ by manager.
     """
 
     def __init__(self, host_name: Callable[[], str], origin: SnapshotProvider) -> None:
@@ -81,23 +81,28 @@ class HostLabelledOrigin:
 
 
 REGISTER_TIMEOUT_SECONDS = 10.0
-"""Maximum time that a source's first sync waits for the leader's own agent to register. Without a node, all tasks would briefly
-be pending.
+"""Maximum time that the first deploy from a git repository or directory waits for the leader's own agent to register. Without a
+node, all tasks would briefly be pending.
 """
 
 START_TIMEOUT_SECONDS = REGISTER_TIMEOUT_SECONDS + 5.0
-"""Maximum time that a sync request waits for source polling to start."""
+"""Maximum time that a user's sync request waits for a new leader to start polling the git repositories and directories that it
+deploys from.
+"""
 
 
 RESUME_SECONDS = 1.0
-"""Minimum delay between attempts to resume a suspended git source, so that a full disk does not cause a busy loop."""
+"""Minimum delay between attempts to record that a git repository's timed pause in deployments has ended, so that a full disk
+does not cause a busy loop.
+"""
 
 MIRRORS = "git"
-"""Subdirectory of the data directory that holds one mirror for each git source."""
+"""Subdirectory of the data directory that holds a mirror of each git repository that the cluster deploys from."""
 
 
 class SourceController:
-    """Controller that runs a poller for each source on the leader. Implements `SourceControl` for the sync handlers.
+    """Runs on the leader, and keeps a poller running for each git repository or directory that the cluster deploys from. It
+    also serves users' requests to sync now.
 
     Call `attach` before the controller runs.
     """
@@ -194,7 +199,9 @@ class SourceController:
                 log.info("failed to resume source: source=%s code=%s", name, error.code)
 
     async def _wait_for_change(self, writer: Writer, seen: int, running: asyncio.Task[None]) -> None:
-        """Wait until a Raft entry after index `seen` is applied, a source's suspension expires, or source polling stops."""
+        """Wait until the pollers of git repositories may need updating: a Raft entry after index `seen` is applied, a
+        repository's timed pause ends, or the polling task `running` stops.
+        """
         due = min(_resume_times(writer.view).values(), default=None)
         seconds = None if due is None else max(RESUME_SECONDS, (due - self._clock.now()) / SECOND)
         changed = asyncio.ensure_future(writer.applied.wait_past(seen))
@@ -204,7 +211,9 @@ class SourceController:
             changed.cancel()
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
-        """Poll a git or directory source now. Raises Refused("source.suspended"), or the errors of `SourceRunners.sync_now`."""
+        """Check the git repository or directory `source` for changes now, and deploy them. Raises Refused("source.suspended")
+        if a user has paused it, or the errors of `SourceRunners.sync_now`.
+        """
         assert self._writer is not None
         known = self._writer.view.sources.get(source)
         if known is not None and known.suspension is not None:
@@ -231,10 +240,10 @@ class SourceController:
 
 
 def active_sources(view: View) -> list[Source]:
-    """Return the git and directory sources that aren't suspended, normalized so that any difference means that the poller must
-    be restarted.
+    """Return the git repositories and directories to poll for stack files, leaving out the suspended ones.
 
-    A git source without its own list of allowed host paths gets the cluster's.
+    The records are normalized, so that any difference from an earlier result means that the poller must be restarted. A
+    repository without its own list of allowed host paths gets the cluster's.
     """
     allowed = view.cluster.allowed if view.cluster is not None else EVERYTHING
     bound = [
@@ -247,7 +256,9 @@ def active_sources(view: View) -> list[Source]:
 
 
 def _remove_stale_mirrors(home: Path, sources: Container[str]) -> None:
-    """Delete the git mirrors of sources that no longer exist."""
+    """Delete the local git mirrors in `home` of repositories that the cluster no longer deploys from, which are those not in
+    `sources`.
+    """
     for mirror in home.iterdir() if home.is_dir() else ():
         if mirror.name not in sources:
             shutil.rmtree(mirror, ignore_errors=True)
@@ -275,7 +286,7 @@ def create_runner(
     contents: ContentReplicator | None = None,
     tags: TagResolver | None = None,
 ) -> SourceRunner:
-    """Create the poller of a git or directory source on this node.
+    """Create the poller that watches a git repository or directory from this node, and deploys the stacks in it.
 
     `contents` stores the files that stacks mount; with None, stacks cannot mount files. `tags` resolves image tags.
     """
@@ -308,8 +319,8 @@ def _count_managers(view: View) -> int:
 def _origin_on(
     node: NodeId, source: Source, options: UpOptions, writer: Writer, key: RootKey, contents: ContentReplicator | None
 ) -> SnapshotProvider:
-    """Return the reader for a git or directory source. A directory is read only on the node that added it: other nodes may have
-    stale copies.
+    """Return the object that reads stack files from a git repository or directory. A directory can be read only on the node
+    that added it, because other nodes may have stale copies; elsewhere, every read fails.
     """
     if source.kind is SourceKind.DIRECTORY and source.node != node and (source.node or _count_managers(writer.view) > 1):
         return UnreadableOrigin(
@@ -319,7 +330,9 @@ def _origin_on(
 
 
 def _remote_directory_error(path: str, owner: str) -> StackdError:
-    """Return the error for a directory source that belongs to another node."""
+    """Return the error for a directory of stack files that the leader can't deploy from, because it is on another node,
+    `owner`.
+    """
     why = f"cannot read directory {path}: it is on {owner or 'an unknown manager'}, which is not the leader"
     hint = "run `stackd up` with this directory on the leader, or use a git repository, which every manager can read"
     return StackdError("source.elsewhere", why, hint=hint)

@@ -54,7 +54,9 @@ _LOCKED = ("security.key.locked", "security.key.wrong_unlock_key")
 
 
 class ClusterMembership:
-    """The state of a member of a multi-node cluster: its certificate, the certificate's renewer and the manager client."""
+    """The objects that a node needs in a multi-node cluster: its TLS certificate, the background task that renews it, and its
+    client for calling managers.
+    """
 
     def __init__(self, credentials: Credentials, manager_client: ManagerClient, renewal: CertificateRenewer) -> None:
         self.credentials = credentials
@@ -86,15 +88,17 @@ class Supervisor:
         self._tasks = FileTaskStateStore(data_dir.path / "agent")
         self._agent: Agent | None = None
         self.contents = ContentFetcher(ContentStore(data_dir.contents), self._fetch)
-        """Downloads blobs from the managers to this node."""
+        """Downloads large files that are stored outside Raft, such as image archives, from the managers to this node."""
         self.executor: Executor | None = None
-        """The executor of this node's tasks, or None while the node is in no cluster."""
+        """The component that runs this node's tasks, with or without Docker, or None while the node is in no cluster."""
         self._background_tasks: list[asyncio.Task[None]] = []
-        """The agent and certificate renewal tasks, which keep running across role changes."""
+        """The asyncio tasks that run the node's agent and renew its certificate. They keep running when the node is promoted or
+        demoted.
+        """
         self.welcomed = asyncio.Event()
         """Set once a manager has sent this node its configuration."""
         self._failure: StackdError | None = None
-        """The error that stopped the node's role supervisor, if any."""
+        """The error that ended the loop which runs the node as a manager or worker, or None while that loop is running."""
 
     # Interface for commands and the local API
 
@@ -107,19 +111,21 @@ class Supervisor:
 
     @property
     def changes(self) -> int:
-        """Return the number of role changes so far."""
+        """Return the number of times that this daemon has entered a role, such as worker or manager. Callers use it to wait for
+        the next change.
+        """
         return self._changes.index
 
     async def wait_past(self, changes: int) -> None:
-        """Wait until the node has changed its role more than `changes` times. Raises StackdError if the role supervisor stops
-        first.
+        """Wait until the daemon has entered a role, such as worker or manager, more than `changes` times. Raises StackdError if
+        the daemon stops or fails first.
         """
         await self._changes.wait_past(changes)
         self.check()
 
     def check(self) -> None:
-        """Raise a StackdError with the reason if the node's role supervisor has stopped, so that callers waiting for a role
-        fail.
+        """Raise a StackdError with the reason if the daemon has stopped or failed, so that callers don't keep waiting for it to
+        become a manager or worker.
         """
         if self._failure is not None:
             raise self._failure.with_traceback(None)
@@ -149,7 +155,9 @@ class Supervisor:
         return self._agent.message if self._agent is not None else ""
 
     def with_executor(self, identity: Identity) -> Identity:
-        """Return `identity` with this node's executor filled in. Raises Refused("daemon.executor.changed")."""
+        """Return the node's settings, `identity`, with the way that it runs tasks (docker or process) and its Docker address
+        filled in. Raises Refused("daemon.executor.changed").
+        """
         known = self.data_dir.saved_identity
         executor = choose_executor(self.options, known, tasks_known=bool(self._tasks.load()))
         host = docker_host(self.options, known) if executor == DOCKER else ""
@@ -162,7 +170,7 @@ class Supervisor:
 
     @property
     def network_repairs(self) -> int:
-        """Return the number of repairs to this node's network configuration."""
+        """Return the number of times that the agent has had to repair this node's network configuration."""
         return self._agent.repair_count if self._agent is not None else 0
 
     def ingress_apply_seconds(self, share: float) -> float:
@@ -172,8 +180,9 @@ class Supervisor:
     # The role loop
 
     async def run(self) -> None:
-        """Run the node until it is stopped. Raises an ExceptionGroup if a role fails to start or continue, or an error from
-        `_apply_address_options` before that.
+        """Run the node as a manager, as a worker or outside any cluster, following its role changes, until it is stopped.
+        Raises an ExceptionGroup if a role fails to start or continue, and StackdError if the command line has unusable
+        addresses.
         """
         self._apply_address_options()
         try:
@@ -187,7 +196,9 @@ class Supervisor:
         self._end(_stopping())
 
     def _end(self, why: StackdError) -> None:
-        """Record why the node's role supervisor stopped, and wake all callers that are waiting for a role change."""
+        """Record why the daemon has stopped running the node, and wake all callers that are waiting for it to become a manager
+        or worker.
+        """
         self._failure = why
         self.current_role = None
         self._changes.advance(self._changes.index + 1)
@@ -219,8 +230,8 @@ class Supervisor:
             await self.contents.close()
 
     def _apply_address_options(self) -> None:
-        """Save the addresses from the command line if the node is in a cluster. A manager then publishes its own
-        (`advertise.py`).
+        """Save the listen, advertise and manager addresses from the command line, if the node is in a cluster. A manager later
+        reports a changed advertise address to the leader (`advertise.py`).
 
         Raises Refused("daemon.address.gone") if a manager's listen address is no longer on this host, or errors from resolving
         the addresses.
@@ -358,8 +369,8 @@ class Supervisor:
             self._background_tasks.append(group.create_task(self._agent.run(), name="agent"))
 
     def _is_manager(self) -> bool:
-        """Return True if the node is a manager, even during a role change, so that blobs kept for other nodes aren't deleted as
-        unused.
+        """Return True if the files on disk make this node a manager, which holds even while it restarts in that role. A manager
+        keeps files such as image archives for other nodes, and must not delete them as unused.
         """
         return self.data_dir.mode in (NodeMode.ALONE, NodeMode.MANAGER)
 
@@ -383,7 +394,9 @@ class Supervisor:
         return await self.role.connect()
 
     async def _fetch(self, digest: str, offset: int) -> AsyncGenerator[ContentChunk]:
-        """Fetch a blob from other managers. A single-node cluster has nowhere to fetch from."""
+        """Yield the chunks of a stored file, such as an image archive, downloaded by digest from the other managers. Raises
+        NotFound in a single-node cluster, which has nowhere to download from.
+        """
         if self.membership is None:
             raise NotFound("content.missing", f"content {digest[:12]} is no longer available on any node")
         own = self.data_dir.identity.advertise if self.data_dir.mode is NodeMode.MANAGER else ""
@@ -405,7 +418,9 @@ class Supervisor:
             self.membership.manager_client.on_goodbye(goodbye)
 
     def _renew_alone(self) -> None:
-        """Self-sign a replacement for an expired certificate if this node is a manager, which has the CA key."""
+        """Sign a replacement for this node's expired certificate locally, without contacting another node. Do nothing unless
+        the node is a manager, which has the CA key.
+        """
         if isinstance(self.current_role, ManagerRole):
             self.current_role.renew_expired()
 

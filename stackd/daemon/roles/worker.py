@@ -37,7 +37,9 @@ class WorkerRole:
         self._manager_client = manager_client
         self.calls = calls
         self.unlock_key = ""
-        """The unlock key received on promotion, or "" if autolock is off."""
+        """The key that unlocks the managers' keys at startup, received when this worker is promoted, or "" if autolock is
+        off.
+        """
         self._last_error = ""
         self._renewed = asyncio.Event()
 
@@ -73,8 +75,8 @@ class WorkerRole:
         return credentials is not None and credentials.presented.node.role is Role.MANAGER
 
     async def _prepare(self) -> None:
-        """Register this node as a Raft member before it starts as one, and store the cluster key. Also raises any error that
-        would stop a manager from starting here.
+        """Prepare a promoted worker to restart as a manager: have the leader add it to Raft, and store the cluster's encryption
+        key. Raises StackdError if a manager couldn't start here, for example because its ports are in use.
         """
         check_free(ManagerAddress.parse(self._data_dir.identity.listen))
         request = BecomeManagerRequest(address=self._data_dir.identity.advertise)

@@ -30,7 +30,9 @@ _decode = decoder(CertificateAuthority).decode
 
 
 class CaCopy:
-    """A manager's on-disk copy of the cluster's CA record."""
+    """A copy of the cluster's CA that a manager keeps outside the Raft log, so that it can sign itself a new certificate if all
+    have expired.
+    """
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / DIRECTORY / _NAME
@@ -63,8 +65,8 @@ class CaCopy:
 
 
 def renew_with_ca_copy(credentials: Credentials, authority: CertificateAuthority, sealer: Sealer, clock: Clock) -> None:
-    """Sign a new certificate for this manager with the CA copy, keeping its role. `sealer` is the cluster key's sealer for
-    `Purpose.AUTHORITY`. Raises signing errors, and StackdError("daemon.credentials.not_written").
+    """Sign a new certificate for this manager with its local copy of the cluster CA, keeping its role. `sealer` decrypts the
+    CA's private key. Raises signing errors, and StackdError("daemon.credentials.not_written").
     """
     key, node = NodeKey.create(), credentials.presented.node
     certificate = Issuer(lambda: authority, sealer, clock).issue_node(key.request(), node.node_id, node.role)
@@ -74,8 +76,8 @@ def renew_with_ca_copy(credentials: Credentials, authority: CertificateAuthority
 
 
 def renew_if_expired(credentials: Credentials, copy: CaCopy, sealer: Sealer, clock: Clock) -> None:
-    """Renew an expired certificate before the manager connects to its peers. A failure is only logged, because another manager
-    may still renew it.
+    """Sign a new certificate with the local copy of the cluster CA if this manager's has expired, before it connects to its
+    peers. A failure is only logged, because another manager may still renew it.
     """
     authority = copy.load()
     if authority is None or not credentials.presented.expired(clock.now()):

@@ -24,7 +24,9 @@ _KEY_BEGINS = b"-----BEGIN PRIVATE KEY-----"
 
 
 class Credentials:
-    """The node's current certificate. Listeners and channels call `material` for each new connection."""
+    """The node's current TLS certificate, private key and trusted CA roots. Servers and clients read them for each new
+    connection, so a renewal needs no restart.
+    """
 
     def __init__(self, directory: Path, material: TlsMaterial) -> None:
         self._directory = directory

@@ -33,7 +33,9 @@ _JOINING_KEY = "joining.pem"
 
 
 class NodeMode(enum.StrEnum):
-    """The node's role according to its data directory."""
+    """The node's role according to the files in its data directory. IDLE is in no cluster, and ALONE is a single-node cluster
+    that others can't join yet.
+    """
 
     IDLE = "idle"
     ALONE = "alone"
@@ -87,14 +89,16 @@ class DataDir:
             self._identity = identity
 
     def save_managers(self, managers: tuple[str, ...]) -> None:
-        """Save the manager addresses. An empty list is ignored."""
+        """Save the managers' addresses, so that this node can find them at its next start. An empty list is ignored."""
         if managers:
             self.save(msgspec.structs.replace(self.identity, managers=managers))
 
     # Manager state
 
     def open_keys(self, unlock_key: str = "") -> NodeKeys:
-        """Open the key file, or create it for a new cluster. Raises the errors of `NodeKeys.open` and `NodeKeys.create`."""
+        """Open the file with a manager's encryption keys, or create it for a new cluster. `unlock_key` is needed if autolock is
+        on. Raises the errors of `NodeKeys.open` and `NodeKeys.create`.
+        """
         if self.key.exists() or is_created(self.log):
             return NodeKeys.open(self.key, unlock_key)
         return NodeKeys.create(self.key)
@@ -158,12 +162,16 @@ class DataDir:
 
     @property
     def contents(self) -> Path:
-        """Return the path of the blob store (`stackd.content`)."""
+        """Return the directory of large files that are stored by digest outside Raft, such as image archives
+        (`stackd.content`).
+        """
         return self.path / "content"
 
     @property
     def files(self) -> Path:
-        """Return the directory of the stack files that tasks mount (`agent.tasks.mounted_files`)."""
+        """Return the directory with this node's copies of the git repository files that tasks bind-mount
+        (`agent.tasks.mounted_files`).
+        """
         return self.path / "files"
 
     @property
