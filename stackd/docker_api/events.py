@@ -29,8 +29,8 @@ EventObject = Service | Node | Network | Config | Secret
 
 @dataclass(frozen=True, slots=True)
 class ObjectState:
-    """A cluster object's state as of its last Docker event. `facts` are the attributes whose changes an update event
-    reports.
+    """A service, node, network, config or secret as it was at its last `docker events` event. `facts` are the attributes, such
+    as the replica count, whose old and new values an update event reports.
     """
 
     kind: str
@@ -40,8 +40,8 @@ class ObjectState:
 
 
 class DockerEventLog:
-    """A buffer of the cluster's recent Docker events. `present` returns the current cluster state. Call `notice` for each
-    applied Raft entry.
+    """A buffer of the cluster's recent events in the format of `docker events`. `present` returns the current cluster state.
+    Call `notice` with the changes of each applied Raft entry.
     """
 
     def __init__(self, present: Callable[[], View]) -> None:

@@ -20,7 +20,9 @@ from stackd.spec.stack import ExternalKind
 
 
 def read(view: View, request: DockerApiRequest, listed: ServiceListCache) -> Body | list[Body] | msgspec.Raw:
-    """Return the JSON response to a GET request. `listed` caches the service list. Raises HttpError."""
+    """Return the JSON response to a Docker API GET request about the cluster, built from the cluster state `view`. `listed`
+    caches the service list. Raises HttpError.
+    """
     match request.path:
         case ("info",):
             return swarm_info(view, request)

@@ -15,8 +15,8 @@ from stackd.spec.docker.body import Body, omit_empty
 
 
 def network_members(view: View, network: Network, request: DockerApiRequest) -> Body:
-    """Return the network's containers on the requested node, and the nodes that have tasks on it. With `verbose`, include its
-    services.
+    """Return the members of a network for `docker network inspect`: its containers on the node that received the request, and
+    the nodes that have tasks on it. A `verbose` request also gets its services.
     """
     tasks = list(_tasks_on(view, network))
     here = {
@@ -35,7 +35,7 @@ def network_members(view: View, network: Network, request: DockerApiRequest) -> 
 
 
 def _tasks_on(view: View, network: Network) -> Iterator[tuple[Task, Attachment]]:
-    """Yield the running tasks on a network, each with its attachment."""
+    """Yield the running tasks on a network, each with its addresses on that network."""
     for task in sorted(view.tasks.values(), key=lambda task: task.id):
         if view.status_of(task.id).state is TaskState.RUNNING:
             yield from ((task, at) for at in task.attachments if at.network == network.id)

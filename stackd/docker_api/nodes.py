@@ -21,7 +21,7 @@ LOOPBACK_ADDRESS = "127.0.0.1"
 """The address reported for a node that has none, as in a single-node cluster."""
 
 MANAGER_PORT = 2377
-"""Docker's default manager port, reported for a manager without listeners."""
+"""Docker's default manager port, which is reported for the manager of a single-node cluster although it listens on no port."""
 
 _ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}
 

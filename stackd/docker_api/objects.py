@@ -93,7 +93,9 @@ def network_body(view: View, network: Network, request: DockerApiRequest) -> Bod
 
 
 def network_object(view: View, network: Network, request: DockerApiRequest) -> Body:
-    """Return a network's JSON as embedded in a task's attachment."""
+    """Return a network's JSON in the form that Docker uses in a task's `NetworksAttachments`, which differs from `docker
+    network inspect`.
+    """
     spec, driver = network.spec, {"Name": network.spec.driver}
     addresses = {"Driver": {"Name": spec.ipam_driver or "default"}, "Configs": _ipam(view, network)}
     return {

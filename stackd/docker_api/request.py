@@ -61,7 +61,9 @@ class DockerApiRequest:
 
 
 class Filters:
-    """The filters of a request. An object must match every filter, and matches a filter if it matches any of its values."""
+    """The `filters` parameter of a Docker API list request. An object must match every filter, and matches a filter if it
+    matches any of its values.
+    """
 
     def __init__(self, request: DockerApiRequest, *known: str) -> None:
         """Parse the request's filters. `known` lists the valid filter names. Raises HttpError(400)."""

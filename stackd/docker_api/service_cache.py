@@ -15,7 +15,9 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 
 _SPARE = 100
-"""The service JSON cache is cleared when it has more entries than twice the number of services plus this margin."""
+"""Margin for evicting removed services from the cache of service JSON: it is cleared when it has more entries than twice the
+number of services plus this.
+"""
 
 _QUERIES_LIMIT = 8
 """Maximum number of distinct service list queries whose responses are cached."""

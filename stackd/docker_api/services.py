@@ -99,8 +99,8 @@ def _endpoint(view: View, service: Service, spec: TaskSpec) -> Body:
 
 
 def _update_status(rollout: Rollout | None, service: Service) -> Body | None:
-    """Return Docker's `UpdateStatus`, or None. A rollout that ended before the last change is omitted, or a waiting client
-    would think that the change is complete.
+    """Return the `UpdateStatus` field of a service's Docker JSON, or None. A rolling update that ended before the service's
+    last change is omitted, or a waiting client would think that the change is complete.
     """
     if rollout is None:
         return None
@@ -134,7 +134,9 @@ def service_status(view: View, service: Service) -> Body:
 
 
 def _iteration(number: int) -> Body:
-    """Return Docker's `JobIteration`. Swarm counts from 0, and Go omits a zero value."""
+    """Return Docker's `JobIteration` JSON for a job's run `number`. stackd counts runs from 1 but Swarm from 0, and Go omits a
+    zero value.
+    """
     return omit_empty(Index=number - 1)
 
 

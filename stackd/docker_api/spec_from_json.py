@@ -66,7 +66,9 @@ _NAME = re.compile(r"[a-zA-Z0-9](?:[-_A-Za-z0-9]*[A-Za-z0-9])?")
 NAME_LENGTH = 63
 PORT_MAX = 65535
 JSON_DEPTH_MAX = 64
-"""Maximum nesting of a request body. A service spec has fewer than ten levels, and the conversions are recursive."""
+"""Maximum nesting of the JSON in a Docker API request body, which keeps the recursive conversions from overflowing the stack. A
+service spec has fewer than ten levels.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +96,7 @@ def decode_json_object(body: bytes) -> dict[str, Any]:
 
 
 def _check_limits(value: object, levels: int) -> None:
-    """Raise HttpError(400) if decoded JSON has more than `levels` of nesting, or an integer that no record can store."""
+    """Raise HttpError(400) if decoded JSON has more than `levels` of nesting, or an integer that doesn't fit in 64 bits."""
     if isinstance(value, dict | list):
         if not levels:
             raise bad_request(f"the request body is nested more than {JSON_DEPTH_MAX} levels deep")
@@ -360,8 +362,8 @@ def _mount(data: swarm_types.Mount) -> Mount:
 def _files(
     view: View, kind: ExternalKind, data: Iterable[tuple[str, str, swarm_types.TargetFile | None]]
 ) -> tuple[FileRef, ...]:
-    """Resolve config or secret references to their current content. A reference without a target file is a credential spec, and
-    is skipped.
+    """Resolve a service's config or secret references, given as (ID, name, target file), to mounts of their current content. A
+    reference without a target file is a Windows credential spec, and is skipped.
     """
     folder, found = SECRETS_FOLDER if kind is ExternalKind.SECRET else "/", []
     present: Sequence[Any] = [*(view.secrets if kind is ExternalKind.SECRET else view.configs).values()]

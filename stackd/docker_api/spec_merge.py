@@ -1,8 +1,8 @@
 """Three-way merge of a Docker client's changes into a stored service spec.
 
 `docker service update` sends back the whole spec from `inspect`, with some fields changed. Docker's JSON can't express many
-stack file settings, such as devices, fencing and dependencies, so storing the spec as sent would drop them. Only the fields
-that differ from the inspected spec are written.
+stack file settings, such as devices, dependencies and the guarantee that a replica never runs twice, so storing the spec as
+sent would drop them. Only the fields that differ from the inspected spec are written.
 """
 
 from __future__ import annotations
@@ -15,8 +15,9 @@ T = TypeVar("T")
 
 
 def merge_spec(stored: T, shown: T, sent: T) -> T:
-    """Apply a Docker client's edits (the difference from the `shown` spec to the `sent` one) to the `stored` service spec. List
-    entries that are also in `shown` keep their stored value.
+    """Apply a Docker client's edits to the `stored` service spec, keeping the settings that Docker's JSON can't express. The
+    edits are the differences between the spec that the client was `shown` and the one it `sent` back. List entries that it
+    didn't change keep their stored value.
     """
     if shown == sent:
         return stored

@@ -1,7 +1,7 @@
 """Conversion of service specs to Docker's JSON; the inverse of `spec_from_json`.
 
-Settings that the JSON can't express (devices, dependencies, fencing) are omitted. `spec_merge` preserves them through an
-update.
+Settings that the JSON can't express, such as devices, dependencies and the guarantee that a replica never runs twice, are
+omitted. `spec_merge` preserves them through an update.
 """
 
 from __future__ import annotations

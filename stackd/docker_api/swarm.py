@@ -121,8 +121,9 @@ def swarm_info(view: View, request: DockerApiRequest) -> Body:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwarmChange:
-    """Requested changes to the swarm's settings; None or "" means unchanged. `new_root` rotates the root CA, to `root` and
-    `key` (PEM) if given. `kept` is the JSON of all settings stored only for Docker clients.
+    """The changes that `docker swarm init` or `docker swarm update` requests; None or "" means unchanged. `new_root` rotates
+    the root CA, to `root` and `key` (PEM) if given. `kept` is the JSON of the settings that stackd only stores, to show them to
+    Docker clients again.
     """
 
     history: int | None = None
@@ -192,7 +193,9 @@ def _labels(value: Any) -> dict[str, str]:
 
 
 def ignored_settings_warnings(shown: Body) -> list[str]:
-    """Return the `docker info` warning about changed settings that have no effect, if there are any."""
+    """Return a warning for `docker info` if a user has changed Raft or dispatcher settings in the swarm spec `shown`, which
+    stackd stores but ignores. Otherwise return an empty list.
+    """
     changed = [
         name
         for name, _ in _differences(

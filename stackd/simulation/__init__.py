@@ -1,4 +1,5 @@
 """Deterministic simulation of a whole cluster in one process, in virtual time.
 
-The real state writer, decision engine, dispatcher and agents run on fake hosts and simulated connections.
+The real code of the managers (orchestration, state storage, dispatcher) and of the agents runs on fake hosts and simulated
+connections.
 """

@@ -16,7 +16,7 @@ from stackd.simulation.history import RunResult
 from stackd.simulation.soak import load_required_coverage, run_all, total_coverage
 
 REPORT_SEEDS = 100
-"""Number of seeds between two progress lines."""
+"""Number of random simulation runs (one per seed) between two progress lines."""
 
 
 def main() -> int:

@@ -1,4 +1,4 @@
-"""Branch coverage of engine modules, recorded by branch name instead of line number.
+"""Branch coverage of the orchestration code during simulation runs, recorded by branch name instead of line number.
 
 A module's functions are instrumented in place, so code that has already imported them also runs the counting versions. Each
 `if` or `match` branch is named after its function and condition, so names survive unrelated edits. Only the simulator's

@@ -25,15 +25,21 @@ from stackd.engine.step import step
 from stackd.simulation.invariants import TemporalInvariants
 
 FULL_CHECK_ENTRIES = 4
-"""Number of log entries between two checks of the whole state."""
+"""Number of Raft log entries between two invariant checks of the whole simulated cluster state. In between, only the changed
+records are checked.
+"""
 
 _COUNTED_AS_A_WHOLE = ("nodes", "networks", "network_statuses", "endpoints", "guests")
 
 FULL_RECONCILE_ENTRIES = 16
-"""Number of log entries between two checks that reconciling the whole cluster state finds no work that the engine missed."""
+"""Number of Raft log entries between two checks that reconciling every service from scratch finds no work that the incremental
+orchestrator missed.
+"""
 
 Observer = Callable[[View, View, Changes], None]
-"""Callback for each log entry. Receives the previous state, the new state and the changes."""
+"""Callback for each Raft log entry in a simulation run. It receives the cluster state before and after the entry, and the
+entry's changes.
+"""
 
 
 class _Rows(dict[str, Any]):
@@ -44,7 +50,9 @@ class _Rows(dict[str, Any]):
 
 
 _UNUSED = Ledger()
-"""Placeholder for the resource usage ledger of the previous cluster state, which no invariant check reads."""
+"""Empty stand-in for the per-node totals of reserved resources in the simulator's copy of the previous cluster state. No
+invariant check reads them there.
+"""
 
 
 class _PreviousView(View):
@@ -87,7 +95,9 @@ class _PreviousView(View):
 
 
 class _FilteredTable:
-    """A table that iterates over selected rows only, but can look up any row."""
+    """A table of the cluster state that iterates only over selected rows, but can look up any row. It limits invariant checks
+    to the rows that changed.
+    """
 
     def __init__(self, rows: Any, keys: Iterable[str]) -> None:
         self._rows = rows
@@ -107,7 +117,9 @@ class _FilteredTable:
 
 
 class _FilteredView(View):
-    """A cluster state view that iterates only over the given tasks and services, and skips tables checked against totals."""
+    """The cluster state, restricted so that invariant checks iterate only over the given tasks and services. Tables that can
+    only be checked as a whole, such as nodes and networks, iterate as empty. Lookups by key still find every row.
+    """
 
     def __init__(self, view: View, tasks: Iterable[str], services: Iterable[str]) -> None:
         self.__dict__.update({name: getattr(view, name) for name in TABLE_OF.values()})
@@ -129,9 +141,9 @@ class _FilteredView(View):
 
 
 class Checker:
-    """Checks each log entry of a simulation run once, on the first manager that applies it.
+    """Checks the cluster's invariants after each Raft log entry of a simulation run, on the first manager that applies it.
 
-    `findings` lists the violations. `observers` are called for each entry.
+    `findings` lists the violations. `observers` are further checks that are called for each entry.
     """
 
     def __init__(self, start: View) -> None:
@@ -165,9 +177,9 @@ class Checker:
         return found + self._check_missed_work(present, changes.index)
 
     def _check_missed_work(self, present: Tables, index: int) -> list[str]:
-        """Return the work that the engine has missed for two log entries in a row.
+        """Return descriptions of changes that the orchestrator should have made but hasn't, for two Raft log entries in a row.
 
-        One entry is not enough, because a decision may defer work to the next decision.
+        One entry is not enough, because the orchestrator may defer work to its next pass.
         """
         if index % FULL_RECONCILE_ENTRIES and not self._saw_missed_work:
             return []
@@ -177,10 +189,10 @@ class Checker:
 
 
 def find_missed_work(view: Tables) -> list[str]:
-    """Return the changes that a full reconcile pass would still make now.
+    """Reconcile every service from scratch, and describe the changes that this would still make to the cluster state.
 
-    Each decision must be complete, so there should be none. Reworded waiting messages and garbage collection of content are
-    allowed.
+    There should be none, because each incremental pass of the orchestrator must leave nothing undone. Reworded status messages
+    and garbage collection of unused specs and blobs are allowed.
     """
     if any(service.frozen for service in view.services.values()):
         return []
@@ -213,9 +225,10 @@ def _without_message(row: Rollout) -> Rollout:
 
 
 def _has_skipped_slot(before: Rollout, row: Rollout) -> bool:
-    """Return True if the rollout's cursor had skipped a slot that still needs an update.
+    """Return True if a rolling update's scan had moved past a replica slot that still needs updating. `before` is the update's
+    stored record, and `row` is the record after reconciling from scratch.
 
-    Scanning more slots than necessary is not an error: a task that is scheduled after the rollout was reconciled may no longer
+    Scanning more slots than necessary is not an error: a task that is scheduled after the update was reconciled may no longer
     need to be replaced.
     """
     return not before.sweep and (row.sweep or row.cursor < before.cursor)

@@ -41,7 +41,9 @@ from stackd.spec.stack import StackSpec
 T = TypeVar("T")
 
 PACE = EnsembleTiming(commit_seconds=0.001, lag_seconds=(0.0, 0.3), snapshot_entries=60)
-"""Consensus timing. Snapshots are frequent, so that a restart usually loads a snapshot and then replays a log."""
+"""Timing of the simulated Raft cluster. Snapshots are frequent, so that a restart usually loads a snapshot and then replays a
+log.
+"""
 
 COMMAND_TIMEOUT_SECONDS = 30.0
 """Timeout after which a command is assumed to have gone to a crashed manager."""
@@ -60,8 +62,8 @@ class Violation(AssertionError):
 class SimulatedCluster:
     """Simulated managers and nodes, with invariant checkers attached.
 
-    Use as `async with SimulatedCluster(seed).running() as cluster`, in virtual time. `decided` counts the engine's decisions by
-    reason.
+    Use as `async with SimulatedCluster(seed).running() as cluster`, in virtual time. `decided` counts the orchestrator's
+    actions by their reason.
     """
 
     def __init__(self, seed: int, *, nodes: int = 3, managers: int = 1, pace: EnsembleTiming = PACE) -> None:
@@ -97,10 +99,10 @@ class SimulatedCluster:
 
     @asynccontextmanager
     async def running(self, *, late: int = 0, upgraded_within: float = 0.0) -> AsyncIterator[SimulatedCluster]:
-        """Run the cluster for the duration of the block, then kill all its processes.
+        """Run the simulated cluster for the duration of the block, then kill all its processes.
 
-        The last `late` nodes are not started. The feature level is raised at a random time within `upgraded_within` seconds, as
-        after a rolling upgrade. Raises Violation if any check failed.
+        The last `late` nodes are not started. The features of the newest release are enabled at a random time within
+        `upgraded_within` seconds, as after a rolling upgrade. Raises Violation if any invariant check failed.
         """
         async with asyncio.TaskGroup() as group:
             self._group = group
@@ -189,7 +191,7 @@ class SimulatedCluster:
         return await self._call_with_retry(lambda writer: writer.submit(command))
 
     async def submit_all(self, commands: Sequence[Input]) -> tuple[Reply, ...]:
-        """Submit several commands to the simulated leader as one batch, which the decision engine processes together."""
+        """Submit several commands to the simulated leader as one batch, which the orchestrator processes in a single pass."""
         return await self._call_with_retry(lambda writer: writer.submit_all(commands))
 
     async def deploy(self, *stacks: StackSpec, label: str = "", prune: tuple[str, ...] = (), reverts: bool = False) -> Reply:
@@ -244,9 +246,10 @@ class SimulatedCluster:
         self.require_no_violations()
 
     def require_nothing_left(self) -> None:
-        """Raise Violation if anything of the removed stacks remains in the store or on a host.
+        """Check that nothing remains in the cluster state or on a host after all stacks were removed, and raise Violation
+        otherwise.
 
-        Specs and blobs that retained revisions refer to may remain.
+        Specs and blobs that the deployment history still refers to may remain.
         """
         view = self.view
         tables = ("stacks", "services", "tasks", "statuses", "rollouts", "endpoints", "network_statuses")
@@ -270,7 +273,9 @@ class SimulatedCluster:
         ]
 
     async def wait_for_nodes(self) -> None:
-        """Wait until every joined node is in the store. Raises Violation on timeout."""
+        """Wait until every simulated node whose agent has been started is recorded in the cluster state. Raises Violation on
+        timeout.
+        """
         try:
             async with asyncio.timeout(2 * COMMAND_TIMEOUT_SECONDS):
                 while not self._all_known():
@@ -295,7 +300,9 @@ class SimulatedCluster:
             raise Violation(f"seed {self.seed}: cluster did not converge: " + "; ".join(self.convergence_gaps()[:10])) from None
 
     def convergence_gaps(self) -> list[str]:
-        """Return the differences from the desired state, in the store and on the hosts. An empty list means converged."""
+        """Describe how the managers' records and the simulated hosts' containers still differ from the desired state. An empty
+        list means that the cluster has converged.
+        """
         try:
             return find_convergence_gaps(self.view, {node.id: node.host for node in self.nodes if node.joined})
         except Unavailable as error:

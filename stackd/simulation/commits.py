@@ -43,15 +43,17 @@ REPLICAS = 2
 COMMITS = 200
 COMMITS_PER_FAULT = 5
 PAUSE_SECONDS = 8.0
-"""Mean time between two commits. Some rollouts finish within this time, and others don't."""
+"""Mean time between two simulated git commits. Some rollouts finish within this time, and others don't."""
 
 MANUAL_SHARE = 0.15
-"""Fraction of stacks that require manual approval, chosen again for each commit."""
+"""Fraction of stacks whose changes need a user's approval before they are deployed, chosen again for each simulated git
+commit.
+"""
 
 APPROVED_SHARE = 0.5
 
 UNPOLLED_SHARE = 0.1
-"""Fraction of commits that are not polled before the next commit is made."""
+"""Fraction of simulated git commits that the cluster doesn't fetch before the next commit is made."""
 
 GOOD = ("img:v1", "img:v2", "img:v3", "img:starts-in-3s", "img:stops-in-8s")
 BAD = ("img:missing", "img:fails-at-start", "img:exits-1-after-1s")
@@ -127,7 +129,9 @@ class _CommitTree:
 
 @dataclass
 class ObservedRevision:
-    """The commit label of a deployed revision and, once its rollout has finished, its result."""
+    """A deployment that the commit simulation has seen: the ID of its git commit (`label`) and, once its rollout has finished,
+    its result.
+    """
 
     label: str
     result: RevisionState | None = None
@@ -135,10 +139,10 @@ class ObservedRevision:
 
 @dataclass
 class CommitSimulation:
-    """A simulated git repository that makes commits, has the leader sync them, and checks the results.
+    """A simulated git repository that makes commits, has the leader deploy them, and checks the results.
 
-    It also acts as the source's `Origin`. With `reverts`, failed commits are reverted automatically and no stack needs
-    approval.
+    It also stands in for the git reader that the leader polls. With `reverts`, failed commits are reverted automatically and no
+    stack needs approval.
     """
 
     cluster: SimulatedCluster
@@ -213,7 +217,7 @@ class CommitSimulation:
         await self.cluster.submit(PutSource(source=source, principal=SYSTEM))
 
     async def sync(self) -> None:
-        """Sync the latest commit on the current leader, retrying until it is accepted or rejected."""
+        """Have the current leader deploy the latest simulated git commit, retrying until it is accepted or rejected."""
         commit = self.commits[-1]
         while not commit.answered:
             try:
@@ -243,7 +247,9 @@ class CommitSimulation:
         await self.sync()
 
     def _expect(self, commit: Commit, manual: frozenset[str]) -> None:
-        """Record the expected outcome of a commit that the cluster has synced."""
+        """Record which images should be deployed now that the cluster has processed a git commit. The `manual` stacks keep
+        their old image, because their changes need approval.
+        """
         commit.answered = True
         changed = {name for name in STACKS if commit.images.get(name) != self._expected_images.get(name)}
         commit.left = manual & changed
@@ -302,8 +308,8 @@ class CommitSimulation:
         return next(commit for commit in self.commits if commit.label == label)
 
     def _result_violations(self, view: View, revision: Revision) -> Iterator[str]:
-        """Yield the observations that contradict a deployed revision's result, such as converged, at the time it is
-        recorded.
+        """Yield each fact that contradicts the result just recorded for a deployment, such as too few running replicas for one
+        marked as converged.
         """
         images = self._commit_by_label(revision.label).images
         services = [row for key in revision.services if (row := view.services.get(key)) is not None and not row.removing]
@@ -343,7 +349,9 @@ class CommitSimulation:
         return Counter(row.spec.container.image for row in specs if row is not None)
 
     def check_final_state(self) -> None:
-        """Check that the cluster runs exactly the last commit, and that the revision history lists every synced commit."""
+        """Check that the cluster runs exactly the last git commit, and that the deployment history lists every commit with its
+        correct result.
+        """
         view, last = self.cluster.view, self.commits[-1]
         runs = {name: self._running(view, name) for name in sorted(row.name for row in view.services.values())}
         wanted = {f"{name}_web": Counter({image: REPLICAS}) for name, image in sorted(last.images.items())}

@@ -1,4 +1,5 @@
-"""Convergence check for a simulated cluster: the store and the hosts must both match the desired state.
+"""Convergence check for a simulated cluster: the managers' records and the containers on the hosts must both match the desired
+state.
 
 The check is read-only. No findings means that the cluster has reached a steady state.
 """
@@ -52,7 +53,9 @@ def _stray_containers(view: View, node_id: NodeId, host: FakeHost) -> Iterator[s
 
 
 def _missing_containers(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
-    """Yield the tasks that the store shows as running but that have no running container."""
+    """Yield a message for each task that the managers consider running on this simulated host, but that has no running
+    container there.
+    """
     for task in view.tasks_of_node(node_id):
         container = host.containers.get(task.id)
         if view.status_of(task.id).state == TaskState.RUNNING and not (container and container.running):

@@ -21,7 +21,7 @@ from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 
 Counts = Counter[tuple[str, str]]
-"""Coverage counts, keyed by group and event name."""
+"""How often each kind of event occurred in simulation runs, keyed by group (such as "fault" or "task") and event name."""
 
 Transitions = Counter[tuple[TaskState, TaskState]]
 """Counts of task state transitions, keyed by old and new state."""
@@ -44,7 +44,9 @@ _REFUSALS = {one.code: re.escape(one.explain(2)).replace(re.escape("2 nodes"), r
 
 
 class CoverageRecorder:
-    """Records the coverage of one simulation run, as an observer of `Checker`."""
+    """Counts the task state changes, rolling update transitions and other events that occur in one simulation run, by observing
+    each Raft log entry.
+    """
 
     def __init__(self) -> None:
         self.counts: Counts = Counter()
@@ -64,8 +66,8 @@ class CoverageRecorder:
                     pass
 
     def add_transitions(self, moves: Transitions) -> None:
-        """Add the task state transitions that an agent made. They are counted on the host because status reports are
-        coalesced.
+        """Add the task state transitions that a simulated agent made to the coverage counts. They are counted on its host,
+        because the status reports that reach a manager may skip states.
         """
         self.counts.update(
             {("task", _format_task_transition(before, after)): count for (before, after), count in moves.items()}
@@ -95,7 +97,9 @@ class CoverageRecorder:
 
 
 def required_events() -> set[tuple[str, str]]:
-    """Return the events that a large set of simulation runs must cover, other than user changes, faults and code branches."""
+    """Return the kinds of event, such as task state transitions and scheduler rejections, that must each occur in a large set
+    of simulation runs. User changes, faults and code branches are listed elsewhere.
+    """
     return {
         *(("task", move) for move in _task_transitions()),
         *(("agent", step.value) for step in Step if step is not Step.NOTHING),
@@ -124,7 +128,9 @@ def _task_transitions() -> Iterator[str]:
 
 
 def _rollout_transitions() -> Iterator[str]:
-    """Yield the state transitions within one rollout. A rollback or a new submission starts a new rollout."""
+    """Yield each state transition of a rolling update that simulation runs must cover, such as from updating to paused. A
+    rollback or a new spec starts a new update, and so isn't a transition.
+    """
     yield _format_rollout_transition(RolloutState.UPDATING, RolloutState.PAUSED)
     yield _format_rollout_transition(RolloutState.UPDATING, RolloutState.COMPLETED)
     yield _format_rollout_transition(RolloutState.PAUSED, RolloutState.COMPLETED)
@@ -147,5 +153,5 @@ def format_table(counts: Counts, required: Iterable[tuple[str, str]]) -> list[st
 
 
 def missing_events(counts: Counts, required: Iterable[tuple[str, str]]) -> list[str]:
-    """Return the required events that never occurred."""
+    """Return the kinds of event that simulation runs were required to cover, but that never occurred."""
     return [f"{group}: {name}" for group, name in sorted(set(required) - set(counts))]

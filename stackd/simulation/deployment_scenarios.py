@@ -16,15 +16,17 @@ MIGRATED, HANGING = "exits-0-after-2s", "starts-in-900s"
 
 
 def a_release(version: int, migration: str = MIGRATED) -> tuple[ServiceSpec, ServiceSpec]:
-    """Return a migration job and a web service that depends on its completion."""
+    """Return the two services of an example application at `version`: a database migration job, and a web service that waits
+    for it to complete.
+    """
     job = a_service("migrate", f"db{version}:{migration}", mode=ServiceMode.REPLICATED_JOB, restart=RestartCondition.NONE)
     return job, a_service("web", f"img:v{version}", replicas=2, completed="migrate", monitor_seconds=1.0)
 
 
 async def node_is_drained_while_release_waits(driver: ScenarioDriver) -> None:
-    """Drain a node while a release waits for its migration.
+    """Drain a node while a new version of a service waits for its database migration job.
 
-    Tasks that move or fail meanwhile are replaced with the current release. The next deployment supersedes the waiting one.
+    Tasks that move or fail meanwhile must be replaced with the old version. The next deployment supersedes the waiting one.
     """
     await driver.deploy(*a_release(1))
     before = driver.service.spec
@@ -40,7 +42,9 @@ async def node_is_drained_while_release_waits(driver: ScenarioDriver) -> None:
 
 
 async def failed_release_is_reverted(driver: ScenarioDriver) -> None:
-    """Fail a release after its migration. The previous release must be restored immediately."""
+    """Deploy a version whose tasks crash after its database migration job has completed. The previous version must be restored
+    immediately.
+    """
     await driver.deploy(*a_release(1))
     before = driver.service.spec
     await driver.start_deploy(

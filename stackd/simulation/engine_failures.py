@@ -31,7 +31,9 @@ class EngineFailureChecker:
         self._others_since: dict[NodeId, float] = {}
 
     def reset_deadline(self) -> None:
-        """Restart the eviction deadline. The leader could not evict tasks while its Raft log was full."""
+        """Restart the time limit within which tasks must be moved off a node whose Docker Engine has failed. Call this after
+        the leader's Raft log was full, because it could not move tasks then.
+        """
         self._leader_since = asyncio.get_running_loop().time()
 
     def observe(self, _past: View, present: View, changes: Changes) -> None:
@@ -62,7 +64,9 @@ def _has_other_usable_node(view: View, node_id: NodeId) -> bool:
 
 
 def _unevicted_tasks(view: View, node_id: NodeId) -> Iterator[Task]:
-    """Yield the tasks that could move off the node but have not been evicted."""
+    """Yield the tasks that are still assigned to a node whose Docker Engine has failed, although they could have been moved
+    elsewhere.
+    """
     for task in view.tasks_of_node(node_id):
         service, spec = view.services.get(task.service_id), view.specs.get(task.spec)
         is_free = service is not None and not service.frozen and spec is not None and not spec.spec.fence

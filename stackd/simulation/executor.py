@@ -1,8 +1,9 @@
-"""The executor of simulated hosts. It implements the same interface and task states as the Docker and process executors.
+"""The container runtime of simulated hosts. It has the same interface and task states as the real ones for Docker and for host
+processes.
 
 Every operation takes a random time, is idempotent, and can be cancelled at any point. It guarantees nothing more: like Docker,
-it restarts an exited container, and a controller knows only what it did itself or what `adopt` found. This exposes a task
-runner that acts without checking the host first.
+it restarts an exited container, and a task's controller knows only what it did itself or found on the host after an agent
+restart. This exposes agent code that acts without checking the host first.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class FakeController:
         self._clock = clock
         self._behaviour = behaviour_of(context.spec.container.image)
         self._is_started = False
-        """True if this controller started the container, or adopted it in a started state."""
+        """True if this controller started the container, or found after an agent restart that it had already been started."""
 
     async def adopt(self) -> AdoptedTask | None:
         self._check_engine()
@@ -60,7 +61,7 @@ class FakeController:
         return _handle(self._host.create(assignment.id, self._fenced(), slot, volumes))
 
     async def prestart(self) -> None:
-        """Do nothing: simulated hosts don't prestart containers."""
+        """Do nothing. A real runtime does part of a container's start in advance here, but simulated hosts don't."""
 
     async def start(self) -> TaskHandle:
         container = self._container()
@@ -169,7 +170,9 @@ class FakeController:
 
 
 class FakeExecutor:
-    """An executor on a FakeHost. The host and its containers outlive the executor."""
+    """The container runtime through which an agent runs tasks on a simulated host. The host and its containers survive when the
+    agent restarts with a new one.
+    """
 
     name = "fake"
 

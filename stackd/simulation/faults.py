@@ -20,7 +20,9 @@ from stackd.spec.stack import Resources
 
 SHORTEST_SECONDS = 0.1
 LONGEST_SECONDS = 40.0
-"""Maximum duration of a fault. Durations range from less than a heartbeat to more than the node-down grace period."""
+"""Maximum duration of an injected fault. Durations range from less than a heartbeat interval to more than the time after which
+a silent node is marked down.
+"""
 
 DRIFT = seconds(3)
 """Maximum offset of a host's clock."""
@@ -157,7 +159,9 @@ class FaultInjector:
             host.end(self._rng.choice(running), self._rng.choice([0, 1, 137]))
 
     async def _change_host(self) -> None:
-        """Temporarily take away most of a host's CPUs, change its zone, or remove its executors."""
+        """Inject a temporary change to a simulated host: take away most of its CPUs, change its zone label, or make it report
+        that it can't run any tasks.
+        """
         host = self._pick_node().host
         usual = self._original_descriptions.setdefault(host.hostname, host.description)
         changes = ({"resources": Resources(nano_cpus=1_000_000_000)}, {"engine_labels": (("zone", "c"),)}, {"executors": ()})

@@ -1,7 +1,8 @@
-"""Checks that a fenced replica never runs on two hosts at once. It observes the hosts, not the store.
+"""Checks that a replica which must never run twice (a fenced replica) doesn't run on two simulated hosts at once. It observes
+the hosts, not the managers' records.
 
-The engine decides when a lost task has certainly stopped, and the decision checks rely on that same logic. This check is
-independent of it: whenever a process starts in a fenced slot, no process of that slot may be running on another host.
+The orchestrator decides when a lost task has certainly stopped, and the other invariant checks rely on that same logic. This
+check is independent of it: whenever a process starts in a fenced slot, no process of that slot may be running on another host.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from stackd.simulation.host import Container, FakeHost, FencedSlot
 from stackd.spec.stack import ServiceSettings, UpdateOrder
 
 STOP_GRACE_SECONDS = 15.0
-"""Time that a host gets to stop a fenced task after its agent and Docker Engine are both back.
+"""Time that a simulated host gets to stop a task that must never run twice, after its agent and Docker Engine are both back.
 
 A host cannot stop anything without both. The time covers the delay before a stop is retried, and the slowest image's stop.
 """
@@ -37,7 +38,9 @@ class FencingChecker:
             host.watchers.append(self._check_start)
 
     def observe(self, _past: View, _present: View, changes: Changes) -> None:
-        """Record services that use start-first order, where two tasks of a slot overlap on purpose (see `Checker`)."""
+        """Record the services that use start-first order, to exempt them from the check that a replica never runs on two hosts:
+        their old and new tasks overlap on purpose.
+        """
         for row in changes.puts:
             if isinstance(row, Service) and _uses_start_first(row.settings):
                 self._overlapping.add(row.id)

@@ -28,24 +28,26 @@ from stackd.simulation.workload import Workload
 CHANGES = 500
 FAULTS = 20
 SPAN_SECONDS = 60.0
-"""Approximate duration of the phase with changes and faults, in virtual time."""
+"""Approximate length, in virtual time, of the part of a simulation run in which user changes and faults occur."""
 
 COLLECTABLE_SECONDS = 660.0
 """Simulated time after which stored specs and blobs that nothing refers to may be garbage-collected."""
 
 SETTLED_SECONDS = 600.0
 NODE_SECONDS = 20.0
-"""Extra convergence time per node, in virtual time, added to `SETTLED_SECONDS`.
+"""Extra virtual time that a simulated cluster gets to converge for each of its nodes, added to `SETTLED_SECONDS`.
 
 It allows for an update that goes from node to node with tasks that are slow to stop.
 """
 
 LARGE_EVERY = 50
 MANY_NODES = 50
-"""Size of the large cluster that one in `LARGE_EVERY` seeds uses. Such a seed costs several times as much as the others."""
+"""Number of nodes in the large cluster that one in `LARGE_EVERY` simulation runs uses. Such a run costs several times as much
+as the others.
+"""
 
 INSTRUMENTED_MODULES = (updater, rollout, lifecycle, reaper)
-"""Engine modules in which every branch must be covered."""
+"""The orchestration modules in which simulation runs must take every branch."""
 
 branches = BranchCoverage()
 
@@ -54,8 +56,9 @@ branches = BranchCoverage()
 class RunParameters:
     """Parameters of a simulation run, derived from its seed.
 
-    `late` nodes join during the run. `grain` is the timer granularity: a coarser one batches more inputs into each decision.
-    With `teardown`, all stacks are removed at the end, late enough for their content to be garbage-collected.
+    `late` nodes join during the run. `grain` is the timer granularity: a coarser one makes the orchestrator handle more events
+    in each pass. With `teardown`, all stacks are removed at the end, late enough for their specs and blobs to be
+    garbage-collected.
     """
 
     nodes: int
@@ -192,7 +195,9 @@ def prepare_process() -> None:
 
 
 def required_coverage() -> set[tuple[str, str]]:
-    """Return every event that the coverage table must contain. The process must already be counting branches."""
+    """Return every fault, user action, state transition and code branch that a large set of simulation runs must exercise.
+    Branch counting must already be set up in this process.
+    """
     cluster = SimulatedCluster(0)
     return {
         *required_events(),

@@ -78,8 +78,8 @@ class FencedSlot(NamedTuple):
 class Container:
     """The simulated container of one task.
 
-    `exit_code` is None until it exits. It is healthy from `healthy_at`, in event loop time. `fenced` is its slot if the service
-    uses fencing. `slot` is the slot's display name, and `volumes` are the volumes that it mounts.
+    `exit_code` is None until it exits. It is healthy from `healthy_at`, in event loop time. `fenced` is its replica slot if
+    that must never run on two hosts at once. `slot` is the slot's display name, and `volumes` are the volumes that it mounts.
     """
 
     task_id: TaskId

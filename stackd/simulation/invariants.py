@@ -1,6 +1,7 @@
-"""Temporal invariants, which span a whole simulation run and can't be checked on a single state or engine step.
+"""Temporal invariants, which span a whole simulation run and can't be checked on a single cluster state or a single change to
+it.
 
-They are recomputed from the stored records, independently of the engine's own logic.
+They are recomputed from the stored records, independently of the orchestrator's own logic.
 """
 
 from __future__ import annotations
@@ -18,7 +19,9 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import RestartCondition, ServiceMode
 
 EVICTION_SECONDS = 20
-"""Deadline for evicting a task from a drained or down node. Eviction needs a leader and one run of the decision engine."""
+"""Time within which a simulated cluster must evict a task from a drained or down node. Eviction needs a leader and one pass of
+the orchestrator.
+"""
 
 _Attempts = tuple[ServiceId, int, int, SpecDigest, int]
 """Key by which a restart policy counts attempts: one slot, with one spec, in one rollout."""
@@ -73,7 +76,9 @@ class TemporalInvariants:
             self._failures.setdefault(_attempts_of(service, task), set()).add(task.id)
 
     def _reset_empty_slot(self, past: View, view: View, task: Task) -> None:
-        """Reset the failure count of a slot that was empty because its node, and so its task history, was removed."""
+        """Reset the count of failed attempts for a new task's replica slot if the slot had no tasks on record. That happens
+        when its node was removed together with its task history.
+        """
         service = view.services.get(task.service_id)
         if service is not None and not any(one.slot == task.slot for one in past.tasks_of_service(service.id)):
             self._failures.pop(_attempts_of(service, task), None)
@@ -113,7 +118,9 @@ def _tasks_to_evict(view: View, node_id: str) -> list[Task]:
 
 
 def _is_held_by_fence(view: View, status: NodeStatus, task: Task) -> bool:
-    """Return True if a task that must never run twice (fenced) may still run on a down node whose agent is still connected."""
+    """Return True if a task can't be replaced yet because it must never run twice and may still be running: its node is marked
+    down for a local fault, but the node's agent is still connected.
+    """
     row = view.specs.get(task.spec)
     return status.state is NodeState.DOWN and bool(status.trouble) and row is not None and row.spec.fence
 
@@ -157,7 +164,7 @@ def _rollout_violations(before: Rollout | None, after: Rollout) -> Iterator[str]
 
 
 def _revision_violations(before: Revision | None, view: View, after: Revision) -> Iterator[str]:
-    """Yield a violation if a deployed revision is marked as converged while one of its services lacks running replicas."""
+    """Yield a violation if a deployment has just been marked as converged while one of its services lacks running replicas."""
     if after.state is not RevisionState.CONVERGED or (before is not None and before.state is after.state):
         return
     for service_id in after.services:

@@ -1,4 +1,6 @@
-"""A simulated manager: the real state writer loop, store, leader duties and dispatcher on an in-memory model of Raft."""
+"""A simulated manager, which runs the real orchestrator, state store, leader tasks and dispatcher on an in-memory model of
+Raft.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +55,9 @@ class SimulatedManager:
 
     @property
     def writer(self) -> Writer:
-        """Return the manager's writer loop, which commits state changes. Raises Unavailable while the manager is down."""
+        """Return the component that turns commands into state changes and commits them through Raft. Raises Unavailable while
+        the simulated manager is down.
+        """
         if self._writer is None:
             raise Unavailable("simulation.manager.down", f"{self.name} is down")
         return self._writer
@@ -86,7 +90,9 @@ class SimulatedManager:
                 raise  # otherwise the manager was killed, and errors of a killed process are ignored
 
     def crash(self) -> None:
-        """Crash the manager's consensus member and cut its connections. The caller must then cancel `process`."""
+        """Crash the simulated manager's Raft member and cut its connections to agents. The caller must then cancel its asyncio
+        task, `process`.
+        """
         if self._member is not None:
             self._member.crash()
         for wire in self._wires:
@@ -95,7 +101,9 @@ class SimulatedManager:
         self._member = self._writer = self._role = self._group = None
 
     def accept(self, wire: Wire, node: Node) -> Stream[FromManager, FromAgent]:
-        """Serve a node over `wire`, and return the agent's end of the stream. Raises Unavailable while the manager is down."""
+        """Start a dispatcher session for a node over the simulated connection `wire`, and return the agent's end of it. Raises
+        Unavailable while the manager is down.
+        """
         if self._group is None or self._role is None:
             raise Unavailable("simulation.manager.down", f"{self.name} is down")
         self._wires = [one for one in self._wires if one.is_open]

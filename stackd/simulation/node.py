@@ -22,7 +22,9 @@ from stackd.simulation.wire import Latency, Wire
 
 
 class _RedirectTrackingStream:
-    """The agent's end of its connection to a manager. It records the leader to which a `Goodbye` message redirects it."""
+    """A simulated agent's end of its connection to a manager. When a follower ends the session and names the leader, it records
+    that leader for the next connection.
+    """
 
     def __init__(self, stream: Stream[FromManager, FromAgent], node: SimulatedNode) -> None:
         self._stream = stream
@@ -63,7 +65,9 @@ class SimulatedNode:
     leader: str = ""
 
     def agent(self) -> Agent:
-        """Create a new agent from the state on the host."""
+        """Create a new agent for this simulated node, as after a process restart. It finds the containers and saved task states
+        on the host.
+        """
         executor = FakeExecutor(self.host, self.clock)
         return Agent(self.id, executor, self._connect, self.host.states, self.clock, self.rng)
 

@@ -22,7 +22,9 @@ POLL_INTERVAL_SECONDS = 0.1
 
 
 class ScenarioDriver:
-    """Drives `cluster` in a scripted scenario. Task lists contain the tasks of `shop_web`, ordered by slot."""
+    """Performs user actions and host failures on a simulated cluster for a scripted test scenario, and queries the result. Task
+    lists contain the tasks of the service `shop_web`, ordered by slot.
+    """
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.cluster = cluster

@@ -31,7 +31,9 @@ NODES = 2
 SEED = 1
 
 GRAIN = 0.25
-"""Timer granularity of the event loop, in seconds. The decision engine handles nearly simultaneous events as one batch."""
+"""Timer granularity of the simulated event loop, in seconds. It makes nearly simultaneous events coincide, so that the
+orchestrator handles them as one batch.
+"""
 
 DAY_SECONDS = 86_400.0
 
@@ -39,7 +41,9 @@ RESCHEDULE_SECONDS = 30.0
 """Maximum time from a Docker Engine failure until the node's tasks run on another node."""
 
 LEASE_SECONDS = 15.0
-"""Duration of a simulated node's lease: how long it may keep running fenced tasks without contact with a manager."""
+"""Time for which a simulated node without contact with a manager may keep running tasks that must never run on two nodes at
+once.
+"""
 
 UNSATISFIABLE = Placement(constraints=("node.labels.disk == tape",))
 IN_ZONE_A = Placement(constraints=("engine.labels.zone == a",))
@@ -60,7 +64,9 @@ async def drain_replacement_fails_permanently(driver: ScenarioDriver) -> None:
 
 
 async def task_crashes_during_drain(driver: ScenarioDriver) -> None:
-    """Crash a task during a start-first drain. The replacement that is already being prepared becomes its successor."""
+    """Crash a task on a draining node while it waits for its replacement to start elsewhere. That replacement, which is still
+    pulling its image, must take over.
+    """
     await driver.deploy(with_start_first_drain(a_service(image="img:pulls-in-10s")))
     (old,) = driver.running
     await driver.set_availability(old, Availability.DRAIN)
@@ -126,7 +132,9 @@ async def update_stalls(driver: ScenarioDriver) -> None:
 
 
 async def update_stalls_during_drain(driver: ScenarioDriver) -> None:
-    """Drain a node during a stalled update. The update's message must not name a running task as what it waits for."""
+    """Drain a node while a rolling update is stalled by a slow image pull. The update's status message must not claim to be
+    waiting for a task that is already running.
+    """
     slow = with_start_first_drain(
         with_deadline(a_service(image="img:pulls-in-60s", replicas=3, failure_action=FailureAction.CONTINUE), 20.0)
     )
@@ -147,7 +155,9 @@ async def update_fails_in_every_slot(driver: ScenarioDriver) -> None:
 
 
 async def update_pauses_with_prepared_tasks(driver: ScenarioDriver) -> None:
-    """Pause an update while replacement tasks are created but not started. They are removed where the old task still exists."""
+    """Make a rolling update fail and pause while replacement tasks for later slots have been created in advance but not
+    started. They must be removed where the old task still exists.
+    """
     first = a_service(replicas=4)
     await driver.deploy(first)
     await driver.start_deploy(with_image(first, "img:exits-1-after-2s"))
@@ -156,7 +166,9 @@ async def update_pauses_with_prepared_tasks(driver: ScenarioDriver) -> None:
 
 
 async def update_is_superseded_while_starting(driver: ScenarioDriver) -> None:
-    """Supersede a start-first update while its task starts. That task is removed, and the old task keeps running."""
+    """Deploy a third version while a start-first update's new task is still starting. That task must be removed, and the
+    original task must keep running until it is replaced.
+    """
     first = a_service(order=UpdateOrder.START_FIRST)
     await driver.deploy(first)
     await driver.start_deploy(with_image(first, "img:starts-in-30s"))
@@ -165,7 +177,9 @@ async def update_is_superseded_while_starting(driver: ScenarioDriver) -> None:
 
 
 async def update_is_reverted_before_first_task_runs(driver: ScenarioDriver) -> None:
-    """Revert a start-first update while the original task is still starting. That task takes over from its successor."""
+    """Revert a start-first update while both the original task and its replacement are still starting. The original task must
+    be kept instead of the replacement.
+    """
     first = a_service(image="img:starts-in-60s", order=UpdateOrder.START_FIRST)
     await driver.start_deploy(first)
     await driver.until(lambda: driver.tasks_in(TaskState.STARTING), "the task of the first spec is starting")
@@ -175,9 +189,10 @@ async def update_is_reverted_before_first_task_runs(driver: ScenarioDriver) -> N
 
 
 async def update_order_changes(driver: ScenarioDriver) -> None:
-    """Change an update from stop-first to start-first.
+    """Simulate a user switching a running update from stop-first to start-first.
 
-    The prepared task relies on resources that the old task holds, so it must be prepared again.
+    The replacement task that was created in advance relies on resources that the old task has reserved, so it must be created
+    again.
     """
     first = a_service(image="img:pulls-in-10s")
     await driver.deploy(with_image(first, "img:v1"))
@@ -211,10 +226,11 @@ async def node_stops_matching_placement(driver: ScenarioDriver) -> None:
 
 
 async def prepared_task_yields_its_node(driver: ScenarioDriver) -> None:
-    """Make a prepared task give up its node to a slot that has no running task.
+    """Make a replacement task that was created ahead of its rolling update give up its node to a replica that has no running
+    task.
 
-    The new spec fits only once, on one node. It is being prepared there for a slot that still has its old task when the other
-    slot's task exits.
+    The new spec fits only once, on one node. That place is taken for a replica whose old task is still running, when the other
+    replica's task exits.
     """
     closed = driver.cluster.nodes[0]
     closed.host.description = msgspec.structs.replace(closed.host.description, features=())
@@ -231,9 +247,10 @@ async def prepared_task_yields_its_node(driver: ScenarioDriver) -> None:
 
 
 async def service_starts_with_empty_volume(driver: ScenarioDriver) -> None:
-    """Lose the node of a volume whose service may start with an empty volume.
+    """Lose the node that has a service's volume, where the service is allowed to start elsewhere with an empty volume.
 
-    The copy that returns with the node is stale. When the second node is lost too, the user makes the first copy current again.
+    When the node returns, its copy of the volume is stale. The second node is then lost too, and the user tells the service to
+    use the first copy again.
     """
     volume = Mount(type=MountType.VOLUME, target="/data", source="shop_data")
     service = a_service()
@@ -277,7 +294,7 @@ async def docker_engine_is_down_for_minutes(driver: ScenarioDriver) -> None:
 
 
 async def docker_engine_fails_under_fenced_task(driver: ScenarioDriver) -> None:
-    """Stop the Docker Engine under a fenced task.
+    """Stop the Docker Engine under a task that must never run on two nodes at once.
 
     The task may still be running, so it is not replaced until the Docker Engine recovers or the agent is disconnected too.
     """
@@ -295,7 +312,9 @@ async def docker_engine_fails_under_fenced_task(driver: ScenarioDriver) -> None:
 
 
 async def fenced_task_is_partitioned(driver: ScenarioDriver) -> None:
-    """Partition the node of a fenced (at-most-once) task. No replacement starts until its lease expires and it has stopped."""
+    """Partition the node of a task that must never run twice. No replacement may start until the time that the node may run it
+    without a manager has passed, and the task has stopped.
+    """
     await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
     (lost,) = driver.running
     node = driver.node_of(lost)
@@ -306,10 +325,10 @@ async def fenced_task_is_partitioned(driver: ScenarioDriver) -> None:
 
 
 async def fenced_task_is_partitioned_and_agent_restarts(driver: ScenarioDriver) -> None:
-    """Restart the agent of a partitioned fenced task.
+    """Restart the agent on a partitioned node that has a task which must never run twice.
 
-    The restart doesn't extend the lease: the agent stops the task as soon as it is back, and the manager waits no longer than
-    usual.
+    The restart doesn't extend the time that the node may run the task without a manager: the agent stops it as soon as it is
+    back, and the manager waits no longer than usual to replace it.
     """
     await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
     (lost,) = driver.running
@@ -325,7 +344,9 @@ async def fenced_task_is_partitioned_and_agent_restarts(driver: ScenarioDriver) 
 
 
 async def fenced_task_is_partitioned_and_clock_jumps(driver: ScenarioDriver) -> None:
-    """Make the manager's clock jump, and restart it. Neither may hasten replacing a partitioned at-most-once (fenced) task."""
+    """Partition the node of a task that must never run twice, then make the manager's clock jump and restart the manager.
+    Neither may make it start a replacement before the old task has stopped.
+    """
     await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
     (lost,) = driver.running
     node = driver.node_of(lost)
@@ -342,8 +363,8 @@ async def fenced_task_is_partitioned_and_clock_jumps(driver: ScenarioDriver) -> 
 
 
 async def node_of_fenced_task_is_removed(driver: ScenarioDriver) -> None:
-    """Remove the node of an at-most-once (fenced) task. The node rejoins immediately, and so learns that it must stop the
-    task.
+    """Remove the node of a task that must never run on two nodes at once. The node rejoins immediately, and so learns that it
+    must stop the task.
     """
     await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
     await asyncio.sleep(STOP_GRACE_SECONDS)

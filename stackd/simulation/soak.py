@@ -1,4 +1,4 @@
-"""Runs the scripted scenarios and many seeds in a process pool."""
+"""Runs the scripted simulation scenarios and many random simulations, one per seed, in a process pool."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ def run_all(seeds: Iterable[int], processes: int) -> Iterator[RunResult]:
 
 
 def load_required_coverage() -> set[tuple[str, str]]:
-    """Return the events that a large set of runs must cover.
+    """Return the faults, state transitions and code branches that a large set of simulation runs must cover.
 
-    They are computed in a separate process, because branch counting modifies the engine's code.
+    They are computed in a separate process, because branch counting modifies the orchestrator's code.
     """
     context = multiprocessing.get_context("spawn")
     with ProcessPoolExecutor(1, context, initializer=_init_worker) as pool:

@@ -38,8 +38,8 @@ PAUSE_SECONDS = 5.0
 
 
 class SimulatedSource:
-    """A simulated git source that switches between two repository URLs and serves their commits. `counts` tallies its
-    actions.
+    """A simulated git repository that the cluster deploys from. Random users commit to it, switch it between two URLs and
+    approve stack removals; `counts` tallies these actions.
     """
 
     def __init__(self, cluster: SimulatedCluster) -> None:
@@ -53,8 +53,8 @@ class SimulatedSource:
         cluster.checker.observers.append(self._check_removals)
 
     async def keep_changing(self, seconds: float) -> None:
-        """Make random changes to the simulated git source for `seconds`, starting once the cluster's feature level supports
-        it.
+        """Perform random user actions on the simulated git repository for `seconds`. They start once the cluster has finished
+        its simulated upgrade, and so supports them.
         """
         time = asyncio.get_running_loop().time
         end = time() + seconds
@@ -68,7 +68,9 @@ class SimulatedSource:
             await asyncio.sleep(self._rng.expovariate(1 / PAUSE_SECONDS))
 
     async def finish(self) -> None:
-        """Commit a working version of every stack in the current repository, and prune the source's other stacks."""
+        """Commit a working version of every stack in the simulated git repository and deploy it, approving the removal of
+        stacks that are no longer in it.
+        """
         self._tree.update(dict.fromkeys(self._tree or STACK_NAMES[:1], LAST_IMAGE))
         await self._sync(approve=True)
 
@@ -100,7 +102,9 @@ class SimulatedSource:
         await self._cluster.submit(PutSource(source=source, principal=SYSTEM))
 
     async def _sync(self, *, approve: bool) -> None:
-        """Sync the simulated git source on the current leader, with a new sync runner each time, as after a restart."""
+        """Have the current leader deploy from the simulated git repository, with a new poller each time, as after a restart.
+        `approve` approves stack removals.
+        """
         self._is_approved = approve
         while True:
             try:

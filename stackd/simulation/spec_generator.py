@@ -44,7 +44,9 @@ LAST_IMAGE = "img:last"
 GOOD_RUNS = ("img:exits-0-after-2s", "img:exits-0-after-5s")
 BAD_RUNS = ("img:missing", "img:exits-1-after-2s", "img:fails-at-start")
 LAST_RUN = "img:exits-0-after-1s"
-"""Final image for jobs. Job images must exit."""
+"""The fake image that jobs get at the end of a simulation run, so that the cluster can converge. It exits successfully, as a
+job must.
+"""
 
 CONSTRAINTS = ("node.labels.disk == ssd", "node.labels.disk != ssd", "engine.labels.zone == a")
 IMPOSSIBLE = "node.labels.disk == tape"
@@ -67,7 +69,9 @@ VOLUME_SHARE = 0.25
 SUBNET = "10.9.{}.0/24"
 
 FENCED_SHARE = 0.5
-"""Fraction of generated stop-first services that are fenced (a replica never runs twice). Start-first overlaps on purpose."""
+"""Fraction of generated stop-first services whose replicas must never run on two nodes at once. Start-first services are
+excluded, because their tasks overlap on purpose.
+"""
 
 _RESTARTS = (RestartCondition.ANY,) * 6 + (RestartCondition.ON_FAILURE,) * 3 + (RestartCondition.NONE,)
 _CONDITIONS_OF_SERVICES = (DependencyCondition.STARTED, DependencyCondition.HEALTHY)
@@ -76,9 +80,9 @@ REPLICAS_MAX = 4
 
 
 def diversify_nodes(nodes: Sequence[SimulatedNode]) -> None:
-    """Give the nodes different disks, zones and features.
+    """Give the simulated nodes different disk labels, zones and capabilities, so that placement rules have an effect.
 
-    Every second node supports shared ports, and the last node can't map ports.
+    On every second node, tasks can share a published port. The last node can't map published ports to container ports.
     """
     for number, node in enumerate(nodes):
         shares = ("ports-shared",) if number % 2 else ()
@@ -214,7 +218,9 @@ class SpecGenerator:
 
 
 def make_runnable(service: ServiceSpec, nodes: int) -> ServiceSpec:
-    """Return a version of the service that can converge on `nodes` healthy nodes, one of which can't map ports."""
+    """Return a randomly generated service with a working image and without placement requirements, so that it can converge on
+    `nodes` healthy nodes, one of which can't map published ports.
+    """
     container = msgspec.structs.replace(service.task.container, platform="", mounts=())
     service = _with_task(service, container=container, placement=Placement(), reservations=Resources(), executor="", log=None)
     if service.task.ports:

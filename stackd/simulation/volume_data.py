@@ -1,8 +1,9 @@
-"""Checks that a slot never runs without the volume data that it wrote. It observes the hosts, not the store.
+"""Checks that a simulated replica never runs without the volume data that it wrote. It observes the hosts, not the managers'
+records.
 
-A task with a volume commits a row after it has run for a short time. When the slot next starts, on any host, its last row must
-be present, unless the user or the service's settings allow a start without it. Two tasks of one slot must never use the same
-volume at once.
+A task with a volume writes a numbered row after it has run for a short time. When the replica next starts, on any host, its
+last row must be present, unless the user or the service's settings allow a start without it. Two tasks of one replica must
+never use the same volume at once.
 """
 
 from __future__ import annotations
@@ -28,10 +29,10 @@ class _SlotVolume(NamedTuple):
 
 
 class VolumeDataChecker:
-    """Checks the volume data on `hosts`.
+    """Checks that each replica starts on the simulated host that has its volume data.
 
-    `findings` lists the violations. `found_again` counts starts with the slot's own data, and `given_up` counts approved starts
-    without it.
+    `findings` lists the violations. `found_again` counts starts with the replica's own data, and `given_up` counts approved
+    starts without it.
     """
 
     def __init__(self, hosts: list[FakeHost]) -> None:
@@ -42,17 +43,21 @@ class VolumeDataChecker:
         self._rows_by_host: dict[FakeHost, dict[_SlotVolume, int]] = defaultdict(dict)
         self._running: dict[tuple[str, _SlotVolume], Container] = {}
         self._left_behind: dict[tuple[str, _SlotVolume], frozenset[str]] = {}
-        """Tasks that may still start or write to a released volume on an unreachable host, by host and slot volume."""
+        """Tasks that may still start or write on an unreachable host after their replica was allowed to move on without its
+        volume, by host, replica and volume. The data check ignores them.
+        """
         self._tracks_volumes = False
         self._untracked: frozenset[str] = frozenset()
-        """Tasks whose node was already lost when the cluster began to track volumes, so nothing ties their replicas to that
-        node.
+        """Tasks whose node was already lost when the cluster began to record which node has each volume. Nothing ties their
+        replicas to that node, so the data check ignores them.
         """
         for host in hosts:
             host.watchers.append(self._check_start)
 
     def observe(self, past: View, present: View, changes: Changes) -> None:
-        """Record released volumes, and whether the cluster's feature level supports volume tracking yet."""
+        """Note from a Raft log entry which replicas may now start without their volume data, and whether the cluster has been
+        upgraded far enough to record which node has each volume.
+        """
         for row in changes.puts:
             if isinstance(row, Cluster) and not self._tracks_volumes and row.feature_level >= Volume.needs_level:
                 self._tracks_volumes = True

@@ -99,7 +99,7 @@ class _End:
 
 
 class Wire:
-    """One connection between an agent and a manager."""
+    """A simulated network connection between an agent and a manager, which has latency and can be stalled or cut."""
 
     def __init__(self, latency: Latency) -> None:
         self._lanes = _Lane(latency), _Lane(latency)

@@ -41,8 +41,8 @@ from stackd.spec.stack import ServiceSpec, StackSpec
 STACK_NAMES = ("shop", "blog", "mail", "wiki")
 
 BURSTS = (1, 2, 4, 240)
-"""Choices for the maximum number of user changes in a burst. Small bursts let each change finish; large ones change
-everything.
+"""Upper limits on the number of simulated user changes in a burst, one of which is picked at random. Small bursts let each
+change finish; large ones change everything.
 """
 
 BURST_INTERVAL_SECONDS = 2.5
@@ -56,8 +56,8 @@ UNBATCHED_SHARE = 0.2
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One simulated user action and the requests that are submitted to the manager for it. The last one is the command
-    itself.
+    """One simulated user action, and the requests that are submitted to the leader for it. The last request is the command
+    itself; any earlier one uploads the specs that it needs.
     """
 
     kind: str
@@ -65,7 +65,9 @@ class Change:
 
 
 class Workload:
-    """Applies random changes to `cluster`. `counts` records the effective changes by kind."""
+    """Applies random user actions, such as deploys, scaling and drains, to a simulated cluster. `counts` records those that
+    changed something, by kind.
+    """
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.counts: Counter[str] = Counter()
@@ -104,7 +106,9 @@ class Workload:
             await asyncio.sleep(self._rng.expovariate(1 / BURST_INTERVAL_SECONDS))
 
     async def finish(self) -> None:
-        """Join and activate all nodes, deploy a working version of each stack, and remove the other stacks."""
+        """End the random user actions in a state that can converge: join and activate all nodes, deploy a working version of
+        each stack that should exist, and remove the rest.
+        """
         while self._join() is not None:
             pass
         await self._cluster.wait_for_nodes()
