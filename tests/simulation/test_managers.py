@@ -110,7 +110,7 @@ async def cluster_time_rate(cluster: SimulatedCluster, meanwhile: Callable[[], A
 
 
 @pytest.mark.parametrize("drift", [HOUR, Duration(-HOUR)])
-def test_new_leader_with_a_skewed_clock_continues_the_previous_cluster_time(drift: Duration) -> None:
+def test_new_leader_with_a_skewed_clock_continues_the_timestamps_of_the_previous_leader(drift: Duration) -> None:
     async def scenario() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             for manager in cluster.managers:
@@ -120,7 +120,7 @@ def test_new_leader_with_a_skewed_clock_continues_the_previous_cluster_time(drif
     run(scenario())
 
 
-def test_manager_restarted_with_its_clock_ahead_continues_the_stored_cluster_time() -> None:
+def test_manager_restarted_with_its_clock_ahead_continues_from_the_last_stored_timestamp() -> None:
     async def scenario() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             restarted = next(manager for manager in cluster.managers if not manager.leads)
@@ -139,7 +139,7 @@ def test_manager_restarted_with_its_clock_ahead_continues_the_stored_cluster_tim
     run(scenario())
 
 
-def test_cluster_time_catches_up_at_once_after_all_managers_were_down() -> None:
+def test_cluster_timestamps_catch_up_with_the_clock_at_once_after_all_managers_were_down() -> None:
     async def scenario() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             await cluster.wait_converged()

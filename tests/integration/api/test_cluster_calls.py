@@ -88,7 +88,7 @@ def test_cluster_and_node_methods_reach_their_own_handlers(tmp_path: Path) -> No
     assert (info.state, made.state, made.advertise) == ("idle", "manager", "10.0.0.1")
 
 
-def test_refusal_reaches_the_client_with_its_code_and_message(tmp_path: Path) -> None:
+def test_rpc_rejected_by_its_handler_reaches_the_client_with_its_error_code_and_message(tmp_path: Path) -> None:
     with pytest.raises(Refused) as caught:
         call(tmp_path / "s", lambda client: client.call(REMOVE_NODE, RemoveNodeRequest(name="box")))
     assert (caught.value.code, caught.value.message) == ("node.remove.up", "box is not down")

@@ -167,12 +167,12 @@ def test_forwarded_call_returns_the_leaders_error_unchanged(follower: Manager) -
     assert failure(caught.value) == Failure(kind="not_found", code="service.unknown", message='there is no service "shop_web"')
 
 
-def test_follower_handles_a_local_method_itself(follower: Manager) -> None:
+def test_follower_handles_a_node_local_rpc_itself_instead_of_forwarding_it(follower: Manager) -> None:
     (answer,) = call(follower, "Version", Empty())
     assert codec.decode(answer, VersionResponse).version == "m2"
 
 
-def test_follower_without_a_leader_returns_no_leader(follower: Manager) -> None:
+def test_rpc_to_a_follower_fails_with_a_no_leader_error_while_there_is_no_raft_leader(follower: Manager) -> None:
     follower.has_no_leader = True
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         call(follower, "Services", ListRequest())

@@ -140,7 +140,7 @@ def test_join_never_sends_the_secret_to_another_cluster() -> None:
     assert manager.seen == []
 
 
-def test_join_never_sends_the_secret_to_a_server_without_the_root_key() -> None:
+def test_join_token_secret_is_never_sent_to_a_server_that_lacks_the_root_ca_key() -> None:
     manager = Manager()
 
     async def scenario() -> None:

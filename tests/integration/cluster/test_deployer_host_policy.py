@@ -67,7 +67,7 @@ services:
         return found if found.keys() == {"node1", "node2"} else {}
 
 
-def test_deployer_cannot_bind_mount_the_daemon_data_directory(cluster: Cluster) -> None:
+def test_user_with_the_deployer_role_cannot_bind_mount_the_daemon_data_directory(cluster: Cluster) -> None:
     ann, data = Deployer(cluster), cluster[0].data
     (ann.open / "app").mkdir()
     (ann.open / "link").symlink_to(data)

@@ -175,7 +175,9 @@ def files_of(node: ClusterNode) -> Iterator[tuple[Path, bytes]]:
                     yield path, path.read_bytes()
 
 
-def test_git_source_cannot_take_over_a_stack_of_another_source_without_the_adopt_option(cluster: Cluster, forge: Forge) -> None:
+def test_git_repository_cannot_take_over_a_stack_deployed_from_another_without_the_adopt_option(
+    cluster: Cluster, forge: Forge
+) -> None:
     Repository(forge.home / "rival").commit({"site.yaml": workers(name="site", replicas=2)})
     leader = cluster.leader()
     key = ("--ssh-key", forge.home / "deploy", "--known-hosts", forge.home / "known_hosts")

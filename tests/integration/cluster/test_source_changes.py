@@ -49,7 +49,7 @@ def running(cluster: Cluster) -> dict[str, str]:
     return {task.service: task.id for task in cluster.leader().running_tasks()}
 
 
-def test_git_source_changed_via_a_follower_deploys_at_once_but_prunes_only_after_approval(cluster: Cluster) -> None:
+def test_switching_git_repository_via_a_follower_deploys_at_once_but_removes_stacks_after_approval(cluster: Cluster) -> None:
     before = running(cluster)
     start_with(cluster, follower(cluster), *folder(cluster, "other"))
     cluster.eventually(lambda: cluster.leader().status().held_back == ("shop",), "the removal is held back")
@@ -75,7 +75,7 @@ def test_git_source_changed_via_a_follower_deploys_at_once_but_prunes_only_after
     assert "held back" not in follower(cluster).cli("status").out
 
 
-def test_directory_source_is_read_only_by_the_manager_that_configured_it(cluster: Cluster) -> None:
+def test_directory_of_stack_files_is_read_only_by_the_manager_that_configured_it(cluster: Cluster) -> None:
     before, owner = running(cluster), follower(cluster)
     owner.write("wiki.yaml", workers(name="wiki", replicas=1))
     start_with(cluster, owner, str(owner.source))

@@ -40,7 +40,7 @@ def rows(cluster: Cluster) -> str:
     return cluster[0].cli("service", "logs", "db_pg").out
 
 
-def test_task_waits_for_the_down_node_with_its_volume_until_the_volume_is_released(cluster: Cluster) -> None:
+def test_task_waits_for_the_down_node_that_has_its_volume_until_a_user_gives_up_the_data(cluster: Cluster) -> None:
     manager = cluster[0]
     (manager.home / "db.yaml").write_text(DATABASE)
     done = manager.cli("apply", "-f", manager.home / "db.yaml")

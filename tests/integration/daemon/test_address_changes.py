@@ -50,7 +50,7 @@ def test_manager_publishes_the_new_advertise_address_that_it_starts_with(cluster
     cluster.until_ready(2)
 
 
-def test_worker_finds_its_moved_manager_through_manager_addr(cluster: Cluster) -> None:
+def test_worker_finds_a_manager_whose_address_changed_through_the_manager_addr_option(cluster: Cluster) -> None:
     manager, worker = cluster.nodes
     cluster.form(1)
     deploy(manager)
@@ -72,7 +72,7 @@ def test_worker_finds_its_moved_manager_through_manager_addr(cluster: Cluster) -
         assert client.call(LOCAL_NODE, Empty()).managers == (f"10.213.0.101:{PORT}",)
 
 
-def test_managers_that_all_moved_find_each_other_through_manager_addr() -> None:
+def test_managers_whose_addresses_all_changed_find_each_other_through_the_manager_addr_option() -> None:
     with cluster_of(4) as cluster:
         cluster.form(3)
         deploy(cluster[0])

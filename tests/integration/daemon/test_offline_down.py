@@ -9,7 +9,7 @@ from tests.support.hosts.cluster import Cluster
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def test_down_fails_on_a_manager_whose_peer_is_offline(cluster: Cluster) -> None:
+def test_stackd_down_command_fails_on_a_manager_whose_peer_is_offline(cluster: Cluster) -> None:
     cluster.form(2)
     first, second = cluster.nodes
     second.stop()

@@ -60,7 +60,7 @@ def test_docker_host_precedence_is_option_then_saved_then_environment_then_defau
     assert docker_host(options(tmp_path, docker_host="unix:///mine"), remembered) == "unix:///mine"
 
 
-def test_executor_autodetection_selects_the_process_executor_without_docker(tmp_path: Path) -> None:
+def test_node_runs_tasks_as_host_processes_if_it_detects_no_docker_engine(tmp_path: Path) -> None:
     assert choose_executor(options(tmp_path), None, tasks_known=False) == "process"
 
 
@@ -84,12 +84,12 @@ def test_executor_autodetection_selects_docker_for_an_explicit_address_even_if_i
     assert choose_executor(options(tmp_path), None, tasks_known=False) == "docker"
 
 
-def test_saved_executor_is_kept_while_docker_is_down(tmp_path: Path) -> None:
+def test_node_that_was_set_up_to_use_docker_keeps_that_choice_while_docker_is_down(tmp_path: Path) -> None:
     assert choose_executor(options(tmp_path), identity("docker"), tasks_known=True) == "docker"
     assert choose_executor(options(tmp_path, "docker"), identity("docker"), tasks_known=True) == "docker"
 
 
-def test_executor_can_change_only_when_no_tasks_remain(tmp_path: Path) -> None:
+def test_node_can_switch_between_docker_and_host_processes_only_when_no_tasks_remain(tmp_path: Path) -> None:
     assert choose_executor(options(tmp_path, "process"), identity("docker"), tasks_known=False) == "process"
     with pytest.raises(Refused) as refused:
         choose_executor(options(tmp_path, "process"), identity("docker"), tasks_known=True)
@@ -102,7 +102,7 @@ def test_build_executor_creates_the_executor_type_saved_in_the_node_identity(tmp
     assert isinstance(build_executor(identity("process"), tmp_path), ProcessExecutor)
 
 
-def test_import_executor_imports_only_the_selected_executor() -> None:
+def test_node_preloads_only_the_task_runtime_that_it_will_use() -> None:
     script = """
 import sys
 from pathlib import Path

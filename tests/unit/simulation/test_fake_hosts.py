@@ -39,7 +39,7 @@ async def started(host: FakeHost, image: str = "img:v1") -> FakeController:
     return controller
 
 
-def test_fake_controller_restarts_an_exited_container_unless_it_adopted_it() -> None:
+def test_simulated_runtime_restarts_an_exited_container_unless_it_has_inspected_it_first() -> None:
     async def main() -> None:
         host = a_host()
         controller = await started(host)
@@ -97,7 +97,7 @@ async def two_hosts() -> tuple[FakeHost, FakeHost, FencingChecker]:
     return one, other, fences
 
 
-def test_fencing_checker_detects_a_slot_running_on_two_hosts() -> None:
+def test_simulator_detects_an_at_most_once_replica_running_on_two_hosts() -> None:
     async def main() -> None:
         _, other, fences = await two_hosts()
         other.start(other.create(TaskId("t2"), SLOT), ImageBehaviour())
@@ -107,7 +107,7 @@ def test_fencing_checker_detects_a_slot_running_on_two_hosts() -> None:
     scenario(main)
 
 
-def test_fencing_checker_allows_a_slot_to_move_after_its_task_exits() -> None:
+def test_simulator_allows_an_at_most_once_replica_to_move_after_its_task_exits() -> None:
     async def main() -> None:
         one, other, fences = await two_hosts()
         one.end(one.containers[TaskId("t1")], 143)
@@ -118,7 +118,7 @@ def test_fencing_checker_allows_a_slot_to_move_after_its_task_exits() -> None:
     scenario(main)
 
 
-def test_fencing_checker_allows_a_grace_period_after_an_agent_or_docker_outage() -> None:
+def test_simulator_gives_a_host_time_to_stop_an_at_most_once_replica_after_an_outage() -> None:
     async def main() -> None:
         one, other, fences = await two_hosts()
         one.set_agent_running(False)

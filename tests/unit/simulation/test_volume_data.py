@@ -27,7 +27,7 @@ async def run_on(host: FakeHost, task: str, seconds: float = 5.0) -> None:
     await asyncio.sleep(seconds)
 
 
-def test_volume_checker_accepts_a_slot_that_restarts_with_its_data() -> None:
+def test_simulator_accepts_a_replica_that_restarts_with_its_volume_data() -> None:
     async def scenario() -> None:
         east, _, data = make_hosts_and_checker()
         for task in ("t1", "t2"):
@@ -39,7 +39,7 @@ def test_volume_checker_accepts_a_slot_that_restarts_with_its_data() -> None:
     run(scenario())
 
 
-def test_volume_checker_detects_a_slot_that_starts_on_a_host_without_its_data() -> None:
+def test_simulator_detects_a_replica_that_starts_on_a_host_without_its_volume_data() -> None:
     async def scenario() -> None:
         east, west, data = make_hosts_and_checker()
         await run_on(east, "t1")
@@ -51,7 +51,7 @@ def test_volume_checker_detects_a_slot_that_starts_on_a_host_without_its_data() 
     run(scenario())
 
 
-def test_volume_checker_detects_two_tasks_on_one_volume() -> None:
+def test_simulator_detects_two_tasks_of_one_replica_using_a_volume_at_once() -> None:
     async def scenario() -> None:
         east, _, data = make_hosts_and_checker()
         await run_on(east, "t1")

@@ -26,7 +26,7 @@ def test_decode_ignores_unknown_fields_and_defaults_missing_ones() -> None:
     assert codec.decode(wire, ListRequest) == ListRequest(stack="shop")
 
 
-def test_caller_encoding_is_compatible_with_the_first_release() -> None:
+def test_encoding_of_an_rpc_callers_identity_is_compatible_with_the_first_release() -> None:
     principal = Principal(kind=PrincipalKind.CERTIFICATE, name="ann")
     now = Caller(principal=principal, node_role=Role.WORKER, address="10.0.0.1", carried=True)
     first = msgspec.defstruct("Caller", [("principal", Principal)], array_like=True)

@@ -152,6 +152,6 @@ def test_method_without_a_handler_raises_the_routers_fallback_error(leader: Mana
     assert refusal(worker.call(SERVICES, ListRequest(), ANN)).code == "daemon.not_a_manager"
 
 
-def test_handlers_of_rejects_two_handlers_for_one_method() -> None:
+def test_registering_two_handlers_for_one_rpc_method_is_rejected() -> None:
     with pytest.raises(AssertionError, match="has two handlers"):
         handlers_of(Manager("one"), Manager("two"))

@@ -18,7 +18,9 @@ from stackd.base.errors import StackdError
         ("[fd00::1]:4000", "[fd00::1]:4000", "[fd00::1]:4001", "[fd00::1]:4002"),
     ],
 )
-def test_raft_and_join_ports_follow_the_base_port(text: str, base: str, consensus: str, joiners: str) -> None:
+def test_manager_uses_the_two_ports_after_its_grpc_port_for_raft_and_for_joining_nodes(
+    text: str, base: str, consensus: str, joiners: str
+) -> None:
     address = ManagerAddress.parse(text)
     assert (str(address), address.consensus, address.joiners) == (base, consensus, joiners)
     assert ManagerAddress.of_consensus(consensus) == address

@@ -96,14 +96,14 @@ def test_doctor_suggests_sudo_commands_to_a_non_root_user() -> None:
         (DockerState.NONE, "process", Level.WARNING, "apt-get install docker.io"),
     ],
 )
-def test_unavailable_docker_is_a_problem_only_for_the_docker_executor(
+def test_doctor_treats_unavailable_docker_as_a_problem_only_if_the_node_runs_tasks_with_it(
     engine: DockerState, executor: str, level: Level, remedy: str
 ) -> None:
     docker = found(replace(SERVER, engine=engine, executor=executor), "docker")
     assert (docker.level, remedy in docker.remedy, docker.matters) == (level, True, True)
 
 
-def test_doctor_reports_a_process_executor_even_if_docker_is_running() -> None:
+def test_doctor_reports_that_a_node_runs_tasks_without_docker_even_if_docker_is_running() -> None:
     facts = replace(SERVER, executor="process", port_mode=PortMode.RELAY, port_reason="no nft")
     assert "this node was set up to run tasks as processes" in found(facts, "docker").message
     assert found(facts, "publishing").level is Level.WARNING
@@ -114,7 +114,7 @@ def test_doctor_suggests_privileged_mode_to_root_in_a_container() -> None:
     assert found(facts, "kernel").remedy == "start the container with --privileged"
 
 
-def test_kernel_without_bridge_support_is_a_problem_for_process_tasks() -> None:
+def test_doctor_reports_a_kernel_without_bridges_as_a_problem_for_tasks_run_without_docker() -> None:
     facts = replace(BARE, isolation="operation not supported")
     kernel = found(facts, "kernel")
     assert (kernel.level, "operation not supported" in kernel.message) == (Level.PROBLEM, True)
@@ -148,7 +148,7 @@ def test_published_port_used_by_another_program_is_a_problem() -> None:
     assert ports.message == "port 8080/tcp, published by hello_web, is already in use by nginx, process 77"
 
 
-def test_manager_port_in_use_is_only_a_warning() -> None:
+def test_doctor_only_warns_if_another_program_uses_a_manager_port() -> None:
     taken = PortConflict(RequiredPort(2377, "tcp", "", "manager API for nodes and users"))
     ports = found(replace(SERVER, taken_ports=(taken,)), "ports")
     assert (ports.level, ports.message) == (Level.WARNING, "port 2377/tcp (manager API for nodes and users) is already in use")
@@ -193,6 +193,6 @@ def test_outdated_git_is_a_warning_with_an_upgrade_hint() -> None:
     assert (git.level, git.remedy.startswith("install git 2.")) == (Level.WARNING, True)
 
 
-def test_startup_findings_list_problems_before_warnings() -> None:
+def test_host_checks_at_first_start_list_problems_before_warnings() -> None:
     facts = replace(BARE, writable=False)
     assert [one.name for one in startup_findings(run_checks(facts))] == ["disk", "docker"]

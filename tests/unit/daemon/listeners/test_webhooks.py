@@ -82,7 +82,7 @@ def test_only_a_correctly_signed_webhook_triggers_a_sync() -> None:
     asyncio.run(main())
 
 
-def test_concurrent_webhooks_share_one_queued_poll() -> None:
+def test_webhooks_that_arrive_during_a_git_fetch_trigger_only_one_more_fetch() -> None:
     async def main() -> None:
         manager = Manager()
         manager.may_answer.clear()

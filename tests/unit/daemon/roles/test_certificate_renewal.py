@@ -178,7 +178,7 @@ def test_new_ca_roots_from_a_manager_are_trusted_immediately(node: Node) -> None
     play(node, scenario)
 
 
-def test_manager_renews_its_expired_certificate_with_the_ca_copy(node: Node) -> None:
+def test_manager_renews_its_expired_certificate_with_its_local_copy_of_the_cluster_ca(node: Node) -> None:
     key = RootKey.generate()
     sealer = key.sealer(Purpose.AUTHORITY)
     copy = CaCopy(node.home.path)

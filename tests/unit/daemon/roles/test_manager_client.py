@@ -16,7 +16,7 @@ from stackd.security.identity import NodeIdentity, NodeKey
 NOW = Instant(1_800_000_000 * SECOND)
 
 
-def test_configured_manager_addresses_stay_in_use_alongside_published_ones(tmp_path: Path) -> None:
+def test_node_tries_manager_addresses_from_its_command_line_as_well_as_those_from_the_cluster(tmp_path: Path) -> None:
     data_dir, authority, key = DataDir(tmp_path), CertificateAuthority.create(NOW), NodeKey.create()
     identity = new_identity(random.Random(1), "process")
     named = NodeIdentity(identity.node_id, Role.WORKER, identity.cluster_id)

@@ -54,7 +54,7 @@ def test_worker_reports_its_version_and_rejects_cluster_calls() -> None:
     assert code_of(calls.call(SERVICES, ListRequest(), CALLER)) == "daemon.not_a_manager"
 
 
-def test_down_stops_a_worker_but_cannot_remove_its_tasks() -> None:
+def test_stackd_down_command_stops_a_worker_but_cannot_remove_its_tasks() -> None:
     daemon = Daemon()
     assert code_of(daemon.down(remove=True)) == "daemon.not_a_manager"
     assert not daemon.stopped
@@ -87,6 +87,6 @@ def test_every_rpc_method_has_exactly_one_handler() -> None:
     )
 
 
-def test_local_caller_is_named_after_the_user_and_host() -> None:
+def test_unix_socket_caller_is_named_after_the_user_and_host() -> None:
     assert str(local_caller(0).principal) == f"local-user:root@{socket.gethostname()}"
     assert str(local_caller(4_000_000_000).principal) == f"local-user:4000000000@{socket.gethostname()}"

@@ -55,7 +55,7 @@ async def sync(controller: SourceController, source: str = "") -> None:
     await controller.sync_now(source, approve_prune=False, adopt=False, insist=True)
 
 
-def test_adding_or_removing_a_source_does_not_disturb_other_sources(tmp_path: Path) -> None:
+def test_adding_or_removing_a_git_source_does_not_disturb_the_polling_of_the_others(tmp_path: Path) -> None:
     async def story(manager: LiveManager, controller: SourceController, repository: Repository) -> None:
         await manager.submit(put(repository, "one", "a"))
         await sync(controller, "one")
@@ -74,7 +74,7 @@ def test_adding_or_removing_a_source_does_not_disturb_other_sources(tmp_path: Pa
     follow(tmp_path, story)
 
 
-def test_suspended_source_is_polled_again_when_the_suspension_expires(tmp_path: Path) -> None:
+def test_paused_git_source_is_polled_again_when_the_pause_expires(tmp_path: Path) -> None:
     async def story(manager: LiveManager, controller: SourceController, repository: Repository) -> None:
         await manager.submit(put(repository, "one", "a"))
         await sync(controller, "one")
@@ -91,7 +91,7 @@ def test_suspended_source_is_polled_again_when_the_suspension_expires(tmp_path: 
     follow(tmp_path, story)
 
 
-def test_git_source_settings_are_stored_once_the_cluster_feature_level_supports_them(tmp_path: Path) -> None:
+def test_git_source_settings_are_stored_once_all_managers_are_new_enough_to_support_them(tmp_path: Path) -> None:
     async def story(manager: LiveManager, controller: SourceController, repository: Repository) -> None:
         repository.commit({"a/.stackd.yaml": "notify: [chat]"})
         await manager.submit(put(repository, "one", "a"))

@@ -38,11 +38,11 @@ def git(location: str) -> Source:
     return Source(name=MAIN, kind=SourceKind.GIT, location=location, ref="main")
 
 
-def test_up_without_a_directory_or_git_url_configures_no_source(tmp_path: Path) -> None:
+def test_stackd_up_without_a_directory_or_git_url_configures_nothing_to_deploy_from(tmp_path: Path) -> None:
     assert source_from_options(options(tmp_path), ME) is None
 
 
-def test_directory_source_is_stored_with_its_absolute_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_directory_to_deploy_from_is_stored_with_its_absolute_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     source = source_from_options(options(tmp_path, source_dir=Path("stacks")), ME)
     assert source == Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path / "stacks"), node=ME)
@@ -63,12 +63,12 @@ def test_local_git_source_is_stored_with_its_absolute_path(tmp_path: Path, monke
 
 
 @pytest.mark.parametrize("fields", [{"git": "ext::sh -c id"}, {"git": "-x"}])
-def test_up_rejects_an_unsafe_git_url(tmp_path: Path, fields: dict[str, str]) -> None:
+def test_stackd_up_rejects_an_unsafe_git_url(tmp_path: Path, fields: dict[str, str]) -> None:
     with pytest.raises(StackdError):
         source_from_options(options(tmp_path, **fields), ME)
 
 
-def test_command_line_source_replaces_the_stored_source_only_once(tmp_path: Path) -> None:
+def test_git_source_given_on_the_command_line_replaces_the_stored_one_only_once(tmp_path: Path) -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(PutSource(source=git("https://git.test/old"), principal=SYSTEM))
         naming = InitialSourceRegistration(source_from_options(options(tmp_path, git="https://git.test/new"), ME))
@@ -81,7 +81,7 @@ def test_command_line_source_replaces_the_stored_source_only_once(tmp_path: Path
     play(story)
 
 
-def test_directory_source_is_polled_only_by_the_manager_that_added_it(tmp_path: Path) -> None:
+def test_directory_of_stack_files_is_polled_only_by_the_manager_that_added_it(tmp_path: Path) -> None:
     async def story(manager: LiveManager) -> None:
         other = Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path), node=NodeId("another"))
         runner = create_runner(other, options(tmp_path), manager.writer, manager.key, SystemClock(), ME)
@@ -131,14 +131,14 @@ class Unreachable:
 
 
 @pytest.mark.parametrize(("place", "prefix"), [("box2", "on box2: "), ("", "")])
-def test_source_error_names_the_host_when_there_are_several_managers(place: str, prefix: str) -> None:
+def test_git_sync_error_names_the_host_when_there_are_several_managers(place: str, prefix: str) -> None:
     with pytest.raises(StackdError) as caught:
         asyncio.run(HostLabelledOrigin(lambda: place, Unreachable()).snapshot())
     error = caught.value
     assert (error.message, error.hint, error.retry) == (f"{prefix}git fetch: permission denied", "add the key", Retry.LATER)
 
 
-def test_stack_files_read_from_a_source_are_deployed_as_a_new_revision() -> None:
+def test_stack_files_read_from_a_watched_location_are_recorded_as_a_new_deployment() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = SourceDeployer(manager.writer, manager.key)
         reply, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
@@ -154,7 +154,7 @@ def test_stack_files_read_from_a_source_are_deployed_as_a_new_revision() -> None
     play(story)
 
 
-def test_stack_removed_from_a_source_is_pruned() -> None:
+def test_stack_is_removed_when_its_file_is_deleted_from_the_watched_location() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = SourceDeployer(manager.writer, manager.key)
         await proposals.deploy("main", a_snapshot("shop", "blog"), (), NOW)
@@ -166,7 +166,7 @@ def test_stack_removed_from_a_source_is_pruned() -> None:
     play(story)
 
 
-def test_failed_source_poll_is_stored_in_the_source_status() -> None:
+def test_error_from_polling_for_stack_files_is_stored_in_the_cluster_state() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = SourceDeployer(manager.writer, manager.key)
         await proposals.report(ReportSource(name="main", seen="abc", error="gone", error_code="source.git.failed"))

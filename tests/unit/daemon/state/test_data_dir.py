@@ -38,13 +38,13 @@ def mode_of(path: Path) -> NodeMode:
     return DataDir(path).mode
 
 
-def test_empty_data_directory_is_idle_and_has_no_identity(tmp_path: Path) -> None:
+def test_node_with_an_empty_data_directory_is_in_no_cluster_and_has_no_node_id(tmp_path: Path) -> None:
     data_dir = DataDir(tmp_path)
     assert (data_dir.mode, data_dir.saved_identity) == (NodeMode.IDLE, None)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_node_with_only_an_identity_is_idle_and_with_a_raft_log_is_a_single_node_cluster(tmp_path: Path) -> None:
+def test_node_with_a_saved_id_is_in_no_cluster_until_a_raft_log_makes_it_a_single_node_cluster(tmp_path: Path) -> None:
     data_dir = DataDir(tmp_path)
     data_dir.save(an_identity())
     assert mode_of(tmp_path) is NodeMode.IDLE
@@ -98,7 +98,7 @@ def test_reset_empties_the_data_directory(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_joining_key_is_reused_until_the_join_succeeds(tmp_path: Path) -> None:
+def test_private_key_for_a_cluster_join_request_is_reused_until_the_join_succeeds(tmp_path: Path) -> None:
     key = DataDir(tmp_path).joining_key()
     data_dir = DataDir(tmp_path)
     assert data_dir.joining_key().pem() == key.pem()

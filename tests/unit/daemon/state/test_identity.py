@@ -59,7 +59,7 @@ def test_corrupt_identity_file_raises_and_is_left_unchanged(tmp_path: Path, cont
     assert path.read_bytes() == content
 
 
-def test_raft_log_without_an_identity_is_refused(tmp_path: Path) -> None:
+def test_data_directory_with_a_raft_log_but_no_node_id_file_is_refused(tmp_path: Path) -> None:
     (tmp_path / "raft").mkdir()
     (tmp_path / "raft/identity.json").touch()
     with pytest.raises(StackdError) as refused:
