@@ -1,1 +1,3 @@
-"""The manager: a single writer loop changes the state, the dispatcher serves agents, and RPC handlers serve clients."""
+"""The manager: a single loop (`Writer`) makes all changes to the cluster state, the dispatcher serves the nodes' agents, and
+RPC handlers serve clients.
+"""

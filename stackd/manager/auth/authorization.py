@@ -34,7 +34,9 @@ MAX_STREAMS_PER_USER = 64
 
 
 class Authorizer:
-    """Authorizes the RPCs of remote users and nodes. Call `notice` with each applied Raft log entry."""
+    """Authorizes the RPCs of remote users and nodes. Call `notice` with each applied Raft log entry, so that open streams end
+    when their caller loses access.
+    """
 
     def __init__(self, view: Callable[[], View]) -> None:
         self._view = view
@@ -80,7 +82,7 @@ class Authorizer:
 
     @asynccontextmanager
     async def scope(self, caller: Caller, method: AnyMethod) -> AsyncIterator[None]:
-        """Guard a streaming call for as long as it is open.
+        """Authorize a streaming RPC for as long as it is open, and count it against the limits on open streams.
 
         Raises Refused("api.access.denied") when the caller's permission is revoked, and Refused("api.streams.too_many") on
         entry if a stream limit is reached.
@@ -96,7 +98,8 @@ class Authorizer:
 
     @asynccontextmanager
     async def guard(self, caller: Caller, method: AnyMethod) -> AsyncIterator[None]:
-        """Run the block for as long as the caller keeps its role and may call the method. No stream limit applies.
+        """Run the `async with` block for as long as the caller keeps its user role and may call the RPC method. Unlike `scope`,
+        this does not count against the limits on open streams.
 
         Raises Refused("api.access.denied"), on entry or by interrupting the block.
         """
@@ -127,8 +130,8 @@ class Authorizer:
                 limit.reschedule(asyncio.get_running_loop().time())
 
     def _has_kept_access(self, caller: Caller, method: AnyMethod) -> bool:
-        """Return True if the caller of an open stream still has access and the same role. The handler chose what to send by the
-        role at the start of the stream.
+        """Return True if the caller of an open RPC stream may still call the method and has the same role as when the stream
+        opened. The role matters because the handler used it to decide which data to send.
         """
         try:
             self._check(caller, method)
@@ -137,12 +140,16 @@ class Authorizer:
         return self._effective_role(caller.principal, caller.role) is caller.role
 
     def _effective_role(self, principal: Principal, role: UserRole) -> UserRole:
-        """Return the lesser of the certificate's `role` and the role in the user's record."""
+        """Return the less privileged of two roles: the `role` in a user's certificate, and the role stored for that user in the
+        cluster.
+        """
         user = self._view().users.get(principal.name) if principal.kind is PrincipalKind.CERTIFICATE else None
         return role.within(user.role) if user is not None else role
 
     def _check(self, caller: Caller, method: AnyMethod) -> None:
-        """Raise Refused unless both the stored state and the certificate allow the call."""
+        """Raise Refused unless both the caller's certificate and its user or node record in the cluster state allow this RPC
+        method.
+        """
         principal = caller.principal
         match principal.kind:
             case PrincipalKind.LOCAL_USER:

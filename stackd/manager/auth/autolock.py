@@ -24,7 +24,7 @@ _LABEL = b"unlock key"
 
 
 class KeyFile(Protocol):
-    """This manager's key file on disk (`security.keyring.NodeKeys`)."""
+    """The file on disk that holds this manager's secret keys, which autolock encrypts (`security.keyring.NodeKeys`)."""
 
     def set_unlock_key(self, unlock_key: str) -> bool:
         """Lock the file with `unlock_key`, or unlock it for "". Return True if the file changed. Raises StackdError."""
@@ -36,9 +36,11 @@ class KeyFile(Protocol):
 
 
 class Autolock:
-    """Keeps this manager's key file locked with the cluster's current unlock key. Call `notice` with each applied entry.
+    """Keeps the file with this manager's secret keys locked with the cluster's current autolock key. Call `notice` with each
+    applied Raft log entry.
 
-    `sealer` is the cluster key's sealer for `Purpose.AUTHORITY`. `log_end` returns the index of this manager's last log entry.
+    `sealer` encrypts the stored unlock key with the cluster key (`Purpose.AUTHORITY`). `log_end` returns the index of this
+    manager's last log entry.
     """
 
     def __init__(self, view: Callable[[], View], sealer: Sealer, keys: KeyFile, log_end: Callable[[], int]) -> None:
@@ -47,7 +49,9 @@ class Autolock:
         self._keys = keys
         self._log_end = log_end
         self._is_stale = True
-        """True if the key file may be out of date. Initially true, because this manager may have been offline."""
+        """True if this manager's key file may be locked with an outdated unlock key. Initially true, because the manager may
+        have been offline during a rotation.
+        """
 
     def opened(self) -> str:
         """Return the unlock key, or "" if autolock is off. Raises StackdError("security.seal.broken")."""
@@ -56,7 +60,9 @@ class Autolock:
         return self._sealer.open(sealed, _LABEL).decode() if sealed else ""
 
     def sealed(self, *, on: bool, rotate: bool) -> bytes:
-        """Return the sealed unlock key to store: b"" to turn autolock off, else the current key or a new one."""
+        """Return the encrypted unlock key to store in the cluster state: b"" to turn autolock off, else the current key, or a
+        new one if there is none or `rotate` is set.
+        """
         cluster = self._view().cluster
         if not on:
             return b""
@@ -65,14 +71,16 @@ class Autolock:
         return self._sealer.seal(new_unlock_key().encode(), _LABEL)
 
     def notice(self, changes: Changes) -> None:
-        """Update the key file after an applied Raft log entry, unless later entries are still to be applied."""
+        """Re-encrypt this manager's key file if an applied Raft log entry may have changed the unlock key. While later entries
+        are still to be applied, this is deferred, because they may change the key again.
+        """
         self._is_stale = self._is_stale or any(isinstance(row, Cluster) for row in changes.puts)
         if self._is_stale and changes.index >= self._log_end() and self._view().cluster is not None:
             self._is_stale = False
             self._rewrap_key_file()
 
     def _rewrap_key_file(self) -> None:
-        """Re-wrap the key file with the stored unlock key.
+        """Re-encrypt this manager's key file with the unlock key that is stored in the cluster state.
 
         A failed write is retried at the next change or restart. Until then the previous key unlocks the file.
         """

@@ -39,8 +39,8 @@ _decode_secrets = decoder(_Secrets).decode
 
 
 class Issuer:
-    """Signs certificates with the CA record that `row` returns. `sealer` encrypts and decrypts the CA's secrets with the
-    cluster key.
+    """The cluster's certificate authority, which signs node and user certificates. `row` returns the stored CA record, and
+    `sealer` encrypts and decrypts the CA's secrets with the key that all managers share.
     """
 
     def __init__(self, row: Callable[[], CertificateAuthority | None], sealer: Sealer, clock: Clock) -> None:
@@ -61,7 +61,9 @@ class Issuer:
 
     @property
     def roots(self) -> bytes:
-        """Return the trusted roots (PEM): the root that join tokens name, then its successor during a rotation."""
+        """Return the trusted root CA certificates (PEM): the current one, whose digest is in the join tokens, followed by the
+        new one during a rotation.
+        """
         return roots_of(self.row)
 
     def token(self, role: Role) -> JoinToken:
@@ -71,7 +73,9 @@ class Issuer:
         return JoinToken(RootCertificate(row.root_pem).digest, secrets.manager if role is Role.MANAGER else secrets.worker)
 
     def role_of(self, secret: str) -> Role | None:
-        """Return the role that a join secret grants, or None if the secret is wrong."""
+        """Return the node role (worker or manager) that the secret part of a join token grants, or None if the secret is
+        wrong.
+        """
         return self._secrets(self.row).role_of(secret)
 
     def issue_node(self, request: bytes, node_id: NodeId, role: Role) -> bytes:
@@ -85,16 +89,16 @@ class Issuer:
         return self._current_signer(row).issue(request, identity, self._clock.now(), row.certificate_life_ns)
 
     def issue_listener(self, request: bytes, node_id: NodeId, hosts: Sequence[str], life_ns: Duration) -> bytes:
-        """Issue a server certificate for a listener of this manager, valid for these addresses and names. Raises StackdError
-        for a bad signing request or a missing root key.
+        """Issue a TLS server certificate for a network listener of this manager, valid for the addresses and names in `hosts`.
+        Raises StackdError for a bad signing request or a missing root key.
         """
         row = self.row
         identity = NodeIdentity(node_id, Role.MANAGER, row.cluster)
         return self._current_signer(row).issue(request, identity, self._clock.now(), life_ns, hosts)
 
     def issue_user(self, request: bytes, name: str, role: UserRole, life_ns: Duration, generation: int = 0) -> bytes:
-        """Issue a client certificate for the user record of this `generation`. Raises StackdError for a bad signing request or
-        a missing root key.
+        """Issue a user's client certificate. `generation` ties it to the current user record, so that it stays revoked if the
+        user is removed and added again. Raises StackdError for a bad signing request or a missing root key.
         """
         row = self.row
         identity = UserIdentity(name, role, row.cluster, generation)
@@ -115,7 +119,8 @@ class Issuer:
         return _seal_secrets(self._sealer, _new_secrets())
 
     def rotation_to(self, root: bytes, key: bytes) -> RootRotation:
-        """Prepare a rotation to the given root (PEM), or to a newly generated root for b"".
+        """Prepare a root CA rotation by cross-signing the given root certificate (PEM) with the current one. If `root` is b"",
+        generate a new root.
 
         Raises the errors of parsing the root, or Refused("cluster.root.same") if it is the current root.
         """
@@ -183,7 +188,7 @@ def check_root(root: bytes, key: bytes, now: Instant) -> None:
 
 
 def roots_of(row: CertificateAuthority) -> bytes:
-    """Return the trusted roots (PEM) of a CA record, starting with the root that join tokens name."""
+    """Return the trusted root certificates (PEM) of a CA record: the current one, followed by the new one during a rotation."""
     return row.root_pem + (row.rotation.root_pem if row.rotation is not None else b"")
 
 

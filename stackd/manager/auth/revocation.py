@@ -11,21 +11,22 @@ from stackd.security.authority import BACKDATED_NS
 from stackd.security.identity import CertificateInfo, UserIdentity
 
 NO_GENERATION = -1
-"""The generation of a credential that belongs to no current user record."""
+"""Marks a user certificate as revoked: no existing user record has this generation number."""
 
 
 def generation_of(user: User) -> int:
-    """Return the generation of a user record, which tells a re-added user from the removed one. Below cluster feature level 6
-    none is stored, and the creation time serves as one.
+    """Return the number that distinguishes this user record from an earlier, removed user of the same name. Clusters below
+    feature level 6 store no such number, so the record's creation time is used.
     """
     return user.generation or user.created_at
 
 
 def certificate_generation(certificate: CertificateInfo, user: User | None) -> int:
-    """Return the generation that a user certificate was issued for. `user` is the current record with its name.
+    """Return the generation that a user certificate was issued for, which is the number that tells a re-added user from a
+    removed one of the same name. `user` is the current record with the certificate's name.
 
-    A certificate from an earlier release names none. It can only belong to a record without a stored generation, and only if
-    it is not clearly older than that record. The managers' clocks may differ by `BACKDATED_NS`.
+    A certificate from an earlier release contains no generation. It can only belong to a record without a stored generation,
+    and only if it is not clearly older than that record. The managers' clocks may differ by `BACKDATED_NS`.
     """
     identity = certificate.identity
     if isinstance(identity, UserIdentity) and identity.generation:

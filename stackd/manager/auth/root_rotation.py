@@ -28,7 +28,9 @@ class RootRotationReconciler:
         self._issuer = issuer
 
     async def reconcile(self) -> None:
-        """Finish the rotation if all nodes have renewed. Raises Refused on a concurrent change; the next pass retries."""
+        """Finish a root CA rotation once all nodes have a certificate from the new root. Raises Refused if the CA record
+        changed concurrently; the next pass retries.
+        """
         authority = self._view().authority
         if authority is None or authority.rotation is None or nodes_with_old_root(self._view()):
             return

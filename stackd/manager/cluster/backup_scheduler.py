@@ -1,6 +1,7 @@
-"""Scheduled backups of the cluster state to a volume backup target.
+"""Scheduled backups of the cluster state to one of the restic repositories that are configured for volume backups.
 
-Each backup contains the cluster key, so unless autolock is on, access to the target gives access to the key.
+Each backup contains the key that encrypts the cluster's secrets, so unless autolock is on, access to the repository gives
+access to that key.
 """
 
 from __future__ import annotations
@@ -35,7 +36,9 @@ FOLDER, FILE = "cluster", "state.backup"
 
 
 class ClusterBackupScheduler:
-    """Controller for scheduled cluster backups. `states` reads the cluster state and `targets` opens the backup target."""
+    """Backs up the cluster state on a schedule. `states` produces the backup data, and `targets` provides the restic repository
+    to write it to.
+    """
 
     def __init__(self, writer: Writer, states: StateBackupReader, targets: VolumeBackups, clock: Clock) -> None:
         self._writer = writer

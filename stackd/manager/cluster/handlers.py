@@ -66,7 +66,9 @@ class UnlockKeys(Protocol):
 
 
 class ClusterHandlers:
-    """RPC handlers for the methods in `api.cluster`. `cluster_key` returns the key that a new manager receives."""
+    """RPC handlers for cluster administration: nodes, join tokens, certificates, users and backups. `cluster_key` returns the
+    key that encrypts the cluster state, which a new manager receives.
+    """
 
     def __init__(
         self,
@@ -208,8 +210,8 @@ class ClusterHandlers:
 
     @handles(cluster.BECOME_MANAGER)
     async def become_manager(self, request: cluster.BecomeManagerRequest, caller: Caller) -> cluster.BecomeManagerResponse:
-        """Add the calling node to Raft before it starts its Raft member. Until then it is a learner and does not affect
-        quorum.
+        """Add the calling node, which has been promoted, to the Raft group and return the keys that a manager needs. It joins
+        as a learner, so it does not affect quorum before it has started Raft.
         """
         node_id, address = _calling_node(caller), ManagerAddress.parse(request.address)
         membership = await self._consensus.add(node_id, address.consensus)
@@ -222,7 +224,9 @@ class ClusterHandlers:
 
     @handles(cluster.MOVE_MANAGER)
     async def move_manager(self, request: cluster.MoveManagerRequest, caller: Caller) -> Empty:
-        """Update a manager's address in Raft. The role manager then publishes the address to the nodes."""
+        """Update the calling manager's address in the Raft membership. `RoleManager` then copies it to the cluster state, from
+        which the nodes learn it.
+        """
         node_id, address = _calling_node(caller), ManagerAddress.parse(request.address)
         if self._managers.address_of(node_id) is None:
             raise Refused("api.access.denied", f"node {node_id} is not currently a manager")
@@ -232,7 +236,9 @@ class ClusterHandlers:
 
     @handles(cluster.NAME_SOURCE)
     async def name_source(self, request: cluster.NameSourceRequest, caller: Caller) -> Empty:
-        """Add or update the git or directory source that was given to `stackd up` on the calling node."""
+        """Register or update the git repository or local directory that `stackd up` on the calling node was told to deploy
+        stacks from.
+        """
         kind = SourceKind(request.kind)
         source = Source(
             name=request.name,

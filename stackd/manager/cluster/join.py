@@ -26,7 +26,9 @@ log = logging.getLogger(__name__)
 
 
 class JoinHandlers:
-    """Handlers for join and renewal requests. A manager that is not the leader redirects them."""
+    """Handlers for requests to join the cluster or to renew an expired node certificate. A manager that is not the leader
+    redirects them to the leader.
+    """
 
     def __init__(self, view: Callable[[], View], submit: Submit, issuer: Issuer, managers: ManagerPeers) -> None:
         self._view = view

@@ -27,8 +27,8 @@ MEMBER_POLL_SECONDS = 1.0
 
 
 class RoleManager:
-    """Reconciler that stores the Raft members' status and common feature level, and makes at most one membership change per
-    pass.
+    """Removes demoted managers from Raft, at most one per pass. Also records in the cluster state each Raft member's status and
+    the newest feature level (compatibility version) that all managers support.
 
     Runs only on the leader.
     """
@@ -56,12 +56,16 @@ class RoleManager:
             await self._consensus.transfer_leadership()
 
     def _must_leave(self, node_id: NodeId) -> bool:
-        """Return True if a member must leave Raft. The first manager is leader before its node is registered, and stays."""
+        """Return True if a Raft member must be removed because its node was demoted or deleted. This manager stays if it has no
+        node record, because a cluster's first manager becomes leader before its node is registered.
+        """
         node = self._view().nodes.get(node_id)
         return node.role is not Role.MANAGER if node is not None else node_id != self._managers.me
 
     async def _raise_feature_level(self) -> None:
-        """Raise the cluster's feature level to the highest that all managers support."""
+        """Raise the cluster's feature level, the version number that enables newer features, to the highest that all managers
+        support.
+        """
         cluster, level = self._view().cluster, self._consensus.feature_level()
         if cluster is not None and cluster.feature_level < level:
             await self._submit(RaiseLevel(level=level))
@@ -85,7 +89,8 @@ def status_of(member: Member) -> ManagerStatus:
 
 
 def check_demotion(members: Sequence[Member], node: NodeId, name: str) -> None:
-    """Check that the other managers keep a quorum without this one. `members` is the leader's view of the membership.
+    """Check that `node` can be demoted, which requires that the remaining managers have a reachable quorum. `members` is the
+    Raft membership as the leader sees it.
 
     Raises Refused with node.demote.last or node.demote.quorum.
     """

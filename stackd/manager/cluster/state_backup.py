@@ -1,7 +1,7 @@
 """Online backups of the cluster state.
 
-A backup reads a frozen view, so it is consistent however long the transfer takes. It includes this manager's key file, so
-unless autolock is on, the backup reveals the cluster key.
+A backup reads an immutable snapshot of the state, so it is consistent however long the transfer takes. It includes this
+manager's key file, so unless autolock is on, it reveals the key that encrypts the cluster's secrets.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class StateBackupReader:
         self._key_file = key_file
 
     async def read(self) -> AsyncIterator[bytes]:
-        """Yield a backup that includes every write acknowledged so far.
+        """Yield the bytes of a cluster state backup that includes every write acknowledged so far.
 
         Raises NotLeader, StorageFailed or Unavailable("raft.backup.moved").
         """

@@ -1,4 +1,4 @@
-"""Selection of the events that a client requests, and the audit records of manual syncs."""
+"""Filtering of cluster events for a client's request, and audit log records for syncs with git that a user triggers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ def requested_events(view: View, request: EventsRequest, after: int) -> list[Eve
 
 
 def sync_actions(view: View, request: SyncRequest, principal: Principal) -> list[RecordAction]:
-    """Return the audit records of a manual sync, one per git source, because the resulting deployment names only the source.
+    """Return the audit log records for a user's request to sync with git, one per repository. They are needed because the
+    resulting deployment is attributed to the repository, not to the user.
 
     A request that only looks for new commits, such as a webhook's, does what polling would do and is not recorded.
     """

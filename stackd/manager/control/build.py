@@ -1,7 +1,7 @@
-"""Wiring of the handlers that make up the `stackd.v1.Control` service.
+"""Wiring of the handlers that make up the `stackd.v1.Control` service, which the CLI calls.
 
-Reads are served from the live view. Writes become inputs of the writer loop and return once they are durable. Handlers make no
-decisions themselves.
+Reads are served from the in-memory cluster state. Writes are submitted as commands to the single loop that changes the state,
+and return once they are durable. Handlers make no orchestration decisions themselves.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ async def _no_contents(contents: Collection[str]) -> None:
 
 
 class Control(DaemonHandlers):
-    """The complete Control service. `handlers` maps each RPC to its handler."""
+    """The complete `stackd.v1.Control` RPC service, which the CLI calls. `handlers` maps each RPC method to its handler."""
 
     def __init__(
         self,

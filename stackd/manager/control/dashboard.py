@@ -40,10 +40,14 @@ MIN_REFRESH_SECONDS = 0.4
 """Minimum time between refreshes, each of which sends a message to every viewer. A change after idle time is sent at once."""
 
 PAUSE_RATIO = 24
-"""Ratio of pause to refresh time, which bounds the share of the event loop that the dashboard uses."""
+"""After refreshing the dashboard data, pause this many times as long as the refresh took. This bounds the dashboard's share of
+the event loop.
+"""
 
 MAX_AGE_SECONDS = 10.0
-"""Maximum age of dashboard data that is not in the Raft log, such as the time of a git source's last poll."""
+"""Maximum time between dashboard refreshes while the Raft log is idle. Some data is not in the log, such as the time at which a
+git repository was last polled.
+"""
 
 KEEPALIVE_SECONDS = 15.0
 """Keepalive interval, which lets the dashboard detect a lost connection."""
@@ -63,7 +67,9 @@ class _CachedNode(NamedTuple):
 
 
 class DashboardHandlers:
-    """RPC handler that streams dashboard snapshots. `status` builds the cluster status from the services' problems."""
+    """RPC handler that streams the cluster state to the web dashboard. `status` builds the overall cluster status, given each
+    service's current problem.
+    """
 
     def __init__(self, writer: Writer, node_id: NodeId, status: Callable[[views.Troubles], StatusView]) -> None:
         self._writer = writer
@@ -96,7 +102,9 @@ class DashboardHandlers:
 
     @handles(WATCH_DASHBOARD)
     async def stream_snapshots(self, request: Empty, caller: Caller) -> AsyncIterator[DashboardDelta]:
-        """Stream a full snapshot and then deltas. A slow viewer receives several changes in one delta."""
+        """Stream the dashboard's data: first all of it, then only what changed. A slow viewer receives several changes in one
+        message.
+        """
         seen: DashboardSnapshot = {}
         while True:
             shown = await self._next_snapshot(seen)
@@ -121,7 +129,9 @@ class DashboardHandlers:
         return self._snapshot
 
     async def _refresh_if_stale(self, seen: DashboardSnapshot) -> None:
-        """Refresh the dashboard snapshot, unless another viewer has done so since `seen` or nothing can have changed."""
+        """Rebuild the dashboard snapshot that all viewers share, unless it is up to date or already newer than `seen`, the
+        snapshot that this viewer last received.
+        """
         time = asyncio.get_running_loop().time
         async with self._lock:
             is_present = self._index == self._writer.applied.index and time() < self._refreshed_at + MAX_AGE_SECONDS
@@ -163,7 +173,9 @@ class DashboardHandlers:
             self._deltas = {}
 
     def _refresh_tasks(self, view: View) -> tuple[Table, list[Task]]:
-        """Return the task table, and the old and new rows of tasks that were added, changed or removed."""
+        """Return the dashboard's updated table of tasks, and the old and new records of the tasks that were added, changed or
+        removed.
+        """
         shown: dict[str, TaskView | None] = {}
         touched: list[Task] = []
         for id in self._stale_tasks(view):
@@ -176,7 +188,9 @@ class DashboardHandlers:
         return update_table(self._snapshot.get("tasks", {}), shown), touched
 
     def _stale_tasks(self, view: View) -> Iterable[TaskId]:
-        """Return the tasks to refresh. A task's view also depends on its service's name and spec, and on its node's name."""
+        """Return the tasks whose dashboard rows must be rebuilt: those that changed, and those whose service changed or whose
+        node was renamed.
+        """
         if self._dirty_tasks is None:
             return dict.fromkeys((*self._tasks, *(task.id for task in view.tasks.values())))
         stale = set(self._dirty_tasks)
@@ -189,8 +203,10 @@ class DashboardHandlers:
         return sorted(stale)
 
     def _refresh_services(self, view: View, touched: set[str]) -> None:
-        """Refresh the dashboard's service views. A healthy service's view changes only with its stored records or a node; an
-        unhealthy one's also with time.
+        """Rebuild the dashboard rows of services that may have changed. `touched` has the IDs of services with a changed task.
+
+        A healthy service's row is reused while its records, its tasks and all nodes are unchanged. An unhealthy one's is always
+        rebuilt, because it also depends on the time.
         """
         nodes_unchanged = len(self._nodes) == len(view.nodes) and all(
             view.nodes.get(known.node.id) is known.node and view.node_statuses.get(known.node.id) is known.status

@@ -1,4 +1,6 @@
-"""The leader's side of the Docker-compatible API. Reads use the live view, and writes go through the writer loop."""
+"""The leader's side of the Docker-compatible API. Reads use the in-memory cluster state, and writes are submitted as commands
+to the loop that changes it.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +40,9 @@ from stackd.spec.docker.body import Body
 
 
 class DockerApiHandlers:
-    """RPC handlers for forwarded Docker API requests. `node_id` is this manager's node."""
+    """RPC handlers for the Docker API requests that nodes receive from Docker clients and forward to the leader. `node_id` is
+    this manager's node.
+    """
 
     def __init__(self, writer: Writer, node_id: NodeId, command: Execute, objects: ObjectHandlers, tags: TagResolver) -> None:
         """Create the Docker API handlers. `command` submits state changes, `objects` creates configs and secrets, and `tags`
@@ -68,7 +72,7 @@ class DockerApiHandlers:
     async def _image(self, name: str, caller: Caller) -> Body:
         """Serve the image digest lookup that the Docker CLI makes before it creates a service. Raises HttpError.
 
-        Only deployers get a result, because the lookup uses the cluster's registry logins.
+        Only users with at least the deployer role get a result, because the lookup uses the cluster's registry credentials.
         """
         digest = await self._tags.digest(name) if caller.role.allows(UserRole.DEPLOYER) else ""
         if not digest:

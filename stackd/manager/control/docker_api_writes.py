@@ -72,7 +72,9 @@ class DockerWrites:
         self._tags = tags
 
     async def handle(self, request: DockerRequest, caller: Caller) -> DockerResponse:
-        """Handle one write request. Raises HttpError or StackdError."""
+        """Route one Docker API request that creates, updates or removes a service, network, config or secret. Raises HttpError
+        or StackdError.
+        """
         match request.method, request.path:
             case "POST", ("services", "create"):
                 return await self._create_service(request, caller)
@@ -126,8 +128,8 @@ class DockerWrites:
         return _json_response(201, {"ID": service_named(self._view, name).id, "Warnings": self._warnings(request)})
 
     async def _update_service(self, request: DockerRequest, caller: Caller, identifier: str) -> DockerResponse:
-        """Apply only the fields that differ from the spec that the client was shown, so that a no-op update replaces no
-        task.
+        """Handle Docker's service update request. The client sends back a whole spec, and only the fields that differ from what
+        the API reports for the service are applied, so that a no-op update replaces no task.
         """
         view, principal, override = self._view, caller.principal, request.override
         service = service_named(view, identifier)
@@ -197,7 +199,9 @@ class DockerWrites:
     async def _relabel_file(
         self, kind: ExternalKind, identifier: str, request: DockerRequest, caller: Caller
     ) -> DockerResponse:
-        """Update the labels of a config or secret; nothing else may change. `docker stack deploy` resends all of them."""
+        """Update the labels of a config or secret, and reject any other change. `docker stack deploy` sends this request for
+        all of a stack's existing configs and secrets.
+        """
         row, body = (
             file_named(self._view, kind, identifier),
             convert_json(decode_json_object(request.body), swarm_types.ObjectSpec),
@@ -253,7 +257,9 @@ def _changes(view: View, service: Service, sent: ParsedService, caller: Caller, 
 
 
 def _validate(sent: ParsedService, shown: ParsedService | None = None) -> None:
-    """Raise HttpError(400) for an invalid setting that the existing spec did not already have."""
+    """Raise HttpError(400) if the service spec that a Docker client `sent` has a validation error that the existing spec
+    (`shown`) does not already have.
+    """
     known = validation_errors(shown.spec) if shown is not None else ()
     for message in validation_errors(sent.spec):
         if message not in known:
@@ -262,8 +268,8 @@ def _validate(sent: ParsedService, shown: ParsedService | None = None) -> None:
 
 @contextmanager
 def _as_bad_request() -> Iterator[None]:
-    """Convert a validation `Refusal` to a Refused error. Validating first keeps the content of a bad request out of the Raft
-    log.
+    """Turn a validation failure (`Refusal`) in the block into a Refused error for the Docker client. Validating before
+    submitting keeps the content of a bad request out of the Raft log.
     """
     try:
         yield

@@ -26,7 +26,9 @@ from stackd.manager.dispatcher.session import SessionLookup
 
 
 class ExecHandlers:
-    """RPC handlers that run commands in tasks. `command` submits their audit events to the writer loop."""
+    """RPC handlers that run commands inside running tasks, like `docker exec`. `command` is used to record an audit event for
+    each.
+    """
 
     def __init__(self, view: Callable[[], View], command: Execute, session_of: SessionLookup) -> None:
         self._get_view = view

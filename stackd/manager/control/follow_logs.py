@@ -24,10 +24,12 @@ from stackd.manager.control.logs import Block, LogOrigin, describe_failure, tail
 from stackd.manager.dispatcher.session import SessionLookup
 
 QUEUE_LIMIT = 16
-"""Maximum number of blocks buffered for a slow client. A full queue applies backpressure to the tasks' streams."""
+"""Maximum number of batches of log lines buffered for a slow client. A full queue applies backpressure to the tasks' log
+streams.
+"""
 
 RETRY_SECONDS = 2.0
-"""Delay before the log of a running task is requested again."""
+"""Delay before a running task's log is requested from its node again, after the stream failed or ended."""
 
 FindTasks = Callable[[], Sequence[Task]]
 """Returns the current tasks to follow. Raises NotFound once the requested service or task no longer exists."""
@@ -36,7 +38,8 @@ FindTasks = Callable[[], Sequence[Task]]
 async def follow_logs(
     view: View, session_of: SessionLookup, find: FindTasks, moved: Callable[[], Awaitable[None]], request: LogsRequest
 ) -> AsyncGenerator[Block, None]:
-    """Yield log lines as they arrive. `moved` waits until the set of tasks may have changed.
+    """Yield batches of log lines as they arrive from the tasks that `find` returns, including tasks that start later. `moved`
+    waits until the set of tasks may have changed.
 
     Raises Unavailable("manager.no_leader") when this manager is no longer the leader.
     """

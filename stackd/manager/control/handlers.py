@@ -48,7 +48,7 @@ class ManagerIdentity:
 
 
 class DaemonHandlers:
-    """RPC handlers for Version, Who and Down."""
+    """RPC handlers that report the daemon's version, tell callers their own name and role, and shut the daemon down."""
 
     def __init__(
         self,

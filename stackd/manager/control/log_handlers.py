@@ -51,7 +51,9 @@ class LogHandlers:
                     yield line
 
     async def _wait_for_change(self) -> None:
-        """Wait for a state change, rate-limited for a busy cluster."""
+        """Wait until the cluster state changes, but at least TASK_POLL_SECONDS, so that a busy cluster does not cause constant
+        checks for new tasks.
+        """
         index = self._writer.applied.index
         await asyncio.sleep(TASK_POLL_SECONDS)
         await self._writer.applied.wait_past(index)

@@ -1,7 +1,7 @@
 """Merging of the existing logs of several tasks in time order. See `follow_logs.py` for live streaming.
 
-Only a window of lines per task is buffered, so a slow reader applies backpressure to the nodes. Blocks are merged line by line.
-A merged block is emitted when an input block is used up or the message size limit is reached.
+Only a limited number of lines per task is buffered, so a slow reader applies backpressure to the nodes. Lines arrive in batches
+("blocks"). A merged batch is emitted when one task's batch is used up or the message size limit is reached.
 """
 
 from __future__ import annotations
@@ -38,7 +38,9 @@ _Timed = tuple[int, LogLineView]
 def tail_logs(
     session_of: SessionLookup, task: Task, *, follow: bool, tail: int, since: Instant
 ) -> AsyncGenerator[Sequence[LogLine], None]:
-    """Open a task's log on its node. Closing the generator cancels the stream. Raises Unavailable if the node is away."""
+    """Stream a task's log from the node that runs it. Closing the generator cancels the stream. Raises Unavailable if the node
+    is not connected.
+    """
     try:
         return session_of(task.node_id).logs.read(task.id, follow=follow, tail=tail, since=since)
     except Unavailable as error:
@@ -94,7 +96,9 @@ async def merge_logs(
 async def _lines(
     view: View, session_of: SessionLookup, task: Task, request: LogsRequest, warned: set[tuple[str, str]]
 ) -> AsyncGenerator[Sequence[_Timed], None]:
-    """Yield one task's log in non-empty blocks. Any error becomes a warning line."""
+    """Yield one task's log as non-empty batches of (time, line). An error becomes a warning line, unless `warned` shows that
+    the same one was already reported for the task's node.
+    """
     origin = LogOrigin.of(view, task, request)
     try:
         reading = tail_logs(session_of, task, follow=False, tail=request.tail, since=Instant(request.since_ns))

@@ -105,7 +105,9 @@ class NetworkHandlers:
 
 
 def _routing_faults(network: DesiredNetwork, observation: NetworkObservation) -> Iterator[str]:
-    """Yield a fault for each virtual IP that has missing or stale backends on the node."""
+    """Yield a message for each service virtual IP whose load balancer on a node lacks a running task's address or still routes
+    to a stale one.
+    """
     names = {address: service.name for service in network.services for address in (service.v4, service.v6) if address}
     backends = dict(observation.leads)
     for address, tasks in vip_backends(network).items():

@@ -197,7 +197,9 @@ def network_view(view: View, network: Network, users: ObjectUsage, caller: Calle
 
 
 def network_keys_view(view: View) -> NetworkKeysView:
-    """Return the progress of a network key rotation. Down nodes are omitted: they get a new key when they return."""
+    """Return the progress of a rotation of the overlay networks' encryption keys. Down nodes are omitted: they get a new key
+    when they return.
+    """
     key_round = view.cluster.key_round if view.cluster is not None else 0
     nodes = [status for status in nodes_on_encrypted_networks(view) if status.state is not NodeState.DOWN]
     waiting = (node_name(view, status.id) for status in nodes if key_round_of(status) < key_round)

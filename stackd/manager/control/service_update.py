@@ -10,7 +10,9 @@ from stackd.spec.stack import ServiceSettings, TaskSpec, UpdateOrder
 
 
 def changed_spec(spec: TaskSpec, request: UpdateRequest) -> TaskSpec:
-    """Return `spec` with the requested changes. `force` increments a counter, so that unchanged tasks are replaced too."""
+    """Return `spec` with the image and environment changes of a `service update` request. `--force` increments a counter in the
+    spec, so that otherwise unchanged tasks are replaced too.
+    """
     container = spec.container
     if request.image is not None:
         digest = container.digest if request.image == container.image else ""
@@ -25,7 +27,9 @@ def changed_spec(spec: TaskSpec, request: UpdateRequest) -> TaskSpec:
 
 
 def changed_settings(settings: ServiceSettings, request: UpdateRequest) -> ServiceSettings:
-    """Return `settings` with the requested changes. Raises Refused for an invalid update order."""
+    """Return `settings` with the rolling update parallelism and order of a `service update` request. Raises Refused for an
+    invalid order.
+    """
     update = settings.update
     if request.parallelism is not None:
         update = msgspec.structs.replace(update, parallelism=request.parallelism)

@@ -34,8 +34,8 @@ from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.digest import spec_digest
 
 WATCH_PAUSE_RATIO = 9
-"""Ratio of pause to work for a service watcher. Watching a large, busy cluster uses at most a tenth of the event loop, and a
-small cluster has no noticeable delay.
+"""After listing the services, a watch stream pauses this many times as long as the listing took. Watching a large, busy cluster
+thus uses at most a tenth of the event loop, and a small cluster has no noticeable delay.
 """
 
 
@@ -60,7 +60,9 @@ class ServiceHandlers:
 
     @handles(control.WATCH)
     async def watch(self, request: control.ListRequest, caller: Caller) -> AsyncIterator[control.Services]:
-        """Stream the services now and after each visible change. Changes are coalesced for a slow client."""
+        """Stream the list of services, once immediately and again whenever it changes. Changes are coalesced for a slow
+        client.
+        """
         time = asyncio.get_running_loop().time
         last: control.Services | None = None
         while True:

@@ -1,4 +1,4 @@
-"""Handlers that list and remove stacks, and list their revisions."""
+"""RPC handlers that list and remove stacks, and list the history of deployments."""
 
 from __future__ import annotations
 

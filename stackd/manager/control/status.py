@@ -63,7 +63,9 @@ class StatusHandlers:
         return self.current()
 
     def current(self, troubles: views.Troubles | None = None) -> StatusView:
-        """Return the cluster's status. If building it raises, return a status that lists only the manager's internal errors."""
+        """Return the cluster summary that `stackd status` shows. If a bug makes building it raise, return a minimal one that
+        lists only the manager's internal errors.
+        """
 
         def only_faults(_error: str) -> StatusView:
             problems = tuple(self._show.fault_problems())
@@ -92,7 +94,9 @@ class StatusHandlers:
 
     @handles(service.EVENTS)
     async def events(self, request: service.EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
-        """Stream the retained events after `after`, or else the last `limit`. With `follow`, also stream new events."""
+        """Stream the stored cluster events after sequence number `request.after`, or else the last `request.limit` events. With
+        `request.follow`, keep streaming new events.
+        """
         index, after = self._writer.applied.index, self._view.event_seq
         wanted = requested_events(self._view, request, request.after)
         for event in wanted if request.after else wanted[-max(request.limit, 1) :]:

@@ -1,4 +1,6 @@
-"""Migration from Docker Swarm: runs one step on all nodes concurrently and collects the results."""
+"""Migration from Docker Swarm: forwards a request about the nodes' local Docker Engines to all nodes concurrently, and collects
+the results.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,9 @@ from stackd.manager.dispatcher.session import SessionLookup
 
 
 class SwarmMigrationHandlers:
-    """RPC handler that forwards Swarm migration steps to nodes."""
+    """RPC handler that forwards the requests of a migration from Docker Swarm to the nodes' agents, which carry them out on
+    their local Docker Engine.
+    """
 
     def __init__(self, view: Callable[[], View], session_of: SessionLookup) -> None:
         self._get_view = view
@@ -26,8 +30,8 @@ class SwarmMigrationHandlers:
 
     @handles(SWARM)
     async def swarm(self, request: SwarmRequest, caller: Caller) -> SwarmViews:
-        """Run a Swarm migration step on each ready node that supports it. Raises the first error after all nodes have
-        responded.
+        """Forward one request of a migration from Docker Swarm to each ready node that supports it, or only to the node that it
+        names. Raises the first error after all nodes have responded.
         """
         nodes = [
             status.id

@@ -25,14 +25,16 @@ class WhyHandlers:
 
     @handles(WHY)
     async def why(self, request: WhyRequest, caller: Caller) -> WhyView:
-        """Explain a service or task. Raises NotFound("service.unknown")."""
+        """Serve `stackd why`: explain why a service or task is in its current state. Raises NotFound("service.unknown")."""
         view = self._view()
         service, task = _subject(view, request.name)
         return ContainedViews(view, self._faults).why(service, task)
 
 
 def _subject(view: View, name: str) -> tuple[Service, Task | None]:
-    """Resolve a name to a service and an optional task. A slot name resolves to the slot's newest task."""
+    """Resolve the argument of `stackd why` to a service and, if it names one, a task. A name such as `web.2` resolves to the
+    newest task in that slot.
+    """
     if (service := view.service_named(name) or view.services.get(name)) is not None:
         return service, None
     if (service := view.service_named(name.partition(".")[0])) is not None:

@@ -1,11 +1,12 @@
-"""Cluster time: the monotonic clock used for all deadlines, and for the timestamps of entries and records.
+"""Cluster time: the monotonic clock used for all deadlines, and for the timestamps of Raft log entries and stored records.
 
-Cluster time advances from the latest entry by a monotonic clock, and slews towards the leader's wall clock at between 0.5 and
-1.5 times real time. A wall clock jump or a change of leader therefore cannot make a duration shorter than two thirds or longer
-than twice its true length. Cluster time never goes backwards.
+Cluster time advances from the latest log entry by a monotonic clock, and slews towards the leader's wall clock at between 0.5
+and 1.5 times real time. A wall clock jump or a change of leader therefore cannot make a duration shorter than two thirds or
+longer than twice its true length. Cluster time never goes backwards.
 
-A fence that ends early lets a task run twice. While a fence is pending, cluster time never runs faster than real time, so the
-wait is at least as long as specified (`engine.slots.fence`). A node's lease uses the same kind of clock.
+A task that must never run twice is replaced only after its unreachable node has had time to stop it. This wait is called a
+fence (`engine.slots.fence`). While one is pending, cluster time never runs faster than real time, so the wait is at least as
+long as specified. The node times its own deadline (its lease) with the same kind of clock.
 
 A leader jumps to its wall clock only if it has received no entry from another leader since it started, as when a single-node
 cluster starts or all managers were off. Even then, pending fences end first.
@@ -21,19 +22,25 @@ from stackd.engine.slots.fence import fence_end
 from stackd.engine.state.view import View
 
 SLOWEST, FASTEST = 0.5, 1.5
-"""Minimum and maximum rate of cluster time, relative to real time, while it slews towards the wall clock."""
+"""Minimum and maximum speed of the cluster's logical clock, relative to real time, while it gradually adjusts to the leader's
+wall clock.
+"""
 
 TOLERANCE = Duration(50 * MILLISECOND)
-"""Offset below which cluster time does not catch up with the wall clock. Synchronized clocks are rarely much closer."""
+"""The cluster's logical clock may lag the leader's wall clock by this much without speeding up. Synchronized clocks are rarely
+much closer.
+"""
 
 IsFencing = Callable[[Instant], bool]
-"""Returns True if, at the given cluster time, an unreachable task is still being waited for to stop (fencing). It scans all
-tasks, so it is called only when needed.
+"""Returns True if, at the given time, the leader is still waiting for an unreachable node to stop a task that must never run
+twice. It scans all tasks, so it is called only when needed.
 """
 
 
 class ClusterTime:
-    """One manager's source of cluster time. Use it only from the event loop."""
+    """The clock that timestamps Raft log entries and measures deadlines. It never goes backwards, and follows wall clock jumps
+    only gradually. Use it only from the event loop.
+    """
 
     def __init__(self, clock: SteadyClock) -> None:
         self._clock = clock
@@ -43,7 +50,9 @@ class ClusterTime:
         self._is_catching_up = False
 
     def observe(self, latest: Instant) -> None:
-        """Set cluster time to the timestamp of a Raft log entry just received from another leader, ignoring network delay."""
+        """Synchronize this clock with the leader's, using the timestamp of a Raft log entry just received from it. Network
+        delay is ignored.
+        """
         self._last, self._last_at, self._has_base = latest, self._clock.elapsed(), True
 
     def now(self, latest: Instant, is_fencing: IsFencing) -> Instant:
@@ -56,12 +65,16 @@ class ClusterTime:
         return self._last
 
     def seconds_until(self, instant: Instant) -> float:
-        """Return the minimum number of seconds from the last reading until cluster time can reach `instant`."""
+        """Return how many real seconds to sleep, counted from the last call of `now`, until this clock can have reached
+        `instant`. The clock runs faster than real time while it catches up with the wall clock.
+        """
         left = max(0, instant - self._last) / SECOND
         return left / FASTEST if self._is_catching_up else left
 
     def _advance(self, passed: Duration, is_fencing: IsFencing) -> int:
-        """Return how far cluster time advances while `passed` real time elapses."""
+        """Return how many nanoseconds this clock advances while `passed` real time elapses: more or less than that if it is
+        behind or ahead of the wall clock.
+        """
         offset = self._clock.now() - self._last
         self._is_catching_up = False
         if offset <= passed:
@@ -77,7 +90,9 @@ class ClusterTime:
 
 
 def is_fencing(view: View, now: Instant) -> bool:
-    """Return True if a task that requires fencing is unreachable and may still be running."""
+    """Return True if a task that must never run twice is on an unreachable node, and the time in which the node has to stop it
+    has not yet passed.
+    """
     fenced = {row.digest for row in view.specs.values() if row.spec.fence}
     if not fenced:
         return False

@@ -29,8 +29,9 @@ MAX_RETRY_SECONDS = 60.0
 
 
 class Controller:
-    """A loop that calls `reconcile` after `delay_seconds`, when a row of a type in `watches` changes, and at least every
-    `interval_seconds`. `name` appears in logs and as a metric label."""
+    """A Kubernetes-style control loop. It first calls `reconcile` after `delay_seconds`, then whenever a stored record of a
+    type in `watches` changes, and at least every `interval_seconds`. `name` appears in logs and as a metric label.
+    """
 
     def __init__(
         self,
@@ -57,9 +58,11 @@ class Controller:
         self._faults: FaultLog
 
     async def run(self, on_failure: Callable[[str], None] = lambda _name: None, faults: FaultLog | None = None) -> None:
-        """Reconcile until cancelled. `on_failure` is called with the controller's name for each failed pass or job.
+        """Run reconcile passes until cancelled. `on_failure` is called with the controller's name for each failed pass or
+        background job.
 
-        An unexpected exception is in `faults` until the pass, or a job with the same key, succeeds.
+        An unexpected exception stays recorded in `faults`, and so appears in the cluster status, until the pass, or a job with
+        the same key, succeeds.
         """
         self._faults = faults or FaultLog()
         self._on_failure = on_failure

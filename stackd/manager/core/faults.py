@@ -1,7 +1,9 @@
-"""The unexpected exceptions that this manager has contained. Each one is logged, counted and shown as a problem in the status.
+"""The unexpected exceptions ("faults") that this manager has caught instead of crashing. Each one is logged, counted and shown
+as a problem in the cluster status.
 
 Faults are kept in memory and not replicated, because another leader may run a version that does not have them. A fault ends
-when the same work succeeds or its row is deleted. A fault without a row also ends when it has not recurred for a while.
+when the same work succeeds or the stored record that it concerns is deleted. A fault that concerns no record also ends when it
+has not recurred for a while.
 """
 
 from __future__ import annotations
@@ -36,10 +38,11 @@ RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 60.0
 
 
 class Work(NamedTuple):
-    """A unit of the manager's work whose failure is isolated from all other work.
+    """Identifies an operation of the manager, such as sending one task to its node, so that an unexpected exception in it can
+    be recorded and later cleared.
 
     `area` is the metric label. `action` completes the sentence "failed to ...". `subject` is the name of the affected object,
-    and `row` is its type and key if it is stored.
+    and `row` is that object's type and key if it is in the cluster state.
     """
 
     area: str
@@ -50,7 +53,9 @@ class Work(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """The latest internal error of a unit of work, with the times of the first and the latest failure."""
+    """An unexpected exception that the manager caught in one operation (`work`), with the times of the first and the latest
+    failure.
+    """
 
     work: Work
     error: str
@@ -59,10 +64,10 @@ class Fault:
 
 
 class FaultLog:
-    """The unexpected exceptions that one manager has caught and that are still active. `count` is called with the area of each
-    failure.
+    """The unexpected exceptions that one manager has caught and that the cluster status still reports. `count` is called with
+    the affected subsystem's name for each failure, to update a metric.
 
-    With `strict`, exceptions are raised instead of contained, so that a simulation fails on them.
+    With `strict`, exceptions are re-raised instead of recorded, so that a simulation fails on them.
     """
 
     def __init__(
@@ -78,7 +83,9 @@ class FaultLog:
         self._faults: dict[Work, Fault] = {}
 
     def record(self, work: Work, error: Exception | str) -> str:
-        """Record a failure and return its description. An error that only repeats is counted but not logged again."""
+        """Record an unexpected error in one of the manager's operations, and return the error's description. A repeat of the
+        same error is counted but not logged again.
+        """
         if self._strict and isinstance(error, Exception):
             raise error
         text, cause = (error, None) if isinstance(error, str) else (describe_fault(error), error)

@@ -1,7 +1,7 @@
-"""The writer loop's input queue and its batching.
+"""The queue of commands and reports that wait for the loop that changes the cluster state (`Writer`), and their batching.
 
-A batch is limited by encoded size as well as by count, because staged content and status reports go into the log entry
-unchanged and an entry has a maximum size. Each submitter gets exactly one result: its replies or an error.
+A batch is limited by encoded size as well as by count, because specs, configs, secrets and status reports go into the Raft log
+entry unchanged and an entry has a maximum size. Each submitter gets exactly one result: its replies or an error.
 """
 
 from __future__ import annotations
@@ -17,22 +17,26 @@ from stackd.engine.admit.inputs import OBSERVATIONS, Input, Reply
 from stackd.util.retry import wait_event
 
 INBOX_LIMIT = 10_000
-"""Maximum number of submissions queued for the writer loop. Further submitters must retry, so that a flood cannot exhaust
-memory.
+"""Maximum number of requests queued for the loop that changes the cluster state. Further submitters must retry, so that a flood
+cannot exhaust memory.
 """
 
 BATCH_LIMIT = 400
-"""Maximum number of submissions per batch of the writer loop, which bounds how long one batch blocks the event loop."""
+"""Maximum number of queued requests that are processed into one Raft log entry. This bounds how long one batch blocks the event
+loop.
+"""
 
 BATCH_BYTES = 300 * 1024
-"""Maximum encoded size of a batch of submissions. It leaves room for the resulting state changes in a 1 MiB Raft log entry. A
-larger submission is processed alone.
+"""Maximum encoded size of the queued requests that are processed into one Raft log entry. It leaves room for the resulting
+state changes within the entry's 1 MiB limit. A larger request is processed alone.
 """
 
 
 @dataclass(slots=True)
 class Submission:
-    """Commands or reports that the writer loop processes together and in order, and the future for their replies."""
+    """One caller's queued request to change the cluster state: commands or status reports that are processed together and in
+    order, and the future for their replies.
+    """
 
     inputs: tuple[Input, ...]
     future: asyncio.Future[tuple[Reply, ...]] | None = None
@@ -43,8 +47,8 @@ class Submission:
 
     @property
     def is_observation(self) -> bool:
-        """Return True if the submission has status reports rather than commands. A report remains valid after a failed Raft log
-        write.
+        """Return True if this request holds only status reports or timer events, and no user command. After a failed Raft log
+        write, those are retried, while commands fail.
         """
         return all(isinstance(one, OBSERVATIONS) for one in self.inputs)
 
@@ -58,7 +62,7 @@ class Submission:
 
 
 class Inbox:
-    """FIFO queue of submissions for the writer loop."""
+    """FIFO queue of the commands and status reports that wait to be turned into Raft log entries."""
 
     def __init__(self) -> None:
         self._waiting: deque[Submission] = deque()
@@ -88,7 +92,9 @@ class Inbox:
         await wait_event(self._arrived, seconds)  # the caller checks what is due
 
     def take_batch(self) -> list[Submission]:
-        """Remove and return the next batch: as many submissions as the limits allow, and at least one if any is queued."""
+        """Dequeue the requests for the next Raft log entry: as many as the count and size limits allow, and at least one if any
+        is queued.
+        """
         batch: list[Submission] = []
         size = 0
         while self._waiting and len(batch) < BATCH_LIMIT:

@@ -17,11 +17,15 @@ Submit = Callable[[Input], Awaitable[Reply]]
 
 
 Execute = Callable[..., Awaitable[None]]
-"""Submits commands to the writer loop in order. Raises Refused or NotFound if one of them is rejected."""
+"""Submits commands that change the cluster state, in order, and waits until they are applied. Raises Refused or NotFound if one
+of them is rejected.
+"""
 
 
 OpenBlob = Callable[[bytes, BlobDigest], bytes]
-"""Decrypts a sealed blob; raises StackdError if it was not sealed by this cluster under that name."""
+"""Decrypts stored data, such as a secret. Raises StackdError if it was not encrypted with this cluster's key for the given
+digest.
+"""
 
 
 class SecretSealer(Protocol):
@@ -41,6 +45,8 @@ class BlobSealer(SecretSealer, Protocol):
 
 
 class OffLoop(Protocol):
-    """Runs a blocking function in a thread, as `asyncio.to_thread` does. The simulator calls it directly instead."""
+    """Runs a blocking function in a thread, as `asyncio.to_thread` does. The deterministic simulator, which has no threads,
+    runs the function inline instead.
+    """
 
     def __call__(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]: ...

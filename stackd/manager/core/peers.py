@@ -38,7 +38,9 @@ class ManagerPeers:
 
     @property
     def leader_address(self) -> str:
-        """Return the address at which the leader serves nodes, or "" if there is no leader or it has no listener."""
+        """Return the address at which agents connect to the leader, or "" if there is no leader or it does not listen on the
+        network.
+        """
         address = self.address_of(self.leader)
         return str(address) if address is not None else ""
 
@@ -55,7 +57,7 @@ class ManagerPeers:
         return parse_raft_address(self._consensus.known_addresses.get(node, ""))
 
     def addresses(self) -> tuple[ManagerAddress, ...]:
-        """Return the addresses of all managers that have a listener, with the leader first."""
+        """Return the addresses of all managers that listen on the network, with the leader first."""
         known = self._consensus.known_addresses
         ordered = sorted(known, key=lambda node: (node != self.leader, node))
         found = (parse_raft_address(known[node]) for node in ordered)
@@ -63,7 +65,9 @@ class ManagerPeers:
 
 
 def parse_raft_address(text: str) -> ManagerAddress | None:
-    """Return the manager address for a Raft address, or None for a standalone manager, which has none."""
+    """Derive a manager's address from the address of its Raft transport. Return None for a standalone manager, which does not
+    listen on the network.
+    """
     try:
         return ManagerAddress.of_consensus(text) if text else None
     except StackdError:

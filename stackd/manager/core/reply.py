@@ -1,4 +1,4 @@
-"""Conversion of the writer loop's replies to rejected commands into API errors."""
+"""Conversion of the reply to a rejected state change into an API error."""
 
 from __future__ import annotations
 

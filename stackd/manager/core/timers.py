@@ -1,4 +1,6 @@
-"""Wake-up times of services. Timers do not fire by themselves: the writer loop polls for those that are due."""
+"""Times at which services must be reconciled again. Timers do not fire by themselves: the loop that changes the cluster state
+polls for those that are due.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,9 @@ from stackd.base.time import Instant
 
 
 class Timers:
-    """Heap of the earliest wake-up time of each service. Superseded entries are skipped."""
+    """Heap of the earliest time at which each service must be reconciled again. Heap entries that an earlier time has
+    superseded are skipped.
+    """
 
     def __init__(self) -> None:
         self._heap: list[tuple[Instant, ServiceId]] = []
@@ -28,7 +32,7 @@ class Timers:
         return self._heap[0][0] if self._heap else None
 
     def take_due(self, now: Instant) -> tuple[ServiceId, ...]:
-        """Remove and return the services that are due, earliest first."""
+        """Return the services whose time to be reconciled again has come, earliest first, and remove their timers."""
         due: list[ServiceId] = []
         while (at := self.next_at()) is not None and at <= now:
             _, service = heapq.heappop(self._heap)

@@ -1,12 +1,12 @@
 """The writer loop, which is the only code that changes the replicated state.
 
-The loop takes the queued inputs (client commands, reports, due timers), runs `engine.step` on them, proposes one log entry,
-waits until the entry is durable and applied, and replies. The state cannot change during a decision, so there are no version
-conflicts to retry. The next batch accumulates while an entry is being written, so batch size adapts to disk latency without a
-timer.
+The loop takes the queued client commands, agent reports and due timers, computes the resulting state changes with
+`engine.step`, proposes them as one Raft log entry, waits until the entry is durable and applied, and replies. The state cannot
+change during that computation, so there are no version conflicts to retry. The next batch accumulates while an entry is being
+written, so batch size adapts to disk latency without a timer.
 
-A command that cannot be stored fails with the storage error. Observations (reports, timers) are kept and decided again once the
-log is writable.
+A command that cannot be stored fails with the storage error. Reports and timers are kept and processed again once the log is
+writable.
 """
 
 from __future__ import annotations
@@ -50,7 +50,9 @@ class Meter(Protocol):
     """Receiver of the manager's metrics. Methods must be fast and must not raise. Times are in seconds."""
 
     def stepped(self, seconds: float, inputs: int) -> None:
-        """Record how long the orchestration engine took for one batch, and the batch's size."""
+        """Record how long the orchestration engine took to process one batch of commands and reports, and how many the batch
+        had.
+        """
         ...
 
     def committed(self, seconds: float) -> None:
@@ -62,19 +64,19 @@ class Meter(Protocol):
         ...
 
     def controller_failed(self, controller: str) -> None:
-        """Count a failed pass or job of a controller."""
+        """Count a failure in one of the leader's background control loops."""
         ...
 
     def fault_contained(self, area: str) -> None:
-        """Count an unexpected exception that was contained."""
+        """Count an unexpected exception that the manager caught and survived, labelled with the affected subsystem."""
         ...
 
 
 class Writer:
-    """The only writer of the replicated state. `run` applies committed Raft log entries and, on the leader, turns commands and
-    reports into new ones.
+    """The only writer of the replicated state. `run` applies committed Raft log entries and, on the leader, turns client
+    commands and agent reports into new ones.
 
-    `decide` is `engine.step`, or an instrumented wrapper of it.
+    `decide` computes the state changes for a batch of those. It is `engine.step`, or an instrumented wrapper of it.
     """
 
     def __init__(
@@ -90,9 +92,9 @@ class Writer:
         follows: Callable[[], bool] = lambda: False,
         strict: bool = False,
     ) -> None:
-        """Create the writer loop. `cluster_id` is the ID for a new cluster ("" generates one). `follows` returns True while
-        this member is in contact with another member that is the leader. `strict` raises unexpected exceptions instead of
-        containing them.
+        """Create the loop that changes the cluster state. `cluster_id` is the ID for a new cluster ("" generates one).
+        `follows` returns True while this manager is in contact with another manager that is the Raft leader. With `strict`,
+        unexpected exceptions propagate instead of being recorded.
         """
         self.faults = FaultLog(clock.now, meter.fault_contained if meter is not None else lambda _area: None, strict=strict)
         self.store = store
@@ -117,14 +119,15 @@ class Writer:
 
     @property
     def waiting(self) -> int:
-        """Return the number of queued submissions."""
+        """Return the number of requests to change the cluster state that are queued for processing."""
         return len(self._inbox)
 
     def listen(self, listener: Listener) -> None:
         """Call `listener` with the changes of each applied Raft log entry, in order, on the event loop.
 
-        A listener must be fast. Its exception is recorded as a fault, and it is called again with the next entry. One that
-        cannot afford to miss an entry must catch the exception and rebuild its state from the view.
+        A listener must be fast. If it raises, the exception is recorded as an internal error, and the listener is called again
+        with the next entry. One that cannot afford to miss an entry must catch the exception and rebuild its data from the
+        current cluster state.
         """
         self._listeners.append(listener)
 
@@ -146,12 +149,16 @@ class Writer:
         return reply
 
     async def execute(self, *inputs: Input) -> None:
-        """Submit commands to the writer loop as one ordered batch. Raises NotFound or Refused if one of them is rejected."""
+        """Submit commands that change the cluster state as one ordered batch, and wait until they are applied. Raises NotFound
+        or Refused if one of them is rejected.
+        """
         for reply in await self.submit_all(inputs):
             accepted(reply)
 
     async def submit_all(self, inputs: Sequence[Input]) -> tuple[Reply, ...]:
-        """Submit several commands or reports to the writer loop as one ordered batch, and return their replies."""
+        """Submit several commands or status reports as one ordered batch, and return their replies once the resulting state
+        changes are durable and applied.
+        """
         if not self._leading:
             await self._consensus.read_barrier()  # may raise a more specific storage error
             raise NotLeader
@@ -243,8 +250,8 @@ class Writer:
             self._inbox.fail_all(NotLeader())
 
     async def _next_batch(self) -> tuple[list[Submission], Instant]:
-        """Wait for a command, report or timer. Return the next batch, including all due timers, and the current cluster
-        time.
+        """Wait for a client command, an agent's report or a due timer. Return the batch of them to process next, and the
+        timestamp for the resulting Raft log entry.
         """
         while True:
             now = self._now()
@@ -259,8 +266,8 @@ class Writer:
         return self._time.now(self.view.now, lambda now: is_fencing(self.view, now))
 
     async def _decide(self, batch: list[Submission], now: Instant, term: int) -> None:
-        """Compute the state changes for a batch, commit them to the Raft log and reply. No submitter is left waiting, whatever
-        the outcome.
+        """Compute the state changes for a batch of commands and reports, commit them to the Raft log and reply to the
+        submitters. No submitter is left waiting, whatever the outcome.
         """
         inputs = [one for pending in batch for one in pending.inputs]
         try:
@@ -280,8 +287,8 @@ class Writer:
         _send_replies(batch, decision.replies)
 
     def _decision_on(self, inputs: Sequence[Input], now: Instant) -> Decision:
-        """Run the orchestration engine on a batch. An exception that escapes the engine fails the offending command or report,
-        but not the writer loop.
+        """Compute the state changes and replies for a batch of commands and reports. An unexpected exception is converted to a
+        StackdError, so that it fails the offending request but does not stop the manager.
         """
         began = _loop_time()
         try:
@@ -335,8 +342,8 @@ class Writer:
         await self.applied.wait_for(await self._consensus.propose(data, term))
 
     async def _handle_failed_commit(self, batch: list[Submission], now: Instant, term: int, error: StackdError) -> None:
-        """Handle a failed Raft commit. After a permanent error, isolate the offending submission. Otherwise fail the commands,
-        and retry the status reports and timers after a delay.
+        """Handle a batch of requests whose Raft log entry was not committed. After a permanent error, retry each request alone
+        to find the one at fault. Otherwise fail the client commands, and retry the status reports and timers after a delay.
         """
         log.error("failed to store a decision: inputs=%d error=%s", len(batch), error)
         if self._meter is not None:
@@ -355,8 +362,8 @@ class Writer:
             await self._commit_barrier(term)
 
     async def _decide_separately(self, batch: list[Submission], now: Instant, term: int, error: StackdError) -> None:
-        """Process each submission of a batch separately, so that a bad one (such as an oversized one) does not fail the
-        others.
+        """Retry each request of a failed batch in its own Raft log entry, so that a bad one (such as an oversized one) does not
+        fail the others.
         """
         if len(batch) == 1:
             fail(batch, error)
@@ -369,8 +376,8 @@ class Writer:
                 raise
 
     async def _commit_barrier(self, term: int) -> None:
-        """Commit an empty Raft log entry as a barrier, so that no earlier proposal can be applied while a later batch is
-        computed.
+        """Commit an empty Raft log entry after a proposal whose outcome is unknown. Once it is applied, that proposal can no
+        longer change the state while the next batch of requests is being computed.
 
         Raises NotLeader.
         """

@@ -31,7 +31,9 @@ from stackd.spec.time_zones import check_time_zones
 
 
 class DeployHandlers:
-    """RPC handlers that apply and plan stack files. `off_loop` runs a blocking function in a thread."""
+    """RPC handlers that deploy stack files (`stackd apply`) or preview their deployment (`stackd plan`). `off_loop` runs a
+    blocking function in a thread.
+    """
 
     def __init__(self, writer: Writer, sealer: BlobSealer, off_loop: OffLoop, tags: TagResolver) -> None:
         self._writer = writer
@@ -40,7 +42,9 @@ class DeployHandlers:
         self._off_loop = off_loop
         self._tags = tags
         self._planning = asyncio.Lock()
-        """Lock that runs deployment plans one at a time, because each one occupies a thread and competes for the GIL."""
+        """Lock that runs `stackd plan` simulations one at a time, because each one occupies a thread and competes for the
+        GIL.
+        """
 
     @property
     def _view(self) -> View:
@@ -71,7 +75,9 @@ class DeployHandlers:
         return ApplyResponse(revision=reply.revision, changed=reply.changed, services=tuple(names), submissions=submissions)
 
     def _submission(self, name: str, reply: Applied) -> int:
-        """Return the service's spec version after this deployment, or 0 if a concurrent deployment superseded it."""
+        """Return the spec version that the deployment in `reply` gave the service `name`, or 0 if a concurrent deployment has
+        already superseded it.
+        """
         service, revision = self._view.service_named(name), self._view.revisions.get(reply.revision)
         if service is None:
             return 0
@@ -96,8 +102,8 @@ class DeployHandlers:
 
     @handles(PLAN)
     async def plan(self, request: PlanRequest, caller: Caller) -> PlanView:
-        """Preview a deployment. A stack that a git source owns is planned as if the new version were committed to that
-        source.
+        """Simulate deploying the requested stacks and return what would change. A stack that is deployed from git is treated as
+        if the new version were committed to its repository.
         """
         owners = [self._planned_owner(stack, file) for stack, file in zip(request.stacks, request.files, strict=True)]
         prepared = self._tags.pin_known(self._prepare(request.stacks, owners))

@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 
 DOCKER = "docker"
 LEVEL = 4
-"""Cluster feature level at which managers start to store image digests."""
+"""Minimum cluster feature level (the compatibility version that all managers support) for pinning image tags to digests."""
 
 REGISTRY_TIMEOUT_SECONDS = 4.0
 """Maximum time that a deployment waits for registries. A nearby registry responds in about 0.1 s."""
@@ -45,7 +45,9 @@ async def resolve_nothing(image: str) -> str:
 
 
 class TagResolver:
-    """Pins image tags to digests. `view` returns the current state. `ask` applies its own timeouts and never raises."""
+    """Pins the image tags of services to digests. `view` returns the cluster state. `ask` looks up a tag's digest in its
+    registry; it applies its own timeouts and never raises.
+    """
 
     def __init__(self, view: Callable[[], View], ask: ResolveDigest = resolve_nothing) -> None:
         self._get_view = view
@@ -59,7 +61,9 @@ class TagResolver:
     # Pinning digests at deployment
 
     def pin_known(self, prepared: PreparedStacks) -> PreparedStacks:
-        """Pin unchanged services to the image digests that they already have, without contacting a registry."""
+        """Return the stacks to deploy, with each unchanged service pinned to the image digest that it already has. No registry
+        is contacted.
+        """
         return _with_digests(prepared, self._unchanged_digests(prepared))
 
     async def pin_all(self, prepared: PreparedStacks) -> PreparedStacks:
@@ -80,7 +84,9 @@ class TagResolver:
         )
 
     async def digest_for_spec(self, spec: TaskSpec) -> str:
-        """Return the digest to pin for a manually updated service, or "" for none."""
+        """Look up the digest to pin for a task spec's image tag. Return "" if the lookup fails or the image is not one that
+        nodes pull by a mutable tag.
+        """
         return await self.digest(spec.container.image) if _has_tag(self._get_view(), spec) else ""
 
     async def digest(self, image: str) -> str:
@@ -88,9 +94,10 @@ class TagResolver:
         return (await self._resolve_all([image])).get(image, "")
 
     async def pin_spec(self, spec: TaskSpec) -> TaskSpec:
-        """Return the spec with its image's digest pinned.
+        """Return a task spec with its image tag pinned to the current digest.
 
-        Docker clients send `tag@digest`. That is split again if the digest is current, so that newer images are still detected.
+        Docker clients send the image as `tag@digest`. If that digest is current, the two are stored separately, so that newer
+        images for the tag are still detected.
         """
         name, at, digest = spec.container.image.partition("@")
         if at and _has_tag(self._get_view(), _with_image(spec, name)) and await self.digest(name) == digest:
@@ -98,7 +105,9 @@ class TagResolver:
         return with_digest(spec, await self.digest_for_spec(spec))
 
     def _unchanged_digests(self, prepared: PreparedStacks) -> dict[tuple[str, str], str]:
-        """Return the stored image digest, possibly "", of each unchanged service, by stack and service name."""
+        """Return the currently pinned image digest, possibly "", of each service that this deployment leaves unchanged, by
+        stack and service name.
+        """
         view = self._get_view()
         specs = {row.digest: row.spec for row in prepared.specs}
         kept = {}
@@ -111,7 +120,9 @@ class TagResolver:
         return kept
 
     async def _resolve_all(self, images: Iterable[str]) -> dict[str, str]:
-        """Resolve images concurrently, and return the results that arrive before the timeout."""
+        """Look up the digests of image tags concurrently, and return those that arrive within REGISTRY_TIMEOUT_SECONDS, by
+        image name.
+        """
         lookups = {image: asyncio.ensure_future(self._resolve(image)) for image in dict.fromkeys(images)}
         if not lookups:
             return {}
@@ -156,7 +167,7 @@ def _has_tag(view: View, spec: TaskSpec) -> bool:
 
 
 def _is_same(stored: TaskSpec, wanted: TaskSpec) -> bool:
-    """Return True if the stored spec matches the submitted one.
+    """Return True if a service's stored task spec matches the one that is being deployed.
 
     The comparison ignores forced updates, the pinned image digest, and digests of external configs and secrets, which are
     filled in later.

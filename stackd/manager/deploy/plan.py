@@ -28,15 +28,17 @@ from stackd.spec.redact import redact_values
 from stackd.spec.stack import CONTAINER
 
 MAX_STEPS_SHOWN = 500
-"""Maximum number of rollout steps that a plan shows per service. A longer list adds no useful information."""
+"""Maximum number of task events (such as starts and stops) that `stackd plan` lists per service. A longer list adds no useful
+information.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class PlanOptions:
-    """Level of detail of a plan.
+    """Level of detail of the deployment preview that `stackd plan` prints.
 
-    Without `values`, the plan hides passwords that exist only in the cluster. A `brief` plan lists the changes without
-    simulating the rollout.
+    Without `values`, it hides passwords that exist only in the cluster. With `brief`, it lists the changes without simulating
+    the rollout.
     """
 
     values: bool = True
@@ -54,7 +56,8 @@ def make_plan(
     abandoned: Callable[[], bool] = lambda: False,
     asked: PlanOptions = ALL,
 ) -> PlanView:
-    """Simulate `command` on `copy`, a fork of the state `before`, stopping early if `abandoned` returns True.
+    """Simulate the deployment `command` and return the preview that `stackd plan` prints. `copy` is a writable copy of the
+    cluster state `before`. Stops early if `abandoned` returns True.
 
     Neither argument may be the live state. This function runs in a thread, because it takes many seconds on a large cluster.
     """
@@ -107,7 +110,9 @@ def _service_plan(
     moments: dict[ServiceId, list[ForecastEvent]],
     options: PlanOptions,
 ) -> ServicePlanView:
-    """Return the plan for one service name. A change of mode replaces the service, so two services can share the name."""
+    """Describe what a simulated deployment does to one service. `old` and `new` can be different services with the same name,
+    because a change of mode (replicated, global) replaces the service.
+    """
     services = list({service.id: service for service in (old, new) if service is not None})
     seen = sorted((moment for service in services for moment in moments.get(service, ())), key=lambda moment: moment.after)
     counts = Counter(moment.action for moment in seen)
@@ -170,7 +175,9 @@ def _changes(before: View, after: View, old: Service | None, new: Service | None
 
 
 def _on_node_files(view: View, service: Service) -> tuple[str, ...]:
-    """Return the nodes where the service would run as a host process, on the node's files instead of its image."""
+    """Return the host names of the nodes that would run the service's command as a plain host process, using the node's own
+    filesystem instead of the service's image.
+    """
     row = view.specs.get(service.spec)
     if row is None or row.spec.executor == CONTAINER:
         return ()

@@ -1,4 +1,6 @@
-"""Diff and rollback of revisions. A rollback redeploys all stacks of a commit at once, from the stored manifests."""
+"""Diff and rollback of revisions. A revision is a recorded deployment, usually of one git commit. A rollback redeploys all of
+its stacks at once, from their stored definitions.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ from stackd.spec.changes import changed_fields, summarize_change
 from stackd.spec.mounts import contents_of
 
 MIN_PREFIX_LENGTH = 4
-"""Minimum length of a commit prefix that can identify a revision."""
+"""Minimum length of a commit hash prefix by which a user can name a past deployment."""
 
 _LIST_HINT = "run `stackd history` to list recent revisions"
 
@@ -39,11 +41,11 @@ HaveContents = Callable[[Collection[str]], Awaitable[None]]
 
 
 class RevisionHandlers:
-    """RPC handlers that compare revisions and roll back to an earlier one."""
+    """RPC handlers that compare two recorded deployments (revisions) and roll back to an earlier one."""
 
     def __init__(self, writer: Writer, have_contents: HaveContents) -> None:
-        """Create the diff and rollback handlers. `have_contents` waits until nodes can fetch the given mounted files from this
-        manager (see `ContentReplicator`).
+        """Create the handlers that diff and roll back deployments. `have_contents` waits until this manager has the given
+        repository files that services bind-mount, so that nodes can fetch them (see `ContentReplicator`).
         """
         self._writer = writer
         self._have_contents = have_contents
@@ -65,10 +67,10 @@ class RevisionHandlers:
 
     @handles(ROLLBACK_REVISION)
     async def roll_back(self, request: RollbackRevisionRequest, caller: Caller) -> RollbackRevisionResponse:
-        """Roll back to a revision.
+        """Redeploy all stacks of an earlier deployment, by default the last one that converged.
 
-        Raises NotFound("revision.unknown"), Refused if its manifests are gone or most stacks would be removed, or Unavailable
-        if the files that it mounts are gone.
+        Raises NotFound("revision.unknown"), Refused if its stack definitions are no longer stored or most stacks would be
+        removed, or Unavailable if the repository files that it mounts are gone.
         """
         view = self._view
         name, source = request.revision, request.source
@@ -122,7 +124,9 @@ class RevisionHandlers:
 
 
 def find_revision(view: View, name: str, source: str = "") -> Revision:
-    """Return the latest revision whose ID or commit starts with `name`. Raises NotFound, or Refused if ambiguous."""
+    """Return the latest recorded deployment whose ID or git commit starts with `name`, optionally only from the repository
+    `source`. Raises NotFound, or Refused if ambiguous.
+    """
     if (row := view.revisions.get(name)) is not None:
         return row
     rows = [row for row in view.revisions.values() if source in ("", row.source)]
@@ -136,7 +140,7 @@ def find_revision(view: View, name: str, source: str = "") -> Revision:
 
 
 def _current_commit(view: View, source: str) -> str:
-    """Return the git source's current commit, as of its last poll."""
+    """Return the latest commit that the cluster has seen in the git repository named `source`."""
     row, status, latest = view.sources.get(source), view.source_statuses.get(source), latest_revision(view, source)
     if row is not None and row.hold is not None and (status is None or status.seen in ("", row.hold.commit)):
         return row.hold.commit
@@ -144,7 +148,9 @@ def _current_commit(view: View, source: str) -> str:
 
 
 def _last_good(view: View, source: str) -> Revision:
-    """Return the last deployed revision that converged before the current one. Repeated rollbacks go further back."""
+    """Return the default rollback target: the last deployment before the current one whose services converged. Repeated
+    rollbacks go further back.
+    """
     sources = {row.source for row in view.revisions.values() if row.source} if not source else {source}
     if len(sources) != 1:
         names = ", ".join(sorted(sources))
@@ -159,7 +165,9 @@ def _last_good(view: View, source: str) -> Revision:
 
 
 def _manifests(view: View, revision: Revision) -> dict[str, StackManifest]:
-    """Return a revision's stacks by name. Raises Refused("revision.gone") if they are no longer stored."""
+    """Return the stack definitions of a recorded deployment, by stack name. Raises Refused("revision.gone") if they are no
+    longer stored.
+    """
     rows = [view.manifests.get(digest) for digest in revision.manifests]
     found = {row.stack.name: row.stack for row in rows if row is not None}
     if len(found) != len(revision.stacks):

@@ -24,7 +24,9 @@ from stackd.spec.nodes import nearest
 from stackd.spec.stack import SecretSpec, StackSpec
 
 CACHE_SIZE = 4096
-"""Size of the cache of decrypted and resealed files. Decrypting a file takes about 1 ms and would repeat at every poll."""
+"""Maximum number of cached SOPS secrets, which are kept re-encrypted with the cluster's key. Decrypting a SOPS file takes about
+1 ms and would otherwise repeat at every poll of the git repository.
+"""
 
 
 class SopsDecryptor:
@@ -57,7 +59,9 @@ class SopsDecryptor:
         return msgspec.structs.replace(stack, secrets=tuple(secrets))
 
     def _decrypt_cached(self, secret: SecretSpec) -> bytes:
-        """Return a secret's plaintext. The cache key covers every input that affects the result."""
+        """Return the plaintext of a SOPS-encrypted secret, from the cache if neither the encrypted file nor the cluster's age
+        keys have changed.
+        """
         keys = file_keys(self._view())
         key_parts = (secret.encrypted, *(key.recipient for key in keys))
         name = hashlib.sha256("\0".join(key_parts).encode(errors="surrogateescape") + b"\0" + secret.data).digest()

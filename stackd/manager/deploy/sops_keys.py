@@ -1,6 +1,6 @@
-"""Handlers for the age keys that SOPS files in git sources are encrypted for.
+"""Handlers for the cluster's age keys, which decrypt the SOPS-encrypted secrets in git repositories.
 
-Private keys stay sealed in the replicated state. A user who edits a file receives only that file's data key.
+Private keys stay encrypted in the replicated state. A user who edits a SOPS file receives only that file's data key.
 """
 
 from __future__ import annotations

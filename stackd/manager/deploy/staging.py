@@ -1,8 +1,9 @@
-"""Conversion of loaded stacks into commands for the writer loop: the specs and blobs to store, followed by one small manifest.
+"""Conversion of parsed stacks into the commands that deploy them: first store the task specs, configs and secrets, then one
+small manifest that refers to them by digest.
 
-Specs and blobs are content-addressed and are staged in pieces that fit a log entry. Content that is already stored is skipped.
-The manifest activates the whole revision atomically. Secrets are named by an HMAC under the cluster key and are sealed here, so
-no input contains their plaintext.
+The bulky data is content-addressed and is stored ("staged") in pieces that fit a Raft log entry, skipping what is already
+stored. The manifest activates the whole deployment atomically. Secrets are named by an HMAC under the cluster key and are
+encrypted here, so no command contains their plaintext.
 """
 
 from __future__ import annotations
@@ -25,18 +26,19 @@ from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ConfigSpec, ExternalKind, FileRef, SecretSpec, ServiceSpec, StackSpec
 
 STAGE_BYTES = 256 * 1024
-"""Maximum size of the specs and blobs that one Raft log entry stages for a deployment. A larger blob gets its own entry. If the
-last piece and the manifest together fit this limit they share an entry, which leaves room for the resulting state changes.
+"""Maximum total size of the task specs, configs and secrets that a deployment stores in one Raft log entry. A larger item gets
+its own entry. If the last piece and the deploy command together fit this limit they share an entry, which leaves room for the
+resulting state changes.
 """
 
 STAGE_ATTEMPTS = 3
-"""Number of attempts to store a deployment's specs and blobs. They can be garbage-collected before the deployment references
-them.
+"""Number of attempts to store a deployment's task specs, configs and secrets. They can be garbage-collected before the deploy
+command that references them is applied.
 """
 
 
 class Submitter(Protocol):
-    """Interface through which a deployment submits its specs, blobs and manifest to the writer loop."""
+    """Interface through which a deployment reads the cluster state and submits its commands. `Writer` implements it."""
 
     @property
     def view(self) -> View: ...
@@ -45,7 +47,9 @@ class Submitter(Protocol):
 
 
 class PreparedStacks(msgspec.Struct, frozen=True, kw_only=True):
-    """Stacks that are ready to deploy: their manifests, and all specs, configs and secrets that the manifests reference."""
+    """Stacks in the form in which they are deployed: one manifest per stack, which refers to task specs, configs and secrets by
+    digest, and all of that referenced data.
+    """
 
     manifests: tuple[StackManifest, ...]
     specs: tuple[SpecRow, ...]
@@ -53,18 +57,19 @@ class PreparedStacks(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def prepare(stacks: Iterable[tuple[StackSpec, Owner]], sealer: SecretSealer) -> PreparedStacks:
-    """Compute digests for all content in `stacks`, and seal the secrets.
+    """Convert parsed stacks to their deployable form: compute the digests of their task specs, configs and secrets, and encrypt
+    the secrets.
 
-    External objects get no digest; the engine fills in the cluster's. Digests supplied in `stacks` are ignored, because knowing
-    another stack's secret digest would otherwise give access to the secret. Raises Refused if a service uses a config or secret
-    that its stack neither defines nor declares external.
+    External configs and secrets get no digest; the engine fills in that of the existing object. Digests supplied in `stacks`
+    are ignored, because knowing another stack's secret digest would otherwise give access to the secret. Raises Refused if a
+    service uses a config or secret that its stack neither defines nor declares external.
     """
     return _merge([_prepared(stack, owner, sealer) for stack, owner in stacks])
 
 
 class CachingPreparer:
-    """Prepares the stacks of one git source for deployment and caches the results, because a commit usually changes one stack
-    out of hundreds.
+    """Computes the digests and encrypts the secrets of one git repository's stacks before deployment. Results are cached,
+    because a commit usually changes one stack out of hundreds.
     """
 
     def __init__(self, sealer: SecretSealer) -> None:
@@ -138,7 +143,9 @@ def _secret(secret: SecretSpec, digest: BlobDigest) -> FileManifest:
 
 
 def _seal(stack: StackSpec, sealer: SecretSealer, blobs: dict[BlobDigest, Blob]) -> dict[str, BlobDigest]:
-    """Seal the stack's secrets into `blobs` and return their digests by name. A driver-provided secret has no digest."""
+    """Encrypt the stack's secrets, add them to `blobs`, and return their digests by secret name. A secret that a secret driver
+    provides has no digest.
+    """
     names: dict[str, BlobDigest] = {}
     for secret in stack.secrets:
         if secret.driver:
@@ -168,7 +175,9 @@ def _with_digest(kind: str, ref: FileRef, known: Mapping[str, BlobDigest]) -> Fi
 
 
 def staging_inputs(prepared: PreparedStacks, view: View) -> Iterator[StageContent]:
-    """Yield the specs and blobs that are not stored yet, in pieces that fit a Raft log entry."""
+    """Yield commands that store those of a deployment's task specs, configs and secrets that the cluster lacks. Each command
+    fits in a Raft log entry.
+    """
     specs: list[SpecRow] = []
     blobs: list[Blob] = []
     size = 0
@@ -190,8 +199,8 @@ def staging_inputs(prepared: PreparedStacks, view: View) -> Iterator[StageConten
 
 
 async def deploy(writer: Submitter, prepared: PreparedStacks, command: DeployRevision) -> Reply:
-    """Store any missing specs and blobs, then deploy the stacks. A small stack needs only one Raft log entry. Raises the writer
-    loop's errors.
+    """Store the task specs, configs and secrets that the cluster lacks, then submit the deploy `command` and return its reply.
+    A small stack needs only one Raft log entry. Errors of `writer` propagate.
     """
     for _attempt in range(STAGE_ATTEMPTS - 1):
         reply = await _deploy_once(writer, prepared, command)

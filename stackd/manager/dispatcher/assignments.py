@@ -1,4 +1,4 @@
-"""Computation of the assignment messages for one agent, by comparing the view with what was already sent. No I/O.
+"""Computation of the task assignment messages for one agent, by comparing the cluster state with what was already sent. No I/O.
 
 Invariant: a complete set followed by all its increments, in order, equals a fresh complete set. Configs, secrets and networks
 are sent once, only to nodes with a live task that uses them, and are dropped with the last such task. Registry logins likewise
@@ -35,12 +35,12 @@ from stackd.spec.stack import CONTAINER, Port, UpdateOrder
 log = logging.getLogger(__name__)
 
 FILE_BYTES_PER_MESSAGE = 4 * 1024 * 1024
-"""Maximum size of config and secret content per message, to stay below the transport's limit. The remainder follows in further
-increments, and its tasks wait for it.
+"""Maximum size of config and secret data in one message to an agent, to stay below the transport's limit. The remainder follows
+in further messages, and the tasks that need it wait.
 """
 
 _DOCKER = "docker"
-"""Name of the executor that pulls an image for every task."""
+"""Name of the executor that runs tasks through Docker Engine. A node that has it pulls an image for every task."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,9 @@ class _SentTask:
 
 
 class _RefCounts:
-    """Reference counts of the objects that a node's tasks use, and the set of objects that the agent already has."""
+    """Tracks which objects of one kind (specs, configs and secrets, or networks) an agent needs, by counting the node's tasks
+    that use each, and which of them it has already been sent.
+    """
 
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
@@ -89,7 +91,9 @@ class _RefCounts:
 
 
 class NodeAssignments:
-    """Assignment state of one session with the agent of `node_id`."""
+    """Tracks which tasks, specs, secrets and networks one node's agent has been sent in its current session, and computes the
+    messages that bring it up to date.
+    """
 
     def __init__(
         self, view: View, node_id: NodeId, open_blob: OpenBlob, held: Container[TaskId] = (), faults: FaultLog | None = None
@@ -184,8 +188,8 @@ class NodeAssignments:
                 del self._sent[task_id]
 
     def _desired_or_sent(self, task_id: TaskId) -> _SentTask | None:
-        """Return a task's assignment. If computing it raises, return the one that the agent already has, which leaves the task
-        alone.
+        """Return what the agent should be sent for a task. If a bug makes computing that raise, return what it was last sent,
+        so that the task is left alone.
         """
         work = Work("dispatcher", f"assign task {task_id}", task_id, (Task, task_id))
         return self._faults.attempt(work, partial(self._desired, task_id), lambda _: self._sent.get(task_id))
@@ -208,7 +212,9 @@ class NodeAssignments:
         )
 
     def _registry(self, row: SpecRow) -> str:
-        """Return the registry that the node pulls the task's image from, or "" if the task runs on the host's files."""
+        """Return the registry that the node pulls a task's image from, or "" if the task runs as a plain host process without
+        an image.
+        """
         node = self._view.node_statuses.get(self._node_id)
         pulls = row.spec.executor == CONTAINER or (node is not None and _DOCKER in node.description.executors)
         return registry_of(row.spec.container.image) if pulls else ""
@@ -223,7 +229,9 @@ class NodeAssignments:
         return tuple(filter(None, (self._unseal_login(one) for one in needed)))
 
     def _changed_images(self) -> tuple[PushedImage, ...] | None:
-        """Return the images pushed to the cluster, or None if they are unchanged."""
+        """Return the list of images that users have uploaded directly to the cluster, or None if it has not changed since it
+        was last sent to the agent.
+        """
         known = self._view.cluster.images if self._view.cluster is not None else ()
         if known == self._images:
             return None
@@ -258,7 +266,9 @@ class NodeAssignments:
         )
 
     def _allocated_ports(self, service: Service, task: Task) -> tuple[Port, ...]:
-        """Return the ports that the engine allocated to the service. A start-first replacement task cannot bind them."""
+        """Return the host ports that the cluster chose for the service's ports that have no published port number. Return none
+        for a start-first replacement task, which could not bind them while the old task runs.
+        """
         endpoint, row = self._view.endpoints.get(service.id), self._view.specs.get(task.spec)
         if endpoint is None or row is None or all(port.published for port in row.spec.ports):
             return ()
@@ -269,7 +279,9 @@ class NodeAssignments:
         return tuple(port for port in endpoint.ports if port.published and (port.protocol, port.target) in unnumbered)
 
     def _file_pieces(self, names: Sequence[str]) -> list[tuple[FileContent, ...]]:
-        """Split file contents into pieces that fit a message. There is always at least one piece, possibly empty."""
+        """Load the configs and secrets with these digests, and group them into pieces that each fit one message to the agent.
+        There is always at least one piece, possibly empty.
+        """
         pieces: list[tuple[FileContent, ...]] = []
         piece: list[FileContent] = []
         size = 0
@@ -286,7 +298,9 @@ class NodeAssignments:
         return [*pieces, tuple(piece)]
 
     def _open(self, blob: Blob) -> bytes | None:
-        """Return a blob's plaintext, or None if unsealing fails. The failure must not end the node's session."""
+        """Return the plaintext of a stored config or secret, or None if decryption fails. The failure must not end the node's
+        session.
+        """
         if not blob.sealed:
             return blob.data
         try:
@@ -300,7 +314,9 @@ _UNKNOWN = TaskStatus(id=TaskId(""), state=TaskState.NEW, at=Instant(0))
 
 
 def _allowed(service: Service, task: Task) -> tuple[str, ...]:
-    """Return the host permissions with which the task's own spec was submitted, even during an update to a newer spec."""
+    """Return the host resources and privileges, such as bind mounts, that the task is permitted to use. During an update, a
+    task with the previous spec keeps the permissions that were granted with that spec.
+    """
     previous = service.previous
     return previous.allowed if previous is not None and task.spec == previous.spec != service.spec else service.allowed
 

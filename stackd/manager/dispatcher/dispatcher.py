@@ -53,7 +53,9 @@ STOP_SECONDS = 2.0
 
 
 class Dispatcher:
-    """Owner of all agent sessions of one leader term. Call `notice` with every Raft log entry applied after construction."""
+    """Manages the sessions of all agents with the leader during one Raft term: sends them their tasks and receives their status
+    reports. Call `notice` with every Raft log entry applied after construction.
+    """
 
     def __init__(
         self,
@@ -116,7 +118,8 @@ class Dispatcher:
     ) -> None:
         """Serve one agent session until it ends.
 
-        `node` is the record to create if an unknown node may join. `peer` is the node ID from the client certificate, if any.
+        `node` is the node record to create if the agent's node is not yet in the cluster; without it, an unknown node is
+        refused. `peer` is the node ID from the client certificate, if any.
         """
         finished = asyncio.Event()
         self._serving.add(finished)
@@ -193,7 +196,9 @@ class Dispatcher:
             self._liveness.unreachable(status.id)
 
     def _update_node_configs(self, changes: Changes) -> None:
-        """Send updated node configuration (managers, roots, certificate renewal) to the nodes that it affects."""
+        """Send the current manager addresses, root CA certificates and certificate renewal deadline to each agent for which an
+        applied Raft log entry may have changed them.
+        """
         rows = [row for row in changes.puts if isinstance(row, CertificateAuthority | Node | NodeStatus)]
         for row in rows:
             if isinstance(row, NodeStatus):
@@ -244,9 +249,10 @@ class Dispatcher:
         return first
 
     async def _run_session(self, hello: Hello, stream: Stream[FromAgent, FromManager], address: str, node: Node | None) -> None:
-        """Run the session of an identified node.
+        """Register the node that sent `hello`, and serve its agent until the session ends.
 
-        The session replaces any older one first, so that the end of the older session does not mark the node as disconnected.
+        The new session replaces any older one of that node first, so that the end of the older session does not mark the node
+        as disconnected.
         """
         assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self.drainer, self._faults)
         networks = NodeNetworkUpdates(self._view, hello.node_id, self._directory)

@@ -40,7 +40,9 @@ class ExecStreams(RequestTable[CommandOutput]):
             self._request(CommandInput(number=command.number, more=len(message.data)))
 
     async def send(self, command: ExecStream, message: CommandInput) -> None:
-        """Send input or a terminal size to a command. Return when there is credit for more input, or the command has ended."""
+        """Send stdin data or a new terminal size to a command that runs in a task. Return when flow control allows more input,
+        or the command has ended.
+        """
         command.outbound.spend(len(message.data))
         self._request(msgspec.structs.replace(message, number=command.number))
         await command.outbound.wait()
@@ -51,7 +53,9 @@ class ExecStreams(RequestTable[CommandOutput]):
             self._request(CommandInput(number=command.number, cancel=True))
 
     def on_message(self, message: CommandOutput) -> None:
-        """Route output from the agent to its exec session. Raises StackdError if the agent exceeds its window."""
+        """Route command output from the agent to its exec session. Raises StackdError if the agent sends more than flow control
+        allows.
+        """
         if command := self._pending.get(message.number):
             command.outbound.grant(message.taken)
             if not command.inbound.spend(len(message.data)):

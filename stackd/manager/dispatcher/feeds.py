@@ -1,6 +1,7 @@
-"""Feeds of cluster-wide state that a session keeps up to date on its agent: networks, routing mesh and ingress routes.
+"""Senders ("feeds") that keep an agent up to date on cluster-wide state: overlay networks, the routing mesh and ingress routes.
 
-A feed sends a snapshot when the session opens, and then only changes. It is enabled by the features that the agent reports.
+Each sends the full state when the agent's session opens, and then only changes. It is enabled only if the agent reports that it
+supports the feature.
 """
 
 from __future__ import annotations
@@ -18,7 +19,9 @@ C_contra = TypeVar("C_contra", contravariant=True)
 
 
 class Feed(Protocol[C_contra]):
-    """One kind of cluster-wide state, such as networks or ingress routes, that a session keeps up to date on its agent."""
+    """Computes the messages that keep one agent up to date on one kind of cluster-wide state, such as networks or ingress
+    routes.
+    """
 
     name: str
 
@@ -110,8 +113,8 @@ class IngressFeed:
         return self._messages(changed) if changed else []
 
     def _messages(self, hosts: Iterable[str]) -> Sequence[FromManager]:
-        """Return the ingress route messages for these host names, or for all of them if the node has just become an ingress
-        node.
+        """Return the messages that update the node's HTTP ingress proxy for these host names, or for all host names if the node
+        has only just been chosen to run a proxy.
         """
         was_ingress_node, self.is_ingress_node = self.is_ingress_node, self._routes.is_ingress_node(self._node_id)
         return list(self._routes.messages(self._node_id, hosts if was_ingress_node else (ALL,)))

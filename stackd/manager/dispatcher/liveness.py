@@ -1,8 +1,8 @@
-"""Failure detection for nodes: turns lost sessions into `ReportNode` inputs.
+"""Failure detection for nodes: reports a node as disconnected when its agent's session ends, and as down after a grace period.
 
-This module only measures silence. The engine decides what happens to the tasks of a down node. Heartbeats are not stored, so a
-new leader gives every node twice the grace period, because agents must first find that leader. A manager node that Raft cannot
-reach either gets only the normal grace period.
+This module only measures silence. The orchestration engine decides what happens to the tasks of a down node. Heartbeats are not
+stored, so a new leader gives every node twice the grace period, because agents must first find that leader. A manager node that
+Raft cannot reach either gets only the normal grace period.
 """
 
 from __future__ import annotations
@@ -24,14 +24,15 @@ log = logging.getLogger(__name__)
 HEARTBEAT_FAILURE = "heartbeat failure"
 
 RETRY_SECONDS = 1.0
-"""Delay before a node state report is retried after the writer failed to accept it."""
+"""Delay before retrying when a node's disconnected or down state could not be stored."""
 
 
 @dataclass(slots=True)
 class _Absence:
-    """A node without a session. `since` and `deadline` are loop times; after the deadline the node is down.
+    """A node whose agent is not connected. `since` and `deadline` are event loop times; after the deadline the node is marked
+    down.
 
-    `reason` is the disconnect message that has not been reported yet.
+    `reason` is the disconnect message that has not been stored yet.
     """
 
     since: float
@@ -49,13 +50,15 @@ class Liveness:
         self._changed = asyncio.Event()
 
     def expect(self, nodes: Iterable[NodeId]) -> None:
-        """Start waiting for nodes that were connected before this manager became the leader."""
+        """Start the timers that mark these nodes as down unless they connect to this newly elected leader. They get twice the
+        usual grace period, because they must first find the leader.
+        """
         for node_id in nodes:
             self._mark_absent(node_id, "", 2 * self._grace_seconds)
 
     def unreachable(self, node_id: NodeId) -> None:
-        """Shorten the grace period of a manager node that Raft cannot reach either: its agent is not just seeking the
-        leader.
+        """Mark a disconnected manager node as down after the normal grace period, instead of the doubled one that follows an
+        election. Raft cannot reach it either, so its agent is not merely looking for the new leader.
         """
         absence = self._absent.get(node_id)
         if absence is not None and absence.deadline > absence.since + self._grace_seconds:
@@ -67,15 +70,18 @@ class Liveness:
         self._absent.pop(node_id, None)
 
     def lost(self, node_id: NodeId, reason: str, heard_at: float) -> None:
-        """Record that a node's session has ended.
+        """Record that a node's agent has disconnected, so that the node is marked down unless it reconnects within the grace
+        period.
 
-        The grace period starts at `heard_at`, the loop time of its last message, so that detecting a broken connection late
-        does not extend it.
+        The period starts at `heard_at`, the event loop time of the agent's last message, so that detecting a broken connection
+        late does not extend it.
         """
         self._mark_absent(node_id, reason, self._grace_seconds, heard_at)
 
     def silent(self, node_id: NodeId) -> None:
-        """Record that a node has sent nothing for the whole grace period."""
+        """Have a node marked down without further delay, because its agent has sent nothing for the whole heartbeat grace
+        period.
+        """
         self._mark_absent(node_id, "", 0.0)
 
     async def run(self) -> None:
@@ -92,8 +98,8 @@ class Liveness:
             await self._wait_for_next()
 
     async def _report(self, node_id: NodeId, absence: _Absence) -> None:
-        """Report the state of an absent node. If the node reconnects meanwhile, its registration is ordered after this
-        report.
+        """Store that a node is disconnected and, once its deadline has passed, that it is down. If the node reconnects
+        meanwhile, its new registration is applied afterwards and takes precedence.
         """
         if absence.reason and self._absent.get(node_id) is absence:
             await self._submit(ReportNode(id=node_id, state=NodeState.DISCONNECTED, message=absence.reason))

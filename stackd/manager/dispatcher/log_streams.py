@@ -19,7 +19,9 @@ _GRANT = LOG_WINDOW // 2
 
 
 class LogStreamTable(RequestTable[Sequence[LogLine] | None]):
-    """The log streams of one node. `request` queues a message for the agent. A response of None ends a stream."""
+    """The open streams of task logs from one node's agent. `request` queues a message for the agent. A response of None ends a
+    stream.
+    """
 
     def __init__(self, request: Callable[[LogRequest], None]) -> None:
         super().__init__("manager.logs.unavailable", LOG_WINDOW)
@@ -45,7 +47,9 @@ class LogStreamTable(RequestTable[Sequence[LogLine] | None]):
                 self._request(LogRequest(request=number, task_id=task_id, cancel=True))
 
     def on_message(self, message: LogBlock | LogChunk) -> None:
-        """Route log lines from the agent to their reader. Raises StackdError if the agent exceeds its window."""
+        """Route log lines from the agent to their reader. Raises StackdError if the agent sends more lines than flow control
+        allows.
+        """
         if isinstance(message, LogChunk) and message.end:
             self.deliver(message.request, Unavailable("manager.logs.unavailable", message.error) if message.error else None)
         elif stream := self._pending.get(message.request):

@@ -17,7 +17,9 @@ RENEWALS_PER_SECOND = 20
 
 
 def node_config(view: View, node_id: NodeId, managers: tuple[str, ...]) -> NodeConfig:
-    """Return the configuration for a node. `managers` is the result of `manager_addresses`."""
+    """Return the configuration that the leader sends to a node's agent: the addresses in `managers`, the trusted root CA
+    certificates, and how soon to renew the node's certificate.
+    """
     authority = view.authority
     if authority is None:
         return NodeConfig(managers=managers)
@@ -31,7 +33,9 @@ def manager_addresses(view: View) -> tuple[str, ...]:
 
 
 def _renew_within(view: View, authority: CertificateAuthority, node_id: NodeId) -> Duration | None:
-    """Return the time within which a node must renew its certificate, or None if it is current or the node has none."""
+    """Return how soon a node must renew its certificate: immediately after a role change, or within a window that spreads the
+    load during a root CA rotation. Return None if no renewal is needed.
+    """
     status = view.node_statuses.get(node_id)
     if status is None or status.certificate is None:
         return None

@@ -65,7 +65,9 @@ class PendingRequest(Generic[T]):
 
 
 class RequestTable(Generic[T]):
-    """The open requests of one kind in an agent session. On disconnect they fail with the error code `lost_code`."""
+    """The manager's open requests of one kind, such as log streams, to one agent. When the agent disconnects, they fail with
+    the error code `lost_code`.
+    """
 
     def __init__(self, lost_code: str, window: int = 0) -> None:
         self._lost_code = lost_code
@@ -99,7 +101,9 @@ class RequestTable(Generic[T]):
             self.deliver(number, Unavailable(self._lost_code, "the connection to the node was lost"))
 
     async def query(self, send: Callable[[int], None], seconds: float = QUERY_TIMEOUT_SECONDS) -> T:
-        """Call `send` with a new request ID and return the single response. Raises the agent's error, or Unavailable."""
+        """Make a request to the agent that has a single response, and return that response. `send` is called with the new
+        request's ID and must transmit it. Raises the agent's error, or Unavailable.
+        """
         request = self.open()
         send(request.number)
         try:

@@ -74,10 +74,10 @@ OVERLOAD_SECONDS = 0.5
 """Delay before status reports are resubmitted to an overloaded manager."""
 
 SWARM_STEP_TIMEOUT_SECONDS = 30.0
-"""Time that Docker Engine may take for one step of a Swarm migration."""
+"""Time that a node's Docker Engine may take for one request of a migration from Docker Swarm."""
 
 ROUTING_FEATURES = frozenset({OVERLAY_FEATURE, ROUTING_MESH_FEATURE})
-"""Features that let a node send connections to tasks on other nodes."""
+"""Agent capabilities that let a node route connections to tasks on other nodes."""
 
 Now = Callable[[], Instant]
 """Returns the time on this manager's wall clock."""
@@ -89,7 +89,9 @@ does not affect scheduling, because it is unknown which of the two clocks is wro
 
 
 def node_warning(message: Hello | Heartbeat, now: Now | None) -> str:
-    """Return the warning for a working node: the agent's own warning and any clock skew."""
+    """Return the warning to show for a node that is otherwise working: any clock difference from the leader, and any warning in
+    the agent's message.
+    """
     off = message.at - now() if message.at and now is not None else 0
     size = next((words for least, words in CLOCK_SKEW_THRESHOLDS if abs(off) >= least), "")
     where = "ahead of" if off > 0 else "behind"
@@ -97,7 +99,7 @@ def node_warning(message: Hello | Heartbeat, now: Now | None) -> str:
 
 
 class HeartbeatFailure(StackdError):
-    """The agent has sent nothing for the whole grace period."""
+    """The agent has sent nothing, not even a heartbeat, for so long that its node counts as down."""
 
     def __init__(self) -> None:
         super().__init__("manager.session.silent", HEARTBEAT_FAILURE)
@@ -108,7 +110,9 @@ Request = LogRequest | NetworkStatusRequest | CommandRequest | CommandInput | Vo
 
 
 class AgentSession:
-    """A session with an agent that has sent `Hello`. `touch`, `end` and `logs` may be used before `run`."""
+    """The leader's side of the connection with one node's agent, created once the agent has identified itself with `Hello`.
+    `touch`, `end` and `logs` may be used before `run`.
+    """
 
     def __init__(
         self,
@@ -178,7 +182,9 @@ class AgentSession:
         self._due.set()
 
     def touch_images(self) -> None:
-        """Send the agent any change to pushed images or registry logins."""
+        """Wake the sender, so that the agent receives any change to the registry logins or to the list of images uploaded to
+        the cluster.
+        """
         self._due.set()
 
     def mark(self, feed: Feed[C], changed: C, index: int) -> None:
@@ -202,7 +208,9 @@ class AgentSession:
             self._due.set()
 
     def register_again(self) -> None:
-        """Resubmit the node's description, because a higher cluster feature level may now allow more of it to be stored."""
+        """Store the node's description (resources, capabilities) again. After all managers are upgraded, the cluster may accept
+        fields that it dropped before.
+        """
         self._describe_again = True
         self._reports.wake()
 
@@ -232,8 +240,8 @@ class AgentSession:
         raise reason
 
     def _apply_features(self, description: NodeDescription) -> None:
-        """Enable the network, routing mesh and ingress updates that the node supports. Its features can change mid-session,
-        because dockerd may start after the agent.
+        """Enable those of the network, routing mesh and ingress updates that the node's agent says it supports. This can change
+        mid-session, because dockerd may start after the agent.
         """
         words = set(description.features)
         self.ingress.is_enabled = INGRESS_FEATURE in words
@@ -255,10 +263,11 @@ class AgentSession:
             yield NetworkBarrier(number=self.acks.send())
 
     def _feed_messages(self, feed: Feed[Any], touched: Set[TaskId] | None) -> Sequence[FromManager]:
-        """Return the agent's updates for one kind of state (networks, routing mesh or ingress), or the full state if `touched`
-        is None.
+        """Return the messages that update the agent on one kind of state (networks, routing mesh or ingress). `touched` has the
+        node's changed tasks, or is None to send the full state.
 
-        If that raises, the node keeps the state that it has, and the full state is tried with each later batch of messages.
+        If computing them raises, the node keeps the state that it has, and the full state is tried with each later batch of
+        messages.
         """
         work = Work(
             "dispatcher", f"send the {feed.name} to node {self._description.hostname}", self.node_id, (Node, self.node_id)
@@ -282,7 +291,9 @@ class AgentSession:
         return await self._network_queries.query(lambda number: self._request(NetworkStatusRequest(request=number)))
 
     async def run_swarm_step(self, asked: SwarmRequest) -> SwarmView:
-        """Run one Swarm migration step on the node. Raises the agent's error, or Unavailable if it does not respond."""
+        """Have the node's agent carry out one request of a migration from Docker Swarm on its Docker Engine. Raises the agent's
+        error, or Unavailable if it does not respond.
+        """
         seconds = SWARM_STEP_TIMEOUT_SECONDS + asked.seconds
         return await self._swarm_queries.query(
             lambda number: self._request(SwarmMigrationRequest(request=number, asked=asked)), seconds
@@ -293,8 +304,8 @@ class AgentSession:
         self._due.set()
 
     def _renew(self, number: int) -> None:
-        """Queue the acknowledgement of a heartbeat, which renews the agent's lease. The latest one covers all earlier
-        heartbeats.
+        """Queue the acknowledgement of heartbeat `number`, which covers all earlier heartbeats. An agent that receives no
+        acknowledgements eventually stops the tasks that must never run twice.
         """
         self._renewal = number
         self._due.set()
@@ -373,9 +384,10 @@ class AgentSession:
         return message
 
     async def _on_heartbeat(self, heartbeat: Heartbeat) -> None:
-        """Re-register the node if a heartbeat reports a change.
+        """Update the node's stored status if a heartbeat reports a new description, certificate, problem or warning.
 
-        A node with a persistent fault is re-registered at every heartbeat, because the outcome also depends on the other nodes.
+        A node with a persistent problem is submitted again at every heartbeat, because how the problem is treated also depends
+        on the other nodes.
         """
         before = self._trouble, self._warning
         self._trouble, self._warning = heartbeat.trouble, node_warning(heartbeat, self._now)
@@ -407,7 +419,9 @@ class AgentSession:
                 self._reports.put(status.id, status)
 
     async def _report_loop(self) -> None:
-        """Submit status reports to the writer, one durable batch at a time, and re-register the node when requested."""
+        """Store the agent's task status reports in the cluster state, one batch at a time. Also store the node's description
+        again when `register_again` asks for it.
+        """
         while True:
             batch = await self._reports.take(REPORTS_PER_ENTRY)
             if self._describe_again:

@@ -1,8 +1,9 @@
-"""Replication of content (mounted files and pushed images) between managers.
+"""Replication between managers of blobs that are too large for the Raft log: repository files that services mount, and uploaded
+image archives.
 
-Every manager stores all content that the state references, and a majority stores it before the reference is committed. Losing
-the leader therefore loses no content, and a new or returning manager fetches what it lacks. Unreferenced content, such as an
-upload for a deployment that never happened, is deleted after a delay.
+Every manager stores all blobs that the cluster state references, and a majority stores a blob before the reference is
+committed. Losing the leader therefore loses none, and a new or returning manager fetches what it lacks. Unreferenced blobs,
+such as an upload for a deployment that never happened, are deleted after a delay.
 """
 
 from __future__ import annotations
@@ -42,7 +43,9 @@ from stackd.util.retry import Backoff, wait_event
 log = logging.getLogger(__name__)
 
 UNUSED_SECONDS = 3600.0
-"""Retention of blobs that no record references. A blob is uploaded before the record that references it."""
+"""How long a manager keeps an uploaded file or image archive that nothing in the cluster state references. The upload precedes
+the record that references it.
+"""
 
 SWEEP_SECONDS = 600.0
 
@@ -52,13 +55,17 @@ the blobs of earlier deployments may be gone for good.
 """
 
 HOLD_SECONDS = 15.0
-"""Time after which a manager responds to a blob replication request with its progress so far."""
+"""Time after which a manager that was asked to download files or image archives responds with its progress, even if it has not
+finished.
+"""
 
 STALL_TIMEOUT_SECONDS = 60.0
-"""Time without download progress after which the leader stops waiting for a manager."""
+"""Time without download progress after which the leader stops waiting for another manager to store a copy of a file or image
+archive.
+"""
 
 Hold = Callable[[str, HoldContentsRequest], Awaitable[ContentsHeld]]
-"""Sends a replication request to the manager at an address."""
+"""Asks the manager at an address to download and store blobs, and returns which of them it still lacks."""
 
 
 def contents_of(row: Row) -> Iterator[str]:
@@ -121,9 +128,10 @@ class ContentReplicator:
     # Replication
 
     async def replicate(self, digests: Collection[str]) -> None:
-        """Wait until a majority of managers has these blobs on disk. Only then may the state reference them.
+        """Wait until a majority of managers has these blobs (mounted files or image archives) on disk. Only then may the
+        cluster state reference them.
 
-        Raises Unavailable("content.majority"), or the error that prevents this manager from fetching the content.
+        Raises Unavailable("content.majority"), or the error that prevents this manager from fetching a blob.
         """
         if not digests:
             return
@@ -193,7 +201,9 @@ class ContentReplicator:
                 one.cancel()
 
     async def _replicate_to(self, node: NodeId, digests: tuple[str, ...]) -> bool:
-        """Ask another manager to store the blobs, and return True once it has. Waits while the manager makes progress."""
+        """Ask another manager to download the blobs with these digests. Return True once it has them all, or False if it fails
+        or stops making progress.
+        """
         request, most, progressed_at = HoldContentsRequest(digests=digests), (0, 0), _now()
         while (address := self._managers.address_of(node)) is not None:
             try:

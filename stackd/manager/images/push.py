@@ -1,4 +1,6 @@
-"""Handlers for images pushed to the cluster. An image archive is replicated content that the state references."""
+"""Handlers for images that users upload directly to the cluster instead of to a registry. The managers replicate each image
+archive, and the cluster state refers to it by digest.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class ImagePushHandlers:
-    """RPC handlers for the methods in `api.control.images`."""
+    """RPC handlers that add, list and remove images that users upload directly to the cluster instead of to a registry."""
 
     def __init__(self, contents: ContentReplicator, writer: Writer) -> None:
         self._contents = contents
@@ -65,7 +67,9 @@ class ImagePushHandlers:
 
 
 def _names_in(path: Path, name: str) -> tuple[dict[str, tuple[str, ...]], tuple[str, ...]]:
-    """Return the names to push an archive's images under, each with its image IDs, and the names in the archive itself."""
+    """Read an uploaded image archive. Return the image IDs for each name to register in the cluster, and the names that the
+    archive itself contains, which differ if the user gave a `name`.
+    """
     from stackd.images.archive import open_archive  # lazy: most managers never need it
 
     with open(path, "rb") as file, open_archive(file, path.parent) as archive:

@@ -1,6 +1,6 @@
 """Handlers for the cluster's image registry logins.
 
-A login is sealed before it enters any writer input, and is unsealed by the manager that sends it to a node.
+A login is encrypted before it is submitted for storage, and is decrypted by the manager that sends it to a node.
 """
 
 from __future__ import annotations

@@ -62,9 +62,10 @@ _DNS_POLL_SECONDS = 2.0
 
 
 class AcmeOrders:
-    """Runs the ACME orders of host names.
+    """Obtains TLS certificates for public host names from an ACME server.
 
-    `settled` returns the log index that ingress nodes have acknowledged, and `index` returns the last applied index.
+    `index` returns the last applied Raft log index, and `settled` the index up to which the ingress proxies have received all
+    changes. Together they show when the proxies serve a challenge.
     """
 
     def __init__(
@@ -90,8 +91,8 @@ class AcmeOrders:
         self._off_loop = off_loop
         self._order_slots = asyncio.Semaphore(MAX_CONCURRENT_ORDERS)
         self._records: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """One lock per DNS challenge record. Names can share a record, and some hooks replace the record instead of
-        appending.
+        """One lock per dns-01 TXT record. Several host names can share a record, and some of the user-supplied programs that
+        update DNS replace the record instead of appending.
         """
         self._wanted: list[str] = []
         self.controller = Controller("acme-orders", self._reconcile)
@@ -103,7 +104,9 @@ class AcmeOrders:
         self.controller.wake()
 
     async def _reconcile(self) -> None:
-        """Start one job for each host name, so that a slow order does not delay the others."""
+        """Start a background job for the ACME order of each host name that needs a certificate, so that a slow order does not
+        delay the others.
+        """
         for host in self._wanted:
             self.controller.start_job(host, partial(self.advance_order, host))
 
@@ -114,7 +117,9 @@ class AcmeOrders:
             log.info("failed to get ACME renewal information: error=%s", error)
 
     async def apply_renewal_info(self) -> None:
-        """Schedule each certificate's renewal within the window that the ACME server suggests, at a point of its own."""
+        """Reschedule each certificate's renewal into the window that the ACME server suggests (ARI). A hash of the certificate
+        picks the time within the window, which spreads the renewals.
+        """
         view = self._view()
         acme = view.cluster.acme if view.cluster is not None else None
         rows = [row for row in view.certificates.values() if row.host and not is_private_name(row.host)]
@@ -138,7 +143,9 @@ class AcmeOrders:
         return AcmeClient(acme.directory, self._sealer.open_blob(acme.sealed_key, ACCOUNT), roots=acme.roots)
 
     async def advance_order(self, host: str) -> None:
-        """Start or resume the order for a host name, if it is due. Raises StackdError if its progress cannot be stored."""
+        """Start or resume the ACME order for a host name's certificate, unless it is waiting to retry after a failure. Raises
+        StackdError if its progress cannot be stored.
+        """
         cluster, order = self._view().cluster, self._view().name_orders.get(host)
         acme = cluster.acme if cluster is not None else None
         challenge = challenge_for(host, acme) if acme is not None else ""
@@ -171,7 +178,9 @@ class AcmeOrders:
             return await self._finish(client, order, challenge)
 
     async def _check_reachable(self, order: CertificateOrder, challenge: str) -> None:
-        """Check that the host name reaches an ingress node. Raises Elsewhere if it does not."""
+        """Check, before ordering a certificate, that the host name leads to one of this cluster's ingress proxies. Raises
+        Elsewhere if it does not.
+        """
         token, answer = secrets.token_urlsafe(16), secrets.token_urlsafe(16)
         await self._publish_challenge(msgspec.structs.replace(order, token=token, answer=answer))
         view = self._view()
@@ -215,8 +224,8 @@ class AcmeOrders:
                     log.warning("failed to remove the ACME challenge record from DNS: name=%s error=%s", name, error.message)
 
     async def _wait_for_record(self, name: str, text: str) -> None:
-        """Wait until the zone's name servers, which the CA queries, have the record. If they are unreachable, trust the
-        hook.
+        """Wait until the zone's name servers, which the CA queries, have the dns-01 TXT record. If they are unreachable, assume
+        that the user's DNS update program has published it.
         """
         try:
             async with asyncio.timeout(DNS_PROPAGATION_SECONDS):
@@ -297,6 +306,8 @@ def renewal_time(begin: Instant, end: Instant) -> Instant:
 
 
 def _failures_last_hour(attempts: int) -> int:
-    """Return how many of `attempts` consecutive rejections happened within the last hour."""
+    """Return how many of an ACME order's `attempts` consecutive rejections happened within the last hour, as calculated from
+    the retry delays.
+    """
     pauses = [RETRY_DELAYS_NS[min(one, len(RETRY_DELAYS_NS) - 1)] for one in range(attempts - 1)]
     return 1 + sum(sum(pauses[first:]) < 60 * MINUTE for first in range(len(pauses)))

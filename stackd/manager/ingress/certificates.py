@@ -1,4 +1,4 @@
-"""The leader's reconciliation of TLS certificates for routed host names.
+"""The leader's issuing and renewal of TLS certificates for the host names that the HTTP ingress serves.
 
 Progress is stored immediately, so a new leader continues where the previous one stopped.
 """
@@ -27,7 +27,9 @@ RENEWAL_CHECK_SECONDS = 15.0
 CERTIFICATES_PER_ENTRY = 50
 
 ROOT = ""
-"""Host name key under which the root certificate of the cluster's own ingress CA is stored."""
+"""The pseudo host name under which the certificates table stores the root of the CA that signs certificates for private host
+names.
+"""
 
 
 def wanted_hosts(view: View) -> set[str]:
@@ -44,7 +46,9 @@ def _hosts(view: View) -> Iterator[str]:
 
 
 class CertificateReconciler:
-    """Reconciler of host name certificates. Runs only on the leader. `off_loop` runs a blocking function in a thread."""
+    """Issues and renews the TLS certificates of the host names that the HTTP ingress serves. Runs only on the leader.
+    `off_loop` runs a blocking function in a thread.
+    """
 
     def __init__(
         self,
@@ -86,7 +90,9 @@ class CertificateReconciler:
         )
 
     def _bad_secrets(self, view: View) -> Iterator[CertificateOrder]:
-        """Yield an error record for each host name whose custom certificate is unusable."""
+        """Yield an error record for each ingress host name whose user-supplied TLS certificate, stored as a secret, is missing
+        or invalid.
+        """
         for service in view.services.values() if has_ingress_node(view) else ():
             for route in service.settings.routes if not service.removing else ():
                 try:
@@ -95,7 +101,9 @@ class CertificateReconciler:
                     yield CertificateOrder(host=route.host, trouble=f"secret {route.tls}: {error.message}")
 
     async def _sign(self, view: View, hosts: Sequence[str], now: Instant) -> None:
-        """Sign certificates in batches, so that each log entry stays small and early names need not wait for later ones."""
+        """Issue TLS certificates for private host names from the cluster's own CA. They are stored in batches, so that each
+        Raft log entry stays small and early names need not wait for later ones.
+        """
         root = view.certificates.get(ROOT)
         if root is None or _is_due(root, now):
             cluster = view.cluster.id if view.cluster is not None else ""

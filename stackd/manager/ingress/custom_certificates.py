@@ -11,7 +11,9 @@ from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
 
 def custom_certificate(view: View, service: Service, route: Route, open_blob: OpenBlob) -> bytes:
-    """Return the PEM in a route's certificate secret, or b"" if the route has none. Raises StackdError if it is unusable."""
+    """Return the user-supplied TLS certificate and key (PEM) from the secret that an ingress route names, or b"" if it names
+    none. Raises StackdError if the secret is missing or invalid.
+    """
     if route.tls in (TLS_AUTO, TLS_OFF):
         return b""
     secret = view.secrets.get(route.tls)
