@@ -1,8 +1,8 @@
-"""The work that a manager does only as the leader: agent sessions and controllers.
+"""The work that a manager does only as the Raft leader: serving agent sessions and running the background controllers.
 
-Each term as leader starts a new dispatcher, built from the store and with no sessions. Nothing starts before the term's first
-entry is applied, and everything stops as soon as another manager is elected. An agent that connects to a follower is redirected
-to the leader.
+Each term as leader starts a new dispatcher, built from the cluster state and with no sessions. Nothing starts before the term's
+first log entry is applied, and everything stops as soon as another manager is elected. An agent that connects to a follower is
+redirected to the leader.
 """
 
 from __future__ import annotations
@@ -58,7 +58,9 @@ class LeaderRole:
         self._now = now
         self._dispatcher: Dispatcher | None = None
         self._missed: asyncio.Future[None] | None = None
-        """Future that fails with the exception that made the dispatcher miss a Raft log entry."""
+        """Future that fails if the dispatcher raises while processing an applied Raft log entry. Its indexes are then out of
+        date, so it must be restarted.
+        """
         writer.listen(self._notice)
 
     @property
@@ -67,7 +69,9 @@ class LeaderRole:
         return self._dispatcher
 
     async def run(self) -> None:
-        """Follow leadership changes until cancelled."""
+        """Start the dispatcher and controllers whenever this manager becomes the Raft leader, and stop them when it loses
+        leadership, until cancelled.
+        """
         async with asyncio.TaskGroup() as group:
             current: asyncio.Task[None] | None = None
             async for change in self._consensus.leadership():
@@ -97,7 +101,7 @@ class LeaderRole:
         return self._dispatcher.session(node_id)
 
     async def close(self) -> None:
-        """Send `Goodbye` to all agents. Call this before cancelling `run`."""
+        """End all agent sessions, telling the agents that this manager is stopping. Call this before cancelling `run`."""
         former, self._dispatcher = self._dispatcher, None
         if former is not None:
             await former.stop()
@@ -125,8 +129,8 @@ class LeaderRole:
         return self._dispatcher
 
     async def _dispatch(self, dispatcher: Dispatcher, goodbyes: asyncio.TaskGroup) -> None:
-        """Run a dispatcher until it fails or misses a Raft log entry. Then end its sessions, so that agents reconnect to a new
-        one.
+        """Run a dispatcher until it raises, either by itself or while processing a Raft log entry. Then end its agent sessions,
+        so that the agents reconnect to a new one.
         """
         assert self._missed is not None
         try:

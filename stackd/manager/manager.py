@@ -1,6 +1,6 @@
 """Wiring of all the components that run on a manager node.
 
-The caller opens the log first and closes it last, exposes the handlers to nodes and clients, and may add controllers.
+The caller opens the Raft log first and closes it last, exposes the RPC handlers to nodes and clients, and may add controllers.
 """
 
 from __future__ import annotations
@@ -46,7 +46,9 @@ from stackd.security.keys import Purpose, RootKey
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ManagerDeps:
-    """A manager's dependencies: its identity, the restored store, Raft, the cluster key and the node's key file."""
+    """Everything that a manager needs to start: its node and cluster IDs, the state loaded from disk, its Raft member, the key
+    that encrypts the cluster's secrets, and the file that stores that key.
+    """
 
     node_id: NodeId
     cluster_id: str
@@ -57,7 +59,9 @@ class ManagerDeps:
 
 
 class Manager:
-    """A manager's components, started by `run`. `controllers` run on the leader in addition to the built-in ones."""
+    """Creates and connects all components of a manager; `run` starts them. `controllers` are background control loops to run on
+    the leader in addition to the built-in ones.
+    """
 
     def __init__(
         self,
@@ -147,7 +151,7 @@ class Manager:
         return self.writer.view
 
     async def run(self) -> None:
-        """Apply the log, and act as the leader whenever elected, until cancelled."""
+        """Apply committed Raft log entries to the cluster state, and act as the leader whenever elected, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.writer.run(), name="writer")
             group.create_task(self.role.run(), name="leader's role")

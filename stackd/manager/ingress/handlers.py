@@ -1,4 +1,6 @@
-"""The RPC handler of `api.control.ingress`, and validation of the cluster's ACME settings."""
+"""The RPC handler that returns the root CA certificate for private ingress host names, and validation of the cluster's ACME
+settings.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +24,10 @@ from stackd.manager.ingress.key_labels import ACCOUNT
 
 
 def updated_acme_settings(request: ClusterRequest, known: Acme | None, sealer: SecretSealer) -> Acme | None:
-    """Return the ACME settings that result from a request, or None if it changes none. Raises Refused.
+    """Apply the ACME options of a `cluster update` request to the current settings (`known`). Return None if the request has
+    none. Raises Refused.
 
-    The account is kept as long as the ACME server stays the same.
+    The ACME account key is kept as long as the ACME server stays the same.
     """
     if request.acme_email is None and request.acme_challenge is None and request.acme_hook is None:
         return None
@@ -79,8 +82,8 @@ class IngressHandlers:
 
     @handles(ingress.INGRESS_ROOT_CA)
     async def names_root(self, request: Empty, caller: Caller) -> ingress.IngressRootCa:
-        """Return the root of the cluster's ingress CA. Raises NotFound("names.root.missing") until it has signed a
-        certificate.
+        """Return the root certificate of the CA with which the cluster signs TLS certificates for private host names. Raises
+        NotFound("names.root.missing") until it has signed one.
         """
         view = self._view()
         root = view.certificates.get(ROOT)

@@ -1,5 +1,5 @@
-"""Labels that bind the encryption of ingress private keys: a key encrypted for one host name cannot be decrypted for another,
-or as a stack secret.
+"""Labels that are authenticated along with the encrypted TLS private keys of the ingress, so that a key encrypted for one host
+name cannot be decrypted for another, or as a stack secret.
 """
 
 from __future__ import annotations

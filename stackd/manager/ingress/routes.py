@@ -1,7 +1,8 @@
-"""The route table sent to ingress nodes, which maps host names and paths to backend tasks. No I/O.
+"""The route table for the nodes that run the HTTP ingress proxy. It maps host names and paths to backend tasks. No I/O.
 
-A task is a backend while it is running, is not being stopped, and its node is not down. Admission keeps a host name and path
-with the service that claimed it first (`engine.admit.isolation`). If two services have it nevertheless, the older one wins.
+A task is a backend while it is running, is not being stopped, and its node is not down. Deployments may not take a host name
+and path from the service that claimed it first (`engine.admit.isolation`). If two services have it nevertheless, the older one
+wins.
 """
 
 from __future__ import annotations
@@ -54,7 +55,9 @@ class RouteTable:
         self._routes: dict[ServiceId, dict[str, Route]] = {}
         self._owners: dict[str, set[ServiceId]] = {}
         self._keys: defaultdict[str, set[str]] = defaultdict(set)
-        """Route keys (host name and path), by host name."""
+        """The keys of each host name's ingress routes. A key is the host name followed by the path, such as
+        "example.com/api".
+        """
         self._backends: dict[ServiceId, dict[TaskId, _Backend]] = {}
         self._is_by_tls = _is_by_tls(view.cluster)
         for status in view.node_statuses.values():
@@ -63,12 +66,12 @@ class RouteTable:
             self._update_service(service.id)
 
     def is_ingress_node(self, node_id: NodeId) -> bool:
-        """Return True if the node is an ingress node."""
+        """Return True if the node is configured to run the HTTP ingress proxy."""
         return ingress_ports(self._view.nodes.get(node_id)) is not None
 
     def notice(self, changes: Changes) -> set[str]:
-        """Update the ingress route table from an applied Raft log entry, and return the route keys and host names that
-        changed.
+        """Update the HTTP ingress routes from an applied Raft log entry. Return what changed: routes, as host name plus path,
+        and host names whose certificate changed.
         """
         changed: set[str] = set()
         services: dict[ServiceId, None] = {}
@@ -112,7 +115,9 @@ class RouteTable:
         return changed
 
     def messages(self, node_id: NodeId, names: Iterable[str] = (ALL,)) -> Iterator[NodeIngress]:
-        """Yield the messages that send these routes to a node, split to fit the message size limit."""
+        """Yield the messages that configure a node's HTTP ingress proxy with the routes and certificates in `names` (by default
+        all), split to fit the message size limit.
+        """
         ports = ingress_ports(self._view.nodes.get(node_id))
         if ports is None:
             yield NodeIngress(ports=None)
@@ -140,12 +145,16 @@ class RouteTable:
             )
 
     def owner(self, key: str) -> Service | None:
-        """Return the service that owns a route key (host name and path), or None."""
+        """Return the service that receives the requests for `key`, a host name plus path, or None. If several claim it, the
+        oldest wins.
+        """
         services = (self._view.services.get(id) for id in self._owners.get(key, ()))
         return min(filter(None, services), key=lambda service: (service.created_at, service.id), default=None)
 
     def _certificate(self, host: str) -> HostCertificate:
-        """Return the certificate of a host name. It is empty for a name without routes, so that the node drops it."""
+        """Return the TLS certificate and key to send to the ingress proxies for a host name. It is empty for a name without
+        routes, so that the proxies drop it.
+        """
         try:
             return HostCertificate(host=host, pem=self._pem(host) if self._keys[host] else b"")
         except StackdError as error:
@@ -153,7 +162,9 @@ class RouteTable:
             return HostCertificate(host=host, pem=b"")
 
     def _pem(self, host: str) -> bytes:
-        """Return a host name's private key and chain (PEM), preferring a custom certificate. Raises StackdError."""
+        """Return a host name's TLS private key and certificate chain (PEM), preferring a user-supplied certificate to an
+        automatically issued one. Raises StackdError.
+        """
         for key in self._keys[host]:
             owner = self.owner(key)
             if owner is not None and (
@@ -185,7 +196,9 @@ class RouteTable:
         )
 
     def _update_service(self, id: ServiceId) -> set[str]:
-        """Update a service's routes, and return the keys that were added, removed or changed."""
+        """Refresh one service's HTTP ingress routes from the cluster state, and return the routes (as host name plus path) that
+        were added, removed or changed.
+        """
         service = self._view.services.get(id)
         routes = routes_of(self._view, service) if service is not None and not service.removing else ()
         current = {f"{route.host}{route.path}": route for route in routes}
@@ -208,7 +221,9 @@ class RouteTable:
         return changed
 
     def _update_task(self, id: TaskId) -> set[str]:
-        """Update a task's address as an ingress backend, and return the keys of the routes whose backends changed."""
+        """Refresh the address at which ingress proxies reach one task, and return the routes (as host name plus path) whose
+        backends changed.
+        """
         task = self._view.tasks.get(id)
         if task is None:
             found = [service for service, backends in self._backends.items() if id in backends]
@@ -224,7 +239,9 @@ class RouteTable:
         return set(self._routes[task.service_id]) if backend != before else set()
 
     def _backend(self, task: Task) -> _Backend | None:
-        """Return a task's backend, or None if the task accepts no requests or shares no network with the ingress nodes."""
+        """Return the node and overlay address at which ingress proxies reach a task, or None if the task accepts no requests or
+        shares no network with them.
+        """
         runs = self._view.status_of(task.id).state is TaskState.RUNNING and task.desired <= TaskState.COMPLETE
         if not runs or self._hosts.get(task.node_id, ("", True))[1]:
             return None

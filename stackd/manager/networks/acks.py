@@ -1,10 +1,10 @@
-"""Tracking of which network updates each routing node has acknowledged. Pure.
+"""Tracking of which network updates each node has acknowledged, so that a task stops only once no node routes to it. Pure.
 
 A task stops without losing a request if events happen in this order:
 
-- A log entry marks the task for shutdown, while other tasks of its service run and can take its clients.
-- Every node that routes to other nodes applies the change in its kernel and acknowledges it.
-- The task's node is told to stop the task. It routes no new connections there, waits for the open ones, and stops it.
+  - A Raft log entry marks the task for shutdown, while other tasks of its service run and can take its clients.
+  - Every node that routes to other nodes applies the change in its kernel and acknowledges it.
+  - The task's node is told to stop the task. It routes no new connections there, waits for the open ones, and stops it.
 
 A node's kernel routes connections even without a daemon, so a disconnected node is waited for like any other. A down node is
 not waited for. A node that has timed out is waited for again only after it has caught up.
@@ -60,18 +60,22 @@ class NodeAcks:
 
 
 ConnectedAcks = Mapping[NodeId, NodeAcks]
-"""Each connected routing node's progress in acknowledging network updates, by node ID."""
+"""For each connected node that routes traffic to other nodes, how far it has acknowledged network updates."""
 
 
 class AckTracker:
-    """Computes how far all nodes have acknowledged network updates, taking disconnected and timed-out nodes into account."""
+    """Computes the Raft log index up to which all nodes have applied network updates, so that a task stops only once no node
+    routes to it. Disconnected nodes are waited for; nodes that timed out are not.
+    """
 
     def __init__(self) -> None:
         self._disconnected: set[NodeId] = set()
         self._late: set[NodeId] = set()
 
     def disconnected(self, node_id: NodeId) -> None:
-        """Record that a node is disconnected. Its kernel keeps routing with its last state."""
+        """Record that a node's agent is disconnected. The node is still waited for, because its kernel keeps routing
+        connections with the last rules that it received.
+        """
         self._disconnected.add(node_id)
 
     def connected(self, node_id: NodeId) -> None:
@@ -84,18 +88,24 @@ class AckTracker:
         self._late.discard(node_id)
 
     def has_several_nodes(self, acks: ConnectedAcks) -> bool:
-        """Return True if there are several routing nodes. A single node needs no draining, because it gets updates in order."""
+        """Return True if more than one node routes traffic to tasks. With a single node, a task's shutdown need not be delayed,
+        because that node receives the routing change before the order to stop.
+        """
         return len(self._disconnected | acks.keys()) > 1
 
     def settled(self, acks: ConnectedAcks) -> float:
-        """Return the highest Raft log index whose network updates all awaited nodes have acknowledged."""
+        """Return the highest Raft log index whose network updates all nodes have acknowledged, ignoring nodes that have timed
+        out. Return -1 while any other node is disconnected.
+        """
         self._late -= {node for node, one in acks.items() if one.settled == math.inf}
         if self._disconnected - self._late:
             return -1
         return min((one.settled for node, one in acks.items() if node not in self._late), default=math.inf)
 
     def give_up(self, acks: ConnectedAcks, index: int) -> set[NodeId]:
-        """Stop waiting for nodes that have not acknowledged `index`, until they catch up. Return the newly timed-out nodes."""
+        """Stop waiting for nodes that have not acknowledged the network updates of the Raft log entry `index`, until they catch
+        up. Return the newly timed-out nodes.
+        """
         late = self._disconnected | {node for node, one in acks.items() if one.settled < index}
         newly_late = late - self._late
         self._late |= late
@@ -103,7 +113,9 @@ class AckTracker:
 
 
 def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
-    """Return the stopping tasks that may have clients and whose service has another running task to take them."""
+    """Return those of the `stopping` tasks whose connections are worth draining: they have a network or a published port, and
+    another running task of their service can take over the clients.
+    """
     has_replacement: dict[ServiceId, bool] = {}
     found = []
     for task in stopping:

@@ -18,14 +18,18 @@ from stackd.manager.core.writer import Writer
 
 
 class AttachedContainerHandlers:
-    """RPC handlers that allocate and release the network addresses of attached containers."""
+    """RPC handlers that allocate and release the overlay network addresses of standalone containers, which belong to no
+    service.
+    """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
 
     @handles(cluster.ATTACH_CONTAINER)
     async def attach(self, request: cluster.AttachContainerRequest, caller: Caller) -> AttachmentView:
-        """Attach a container to a network. Raises Refused or NotFound if the engine rejects the request."""
+        """Attach a standalone container to a cluster network and return its addresses. Raises Refused or NotFound if the
+        request is rejected.
+        """
         command = AttachContainer(
             network=request.network,
             container=TaskId(request.container),
@@ -52,7 +56,9 @@ class AttachedContainerHandlers:
 
 
 def _authorized_node(node: str, caller: Caller) -> NodeId:
-    """Return the node ID after checking that a calling node acts only for its own containers."""
+    """Return `node` as a node ID. Raises Refused if the caller is a different node, because a node may attach and detach only
+    its own containers.
+    """
     if caller.principal.kind is PrincipalKind.NODE and caller.principal.name != node:
         raise Refused("api.access.denied", f"node {caller.principal.name} may not act for node {node}")
     return NodeId(node)

@@ -25,7 +25,9 @@ milliseconds, and a restarting daemon takes seconds on a busy host. A slower nod
 
 
 class ConnectionDrainer:
-    """Holds back the shutdown of tasks that are being drained, for one leader term."""
+    """Delays the order to stop a task until all nodes have acknowledged that they no longer send it new connections. One
+    instance serves one term as Raft leader.
+    """
 
     def __init__(
         self,
@@ -59,17 +61,21 @@ class ConnectionDrainer:
         return self._tracker.settled(self._acks())
 
     def resume(self, disconnected: Iterable[NodeId]) -> None:
-        """Drain the tasks that are stopping when a term begins: nodes may have missed the previous leader's last updates."""
+        """Take over connection draining from the previous leader, whose last routing updates nodes may have missed: delay the
+        shutdown of the tasks that are currently stopping. `disconnected` are the nodes that have yet to reconnect.
+        """
         for node_id in disconnected:
             self.disconnected(node_id)
         self.hold(self._view.tasks.values(), 0)
 
     def connected(self, node_id: NodeId) -> None:
-        """Record that a node has opened a session."""
+        """Record that a node's agent has connected, so that its acknowledgements of routing updates count again."""
         self._tracker.connected(node_id)
 
     def disconnected(self, node_id: NodeId) -> None:
-        """Keep waiting for a node that has lost its session, unless it is down: its kernel still routes connections."""
+        """Record that a node's agent has disconnected. Unless the node is down, stopping tasks keep waiting for it, because its
+        kernel still routes connections to them.
+        """
         status = self._view.node_statuses.get(node_id)
         if status is not None and status.state is not NodeState.DOWN:
             self._tracker.disconnected(node_id)
@@ -91,7 +97,8 @@ class ConnectionDrainer:
         asyncio.get_running_loop().call_later(DRAIN_TIMEOUT_SECONDS, self._on_timeout, held, index)
 
     def note(self, index: int) -> None:
-        """Start timing the propagation of the routing change in entry `index`.
+        """Start measuring how long the routing change in the Raft log entry `index` takes to reach all nodes, for a latency
+        metric.
 
         Nothing is measured while a node is disconnected, because that would measure its absence.
         """
@@ -99,12 +106,14 @@ class ConnectionDrainer:
             self._sent_at[index] = asyncio.get_running_loop().time()
 
     def seconds(self, share: float) -> float:
-        """Return the quantile `share` of the time that recent changes took to reach every node's kernel."""
+        """Return a quantile (`share`, from 0 to 1) of the seconds that recent routing changes took to be applied in every
+        node's kernel.
+        """
         return self._latencies.percentile(share)
 
     def release_drained(self) -> None:
-        """Let the tasks stop that no node routes new connections to any more. Call this after a node acknowledges an update or
-        goes away.
+        """Allow each draining task to stop once no node routes new connections to it. Call this after a node acknowledges a
+        routing update or goes away.
         """
         if self._held or self._sent_at:
             settled, now = self.settled(), asyncio.get_running_loop().time()

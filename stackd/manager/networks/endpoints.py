@@ -1,8 +1,8 @@
 """Index of the tasks on each overlay network, both per node and across the cluster.
 
-A remote task is a member from its assignment until its addresses are released, so that its replies can be routed. It receives
-new connections while it is running and its node is not down. A down node may only be cut off from the managers, so its tasks
-can still reach the others.
+Other nodes know a task from its assignment until its addresses are released, so that its replies can be routed. It receives new
+connections while it is running and its node is not down. A down node may only be cut off from the managers, so its tasks can
+still reach the others.
 """
 
 from __future__ import annotations
@@ -34,13 +34,17 @@ MemberKey = tuple[ServiceId, TaskId]
 """Key of one task of a service, within a network."""
 
 ITSELF = TaskId("")
-"""Task ID placeholder that refers to the service itself."""
+"""Used in place of a task ID in a change record, to say that the service itself changed rather than one of its tasks."""
 
 WHOLE: MemberKey = (ServiceId(""), ITSELF)
-"""Marker for a change to the whole network, including all its services."""
+"""Used in place of a (service, task) key in a change record, to say that the whole network changed, including all its
+services.
+"""
 
 KEYS: MemberKey = (ServiceId(""), TaskId("keys"))
-"""Marker for a change to the nodes' WireGuard keys, which affects all encrypted networks but not their members."""
+"""Used in place of a (service, task) key in a change record, to say that a node's WireGuard keys changed. That affects all
+encrypted networks but not the tasks on them.
+"""
 
 Change = tuple[NetworkId, MemberKey]
 
@@ -118,7 +122,9 @@ class ClusterEndpoints:
         return tunnel_address(host) if node_id in self._keys else ""
 
     def _is_encrypted(self, network: NetworkId) -> bool:
-        """Return True if a network is encrypted or unknown. The answer is remembered while a removed network's tasks stop."""
+        """Return True if an overlay network is encrypted, which is also assumed for an unknown one. The answer is cached, so
+        that it stays correct while a removed network's tasks stop.
+        """
         status = self._view.network_statuses.get(network)
         known = self._view.networks.get(status.name) if status is not None else None
         if known is not None and known.id == network:
@@ -126,19 +132,23 @@ class ClusterEndpoints:
         return self._encrypted.get(network, True)
 
     def remote_members(self, network: NetworkId, service: ServiceId, node_id: NodeId) -> list[NetworkMember]:
-        """Return a service's tasks on other nodes that this node can reach."""
+        """Return the tasks of a service on an overlay network that run on nodes other than `node_id` and are reachable from
+        it.
+        """
         if not self._host(node_id, network):
             return []
         return [member for member in self._members.of(network, service) if member.node_id != node_id]
 
     def remote_member(self, network: NetworkId, part: MemberKey, node_id: NodeId) -> NetworkMember | None:
-        """Return one task if it is on another node that this node can reach, else None."""
+        """Return the overlay network details of the task that `part` (service ID, task ID) names, or None unless it runs on a
+        node other than `node_id` and is reachable from it.
+        """
         member = self._members.one(network, part) if self._host(node_id, network) else None
         return member if member is not None and member.node_id != node_id else None
 
     def notice(self, changes: Changes) -> set[Change]:
-        """Update the index of overlay endpoints from an applied Raft log entry, and return the network memberships that
-        changed.
+        """Update the index of tasks on overlay networks from an applied Raft log entry, and return the (network, (service,
+        task)) keys that changed.
         """
         changed: set[Change] = set()
         tasks: dict[TaskId, None] = {}
@@ -236,12 +246,16 @@ def address_of(status: NodeStatus) -> str:
 
 
 def find_endpoint_owner(view: View, id: TaskId) -> Task | AttachedContainer | None:
-    """Return the task or attached container with this ID. An attached container counts as a service of its own."""
+    """Return the task, or the standalone container attached to a cluster network, that has this ID. Such a container counts as
+    a service of its own.
+    """
     return view.tasks.get(id) or view.guests.get(id)
 
 
 def endpoint_owners_on(view: View, node_id: NodeId) -> Iterable[Task | AttachedContainer]:
-    """Return all tasks and attached containers of a node."""
+    """Return everything on a node that can have an overlay address: its tasks, and its standalone containers that are attached
+    to cluster networks.
+    """
     return (*view.tasks_of_node(node_id), *view.attached_containers_on(node_id))
 
 
@@ -251,7 +265,9 @@ def is_running(view: View, id: TaskId) -> bool:
 
 
 def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, NetworkMember]:
-    """Return a task's network memberships, as they are sent to its own node."""
+    """Return the addresses and load-balancing state of a task or standalone container on each of its networks, by (network,
+    service), in the form sent to the node that runs it.
+    """
     if isinstance(task, AttachedContainer):
         return {(one.network, ServiceId(task.id)): _container_member(task, one) for one in task.attachments}
     if not task.attachments or not task.node_id:

@@ -44,11 +44,13 @@ from stackd.net.desired_state import (
 )
 
 Changed = Mapping[NetworkId, Set[MemberKey]]
-"""The changed services and tasks, by network. `WHOLE` marks a change to the network itself."""
+"""The services and tasks that changed, by network ID. The special key `WHOLE` means that the network itself changed."""
 
 
 class NetworkDirectory:
-    """Cluster-wide index of networks and their services. It includes only those tasks that other nodes can reach."""
+    """Cluster-wide index of networks, their services and their tasks, from which each node's network updates are computed. It
+    omits tasks that other nodes cannot reach.
+    """
 
     def __init__(self, view: View, faults: FaultLog | None = None) -> None:
         self._view = view
@@ -171,7 +173,9 @@ class NetworkDirectory:
 
 
 class NodeNetworkUpdates:
-    """Network state of one session with the agent of `node_id`."""
+    """Tracks which networks, services and task addresses one node's agent has been sent in its current session, and computes
+    the messages that bring it up to date.
+    """
 
     def __init__(self, view: View, node_id: NodeId, directory: NetworkDirectory) -> None:
         self._view = view
@@ -185,7 +189,9 @@ class NodeNetworkUpdates:
         self._changed: set[Change] = set()
 
     def complete(self) -> NodeNetworks:
-        """Return the message that opens a session, with all of the node's networks."""
+        """Return the first network message of an agent's session, with the full state of all networks that the node's tasks
+        use.
+        """
         for one in endpoint_owners_on(self._view, self._node_id):
             self._update_task(one.id)
         self._update_task(proxy_task_id(self._node_id))
@@ -194,11 +200,15 @@ class NodeNetworkUpdates:
         return self._message(complete=True, networks=[self._whole(id) for id in sorted(self._sent)])
 
     def desired(self) -> DesiredNetworks:
-        """Return the desired state of the node's networks, without affecting what this session sends next."""
+        """Return the full desired state of the node's networks, for inspection. This does not affect which updates the agent is
+        sent next.
+        """
         return merge_update({}, NodeNetworkUpdates(self._view, self._node_id, self._directory).complete())
 
     def mark(self, changed: Changed) -> bool:
-        """Record changed services, and return True if they affect this node. The cost depends only on the node's networks."""
+        """Remember which services and tasks changed, to send them to the agent later. Return True if any is on a network that
+        this node uses. The cost depends only on the node's networks.
+        """
         guest = proxy_task_id(self._node_id)
         if any((PROXY_SERVICE_ID, guest) in parts for parts in changed.values()):
             self._update_task(guest)
@@ -207,8 +217,8 @@ class NodeNetworkUpdates:
         return bool(ours)
 
     def changes(self, touched: Iterable[TaskId]) -> NodeNetworks | None:
-        """Return the agent's network update for the recorded changes and these possibly changed tasks, or None if there is
-        none.
+        """Return the next incremental network message for the agent, or None if nothing differs. It covers the changes passed
+        to `mark` and the node's own tasks in `touched`.
         """
         for task_id in touched:
             self._update_task(task_id)
@@ -238,7 +248,9 @@ class NodeNetworkUpdates:
         return tuple(sorted(self._view.attached_containers_on(self._node_id), key=lambda guest: guest.id))
 
     def knows(self, task_id: TaskId) -> bool:
-        """Return True if the ID is that of an attached container that was sent to the agent."""
+        """Return True if `task_id` identifies a standalone container on a cluster network that the agent has been told
+        about.
+        """
         return any(guest.id == task_id for guest in self._sent_containers)
 
     def _message(
@@ -268,7 +280,9 @@ class NodeNetworkUpdates:
         return msgspec.structs.replace(head, services=tuple(self._with_members(head, service) for service in ordered))
 
     def _part(self, network: NetworkId, parts: set[MemberKey]) -> DesiredNetwork | None:
-        """Return a partial network that contains only its changed services and tasks."""
+        """Return an incremental update of one network for the agent, which contains only the changed services and tasks in
+        `parts`.
+        """
         head, services = self._directory.network(network), self._directory.services(network)
         if head is None:
             return None
@@ -283,7 +297,9 @@ class NodeNetworkUpdates:
         )
 
     def _with_changed(self, network: DesiredNetwork, service: NetworkService, tasks: set[TaskId]) -> NetworkService:
-        """Return a service with only its changed tasks, or with all tasks if the service itself changed."""
+        """Return a service's part of an incremental network update: only its changed `tasks`, or all its tasks if the service
+        itself changed.
+        """
         if ITSELF in tasks:
             return self._with_members(network, service)
         found = {task: self._member(network, (service.id, task)) for task in sorted(tasks)}

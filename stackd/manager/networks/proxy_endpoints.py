@@ -1,4 +1,6 @@
-"""Proxy endpoints: the addresses of ingress proxies on overlay networks. They are members like tasks, so replies route back."""
+"""The addresses that the nodes' HTTP ingress proxies have on overlay networks. Each proxy is announced to other nodes like a
+task, so that replies from backends route back to it.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +12,13 @@ from stackd.engine.state.view import View
 from stackd.net.desired_state import NetworkMember, NetworkService
 
 PROXY_SERVICE_ID = ServiceId("entry")
-"""ID of the pseudo-service to which all ingress proxies belong."""
+"""ID of the made-up service under which the nodes' ingress proxies appear on overlay networks."""
 
 PROXY_SERVICE = NetworkService(id=PROXY_SERVICE_ID, name="entry.stackd", stack="")
 
 
 def proxy_task_id(node_id: NodeId) -> TaskId:
-    """Return the pseudo task ID of a node's ingress proxy."""
+    """Return the made-up task ID under which a node's ingress proxy appears on overlay networks."""
     return TaskId(f"entry-{node_id}")
 
 

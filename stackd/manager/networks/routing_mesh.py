@@ -38,8 +38,8 @@ class MeshPorts:
         self._faults = faults or FaultLog(strict=True)
         self._hosts: dict[NodeId, str] = {}
         self._down: set[NodeId] = set()
-        """Down nodes. They receive no connections but may still send some, because they may only be cut off from the
-        managers.
+        """Nodes that are marked down. The routing mesh forwards no connections to them, but still accepts theirs, because they
+        may only be cut off from the managers.
         """
         self._ports_by_task: dict[TaskId, frozenset[PortKey]] = {}
         self._tasks: dict[PortKey, dict[TaskId, str]] = {}
@@ -72,7 +72,9 @@ class MeshPorts:
         return changed
 
     def message(self, node_id: NodeId, ports: Iterable[PortKey] = (ALL,)) -> NodeMeshPorts:
-        """Return the message that sends these ports to a node."""
+        """Return the routing mesh update for a node: which hosts serve each of the published `ports` (by default all), and with
+        how many tasks.
+        """
         wanted = set(ports)
         complete = ALL in wanted
         return NodeMeshPorts(

@@ -18,7 +18,9 @@ class VxlanSenders:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Return all addresses, or none if a node is too old to report its own, or if there is only one node."""
+        """Return the addresses from which the cluster's nodes may send VXLAN packets. Return none if there is only one node, or
+        if the list would be incomplete because a node's stackd is too old to report its addresses.
+        """
         if self._addresses is None:
             known = [own for own in self._nodes.values() if own is not None]
             is_complete = len(known) == len(self._nodes) > 1
@@ -26,7 +28,9 @@ class VxlanSenders:
         return self._addresses
 
     def update(self, node_id: NodeId, status: NodeStatus | None) -> bool:
-        """Record a node's status, or its removal. Return True if its addresses have changed."""
+        """Update the addresses from which a node sends VXLAN packets, given its status, or None if it was removed. Return True
+        if they changed.
+        """
         before = node_id in self._nodes, self._nodes.pop(node_id, None)
         if (
             status is not None

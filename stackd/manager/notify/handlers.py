@@ -1,4 +1,6 @@
-"""Handler that sends a test notification to all targets of a git source, so that a wrong address is found before it matters."""
+"""Handler that sends a test message to every notification address that is configured for a git repository, so that a wrong
+address is found before it matters.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,9 @@ class NotificationHandlers:
 
     @handles(sources.SEND_TEST_NOTIFICATION)
     async def send_test(self, request: sources.NotificationTestRequest, caller: Caller) -> sources.NotificationTestView:
-        """Send a test notification. Raises NotFound if the source does not exist or has no notification targets."""
+        """Send a test message to every notification address of a git repository that the cluster deploys from. Raises NotFound
+        if the repository is unknown or has no such addresses.
+        """
         status = self._view().source_statuses.get(request.name)
         if request.name not in self._view().sources:
             raise NotFound(

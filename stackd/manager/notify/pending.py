@@ -1,4 +1,5 @@
-"""Pure functions that decide which notifications and commit statuses are due for a git source.
+"""Pure functions that decide which notifications and commit statuses to send about a git repository and the services deployed
+from it.
 
 Problems are recomputed on each pass, and sent notifications are stored. A new leader therefore continues where the previous one
 stopped, and repeats at most the last message.
@@ -28,7 +29,9 @@ REPEAT_NS = HOUR
 """Minimum interval between notifications about the same failure."""
 
 COMMITS_REMEMBERED = 10
-"""Number of recent commits whose reported status is remembered, because it may still change."""
+"""Number of recent commits for which the status posted to the git forge (such as GitHub) is remembered, because it may still
+change.
+"""
 
 _NO_RECOVERY_NOTICE = ("approval", "held-back")
 """Problem kinds that get no recovery notification, because a user resolved them."""
@@ -44,7 +47,9 @@ _NO_FAULT_OF_THE_COMMIT = (
 
 
 class Topic(NamedTuple):
-    """A current problem to send a notification about. `subject` has recovered once no such problem refers to it."""
+    """A current problem and the notification that reports it. `subject` is the affected service or git source, which counts as
+    recovered once it has no such problem left.
+    """
 
     key: str
     subject: str
@@ -52,8 +57,8 @@ class Topic(NamedTuple):
 
 
 class SourceProblems(NamedTuple):
-    """A git source's current problems. `unsettled` are the services or other subjects that are still rolling out or have failed
-    only once.
+    """The current problems of a git repository and of the services deployed from it. `unsettled` names those that must not be
+    reported as recovered yet, because they are still rolling out or have failed only once.
     """
 
     topics: tuple[Topic, ...]
@@ -109,14 +114,18 @@ def _topic(kind: str, subject: str, event: str, problem: ProblemView) -> Topic:
 
 
 class DueNotifications(NamedTuple):
-    """Notifications to send, each with the record to store afterwards, and existing records to keep."""
+    """The notifications to send now, each paired with the record that marks it as sent, and the records of earlier
+    notifications that must be kept.
+    """
 
     news: tuple[tuple[Notification, SentNotification], ...]
     kept: tuple[SentNotification, ...]
 
 
 def due_notifications(current: SourceProblems, sent: Iterable[SentNotification], now: Instant) -> DueNotifications:
-    """Return the notifications that are due: each failure once, a recurrence at most hourly, and each recovery."""
+    """Compare the `current` problems with the notifications already `sent`, and return those to send now: each new failure
+    once, a recurrence at most hourly, and each recovery.
+    """
     before = {one.key: one for one in sent}
     news: list[tuple[Notification, SentNotification]] = []
     kept: list[SentNotification] = []
@@ -148,7 +157,9 @@ def due_notifications(current: SourceProblems, sent: Iterable[SentNotification],
 def statuses_due(
     view: View, source: Source, sent: Iterable[SentNotification]
 ) -> tuple[tuple[CommitStatus, SentNotification], ...]:
-    """Return the commit statuses that the forge does not have yet, each with the record to store after posting it."""
+    """Return the deployment statuses of commits that still have to be posted to the git forge (such as GitHub), each with the
+    record that marks it as posted.
+    """
     if source.kind is not SourceKind.GIT:
         return ()
     known = {one.subject: one for one in sent if one.key.startswith(_STATUS)}
@@ -173,7 +184,9 @@ def without_statuses(sent: Iterable[SentNotification]) -> tuple[SentNotification
 
 
 def with_statuses(sent: Iterable[SentNotification], new: Iterable[SentNotification]) -> tuple[SentNotification, ...]:
-    """Merge new commit status records into the stored ones, oldest first, keeping only the most recent commits."""
+    """Merge the records of newly posted commit statuses into those already `sent`. Return them oldest first, keeping only the
+    last COMMITS_REMEMBERED commits.
+    """
     records = {one.subject: one for one in sent if one.key.startswith(_STATUS)}
     for one in new:
         records.pop(one.subject, None)

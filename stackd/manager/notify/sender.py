@@ -40,7 +40,9 @@ from stackd.notify.targets import deliver
 log = logging.getLogger(__name__)
 
 DEBOUNCE_SECONDS = 5.0
-"""Debounce delay. Problems that resolve within it are not reported, and simultaneous events share one message."""
+"""Delay between a state change and sending notifications. Problems that resolve within it are not reported, and simultaneous
+events share one message.
+"""
 
 NOTIFY_INTERVAL_SECONDS = 60.0
 """Interval between notification checks while the state is unchanged, for retries and for reporting recurring failures."""
@@ -67,7 +69,9 @@ class _Attempts:
         self._delivered: set[tuple[str, str]] = set()
 
     def begin(self, records: Iterable[SentNotification], now: Instant) -> None:
-        """Set the notifications that are due, and forget the delivery attempts of any others."""
+        """Start a delivery round for these notifications: note when each was first attempted, and forget the attempts of those
+        that are no longer due.
+        """
         self._began = {key: self._began.get(key, now) for key in map(_key, records)}
         self._delivered = {(target, key) for target, key in self._delivered if key in self._began}
 
@@ -79,8 +83,8 @@ class _Attempts:
         self._delivered.add((target, key))
 
     def finished(self, errors: Mapping[str, StackdError], now: Instant) -> set[str]:
-        """Return the keys of the notifications that need no retry, because they were delivered, failed permanently or timed
-        out.
+        """End a delivery round, given its `errors` by notification key. Return the keys that need no retry, because they were
+        delivered, failed permanently or have been retried for an hour. Schedule a retry for the rest.
         """
         done = {
             key
@@ -92,7 +96,9 @@ class _Attempts:
 
 
 class NotificationSender:
-    """Reconciler that sends due notifications. `deliver` and `send` block, so `off_loop` runs them in threads."""
+    """Sends notifications about deployment problems to users, and commit statuses to git forges. `deliver` and `send` do that
+    with blocking calls, so `off_loop` runs them in threads.
+    """
 
     def __init__(
         self,
@@ -150,7 +156,9 @@ class NotificationSender:
     async def _notify_targets(
         self, source: Source, status: SourceStatus, found: DueNotifications, attempts: _Attempts
     ) -> dict[str, StackdError]:
-        """Send each target its notifications in one message. Return the delivery errors by record key."""
+        """Send a git source's due notifications, combined into one message per recipient. Return the delivery errors by
+        notification key.
+        """
         recipients = {one.stack: one.secrets for one in status.outlets.recipients}
         wanted: defaultdict[str, list[tuple[Notification, str]]] = defaultdict(list)
         for news, record in found.news:
@@ -204,8 +212,8 @@ def _records_to_store(
     statuses: tuple[tuple[CommitStatus, SentNotification], ...],
     done: Container[str],
 ) -> tuple[SentNotification, ...]:
-    """Return the notification records to store once the deliveries in `done` have finished. An undelivered recovery notice
-    keeps its old record.
+    """Return the updated list of sent notifications to store in the cluster state. `done` has the keys of those that need no
+    retry. A problem whose recovery notice is undelivered keeps its old record, so that the notice is tried again.
     """
     new = [record for _, record in found.news if _key(record) in done]
     waiting = {record.key for _, record in found.news if _key(record) not in done}
@@ -218,7 +226,9 @@ def _error_text(error: StackdError) -> str:
 
 
 async def guard_delivery(sending: Awaitable[object]) -> None:
-    """Await a delivery, converting a library exception to StackdError without its message, which may contain the address."""
+    """Await the sending of a notification. An unexpected exception becomes a StackdError without the original message, which
+    may contain the secret destination URL.
+    """
     try:
         await sending
     except StackdError:
@@ -228,10 +238,11 @@ async def guard_delivery(sending: Awaitable[object]) -> None:
 
 
 def read_secret(view: View, keys: Keys, source: str, name: str) -> str:
-    """Return the address or token in a secret that the settings of `source` name.
+    """Return the notification address or forge token in the secret `name`, which the settings of the git source `source` refer
+    to.
 
-    Raises StackdError if the secret does not exist or the source may not use it. This is checked at each use, because another
-    source can create the secret after the settings were read.
+    Raises StackdError if the secret does not exist or that source may not use it. This is checked at each use, because another
+    git source can create the secret after the settings were read.
     """
     row = view.secrets.get(name)
     if row is not None and is_foreign_secret(view, source, row) and not may_share(view, source=source):
@@ -245,5 +256,7 @@ def read_secret(view: View, keys: Keys, source: str, name: str) -> str:
 
 
 def _key(record: SentNotification) -> str:
-    """Return the key that identifies what a notification record reports: a failure, a recovery or a commit status."""
+    """Return a string that uniquely identifies a notification or commit status across delivery attempts. A failure and its
+    recovery get different keys.
+    """
     return f"{record.key}:{record.subject}:{record.is_over}"

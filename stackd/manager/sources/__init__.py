@@ -1,1 +1,3 @@
-"""GitOps sources on the manager: their RPC handlers, approvals and windows, and deployment of their commits."""
+"""The git repositories and directories that the cluster deploys from: RPC handlers that manage them, approvals and deploy time
+windows, and deployment of their commits.
+"""

@@ -1,7 +1,8 @@
-"""Pure functions that split a commit into the stacks to deploy now and those that wait for approval or a window.
+"""Pure functions that split a git commit into the stacks to deploy now and those that wait for a user's approval or for a
+permitted time window.
 
-A waiting stack is included in the new revision in its previous version. Each revision thus covers all stacks of its source and
-can be rolled back to.
+A waiting stack is included in the deployment in its previous version. Each recorded deployment thus covers all stacks of its
+repository and can be rolled back to.
 """
 
 from __future__ import annotations
@@ -59,7 +60,9 @@ def deployable_part(
 
 
 def wait_of(stack: str, rules: StackRules, approval: Approval | None, now: Instant) -> Wait | None:
-    """Return the reason why a stack's changes must wait, or None. `approval` is the commit's approval, if any."""
+    """Return why a commit's changes to a stack may not be deployed yet (missing approval, or outside the permitted time
+    windows), or None if they may. `approval` is the commit's approval, if any.
+    """
     if rules.needs_approval and approval is None:
         return Wait(stack=stack, reason=WaitReason.APPROVAL)
     opens = now if approval is not None and approval.at_once else next_opening(rules.windows, now)

@@ -1,4 +1,6 @@
-"""Deployment of the stacks read from a git or directory source. Each snapshot of its files becomes one revision."""
+"""Deployment of the stacks read from a git repository or watched directory. Each commit, or each state of the directory,
+becomes one recorded deployment (a revision).
+"""
 
 from __future__ import annotations
 
@@ -21,15 +23,19 @@ from stackd.spec.key_positions import KeyPosition, key_positions
 from stackd.spec.mounts import contents_of
 
 CONTENT_LEVEL = 4
-"""Cluster feature level at which managers start to store the repository files that services mount."""
+"""Minimum cluster feature level (the compatibility version that all managers support) for storing the repository files that
+services mount.
+"""
 
 WAITS_LEVEL = 4
-"""Cluster feature level at which revisions record the stacks that wait for approval or a deploy window. Waiting itself works at
-every level.
+"""Minimum cluster feature level (the compatibility version that all managers support) for recording in a deployment which
+stacks wait for approval or a time window. Waiting itself works at every level.
 """
 
 REVERTS_LEVEL = 4
-"""Cluster feature level at which a failed deployment can be rolled back automatically."""
+"""Minimum cluster feature level (the compatibility version that all managers support) for automatically rolling back a failed
+deployment.
+"""
 
 Replicate = Callable[[Collection[str]], Awaitable[None]]
 
@@ -39,13 +45,15 @@ async def _replicate_nothing(contents: Collection[str]) -> None:
 
 
 class SourceDeployer:
-    """Deploys each snapshot of a git or directory source as one revision. Implements `gitops.runner.Deployer`."""
+    """Deploys the stacks of a git commit, or of a watched directory's current files, as one atomic deployment. Implements
+    `gitops.runner.Deployer`.
+    """
 
     def __init__(
         self, writer: Writer, sealer: BlobSealer, secure: Replicate = _replicate_nothing, tags: TagResolver | None = None
     ) -> None:
-        """Create the deployer. `secure` waits until a majority of managers has the mounted files (see `ContentReplicator`).
-        `tags` resolves image tags.
+        """Create the deployer of git commits. `secure` waits until a majority of managers has the repository files that
+        services mount (see `ContentReplicator`). `tags` resolves image tags to digests.
         """
         self._writer = writer
         self._replicate = secure
@@ -95,8 +103,8 @@ class SourceDeployer:
         return cluster.feature_level if cluster is not None else 1
 
     def _new_contents(self, prepared: PreparedStacks) -> set[str]:
-        """Return the mounted files that the cluster state does not reference yet. If the cluster's feature level is too low for
-        them, the revision is refused instead.
+        """Return the digests of the repository files that this deployment's new task specs mount, which must be replicated to
+        the managers first. Return none if the managers' version is too old to store such files; the deployment is then refused.
         """
         view = self._writer.view
         if self._level() < CONTENT_LEVEL:
@@ -104,7 +112,9 @@ class SourceDeployer:
         return {content for row in prepared.specs if row.digest not in view.specs for content in contents_of(row.spec)}
 
     def _places(self, snapshot: SourceSnapshot, prepared: PreparedStacks) -> Iterator[KeyPosition]:
-        """Yield the file positions of the stacks that differ from their stored manifests."""
+        """Yield the positions in the stack files of the settings of each changed stack, so that a rejected deployment can point
+        to the offending line.
+        """
         view = self._writer.view
         for stack, manifest in zip(snapshot.stacks, prepared.manifests, strict=True):
             if manifest_of(manifest).digest not in view.manifests:

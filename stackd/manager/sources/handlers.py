@@ -1,6 +1,7 @@
-"""Handlers that add, update, suspend, approve and remove git sources.
+"""Handlers that add, update, suspend and remove the git repositories that the cluster deploys from ("sources"), and approve
+their commits.
 
-Repository credentials are sealed before they enter any writer input, and are unsealed by the manager that fetches.
+Repository credentials are encrypted before they are submitted for storage, and are decrypted by the manager that fetches.
 """
 
 from __future__ import annotations
@@ -65,7 +66,9 @@ def _sealing_label(source: str) -> BlobDigest:
 
 
 class SourceHandlers:
-    """RPC handlers that manage git sources (`api.control.sources`). `views` returns the public views of the sources."""
+    """RPC handlers that manage the git repositories that the cluster deploys from. `views` returns their current status as the
+    API shows it.
+    """
 
     def __init__(
         self,
@@ -112,7 +115,9 @@ class SourceHandlers:
         return self._source_view(request.name)
 
     def _credentials(self, request: api.PutSourceRequest, before: Source | None, remote: Remote) -> SealedCredentials | None:
-        """Merge the given credentials into the stored ones. Stored credentials are never reused for a different host."""
+        """Return a git source's new credentials, encrypted: those in the request merged into the stored ones. Stored
+        credentials are never reused for a different git host.
+        """
         given = request.credentials
         if before is not None and before.credentials is not None and given != NO_CREDENTIALS:
             if _server(before.location) == _server(remote.url) or before.credentials.parts == (HOOK,):
@@ -153,7 +158,9 @@ class SourceHandlers:
 
     @handles(api.APPROVE_SOURCE)
     async def approve_source(self, request: api.ApproveSourceRequest, caller: Caller) -> SourceView:
-        """Approve a commit. Raises Refused("source.stale") if the source has moved past the commit that the user reviewed."""
+        """Approve a git commit for deployment. Raises Refused("source.stale") if the repository has moved past the commit that
+        the user reviewed.
+        """
         status = self._view().source_statuses.get(self._source(request.name).name)
         if status is None or status.seen != request.commit:
             raise Refused(

@@ -1,4 +1,4 @@
-"""Public views of scheduled backups, and problems for failed backups."""
+"""API representations of scheduled backups, and the problems that `stackd status` lists for failed ones."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ def backup_views(view: View) -> tuple[BackupView, ...]:
 
 
 def backup_problems(view: View) -> Iterator[ProblemView]:
-    """Yield a problem for the cluster state and for each volume in use whose latest backup attempt failed."""
+    """Yield a problem for `stackd status` for each failed latest backup attempt, of the cluster state or of a volume that is in
+    use.
+    """
     cluster = view.cluster
     if cluster is not None and cluster.backup is not None and cluster.last_backup is not None and cluster.last_backup.error:
         yield ProblemView(

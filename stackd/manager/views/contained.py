@@ -1,7 +1,8 @@
-"""Views that never raise, for the status, the lists and the dashboard.
+"""Building of API responses for the cluster status, the list commands and the dashboard, such that one broken object cannot
+fail a whole response.
 
-An object whose view raises or cannot be encoded is shown as a placeholder with its name and the error, so that it can still be
-found, changed and removed. The error is recorded as a fault, which the status shows as a problem.
+An object whose representation raises or cannot be encoded is shown as a placeholder with its name and the error, so that it can
+still be found, changed and removed. The error is recorded, and the cluster status shows it as a problem.
 """
 
 from __future__ import annotations
@@ -39,14 +40,18 @@ AREA = "view"
 
 
 def placeholder(kind: type[S], /, **known: object) -> S:
-    """Build a view from the `known` fields, leaving the other required fields empty."""
+    """Build a stand-in API object of type `kind` for one that could not be computed. It has the `known` fields, and empty
+    values in the other required fields.
+    """
     types = {field.name: get_origin(field.type) or field.type for field in msgspec.structs.fields(kind) if field.required}
     empty = {name: one() if one in (str, int, float, bool, tuple, dict) else None for name, one in types.items()}
     return kind(**(empty | known))
 
 
 class ContainedViews:
-    """Builds the API views of the objects in `view`, and substitutes a placeholder for any view that raises."""
+    """Builds the API representations of services, tasks, nodes and other objects in the cluster state `view`. If a bug makes
+    one raise, it records the error and substitutes a placeholder.
+    """
 
     def __init__(self, view: View, faults: FaultLog) -> None:
         self._view = view
@@ -57,8 +62,8 @@ class ContainedViews:
         return self.whole(name, lambda: tuple(build()), lambda _: ())
 
     def whole(self, name: str, build: Callable[[], T], instead: Callable[[str], T]) -> T:
-        """Build an API view that belongs to no single object. If that raises, return the fallback that `instead` builds from
-        the error.
+        """Return the part of an API response that `build` computes. If that raises, record an internal error under `name`, and
+        return the fallback that `instead` builds from its description.
         """
         return self._faults.attempt(Work(AREA, f"show {name}", "cluster"), lambda: _encodable(build()), instead)
 
@@ -126,7 +131,9 @@ class ContainedViews:
         return self._of(task, "task", task.id, lambda: task_view(self._view, task), instead)
 
     def stacks(self, troubles: Troubles | None = None) -> tuple[StackView, ...]:
-        """Return the API views of the stacks to list. `troubles` has the services' diagnoses if they are already computed."""
+        """Return the API representations of the stacks to list. `troubles` has each service's health diagnosis, if the caller
+        has already computed them.
+        """
         work = Work(AREA, "select the stacks to show", "cluster")
         stacks = self._faults.attempt(work, lambda: shown_stacks(self._view), lambda _: list(self._view.stacks.values()))
         return tuple(self._stack(stack, troubles) for stack in stacks)
@@ -180,7 +187,7 @@ class ContainedViews:
         )
 
     def event(self, event: Event, build: Callable[[View, Event], EventView]) -> EventView:
-        """Return the view that `build` makes of an event."""
+        """Convert a stored event to its API form with `build`, or return a placeholder with its basic fields if that raises."""
         return self.whole(
             f"event {event.seq}",
             lambda: build(self._view, event),
@@ -211,8 +218,8 @@ class ContainedViews:
         )
 
     def fault_problems(self) -> list[ProblemView]:
-        """Return a status problem for each active internal error. Call this last, because building other views may add or clear
-        errors.
+        """Return a problem for `stackd status` for each active internal error of this manager. Call this after building the
+        rest of the status, which may add or clear errors.
         """
         for service in self._view.services.values():
             work = Work("labels", f"read the routing labels of service {service.name}", service.name, (Service, service.id))
@@ -236,6 +243,8 @@ class ContainedViews:
 
 
 def _encodable(value: T) -> T:
-    """Return `value` if it can be encoded. Otherwise raise now, before the error can fail the whole response."""
+    """Return `value` if it can be serialized. Otherwise raise now, so that it is replaced by a placeholder instead of failing
+    the whole API response later.
+    """
     encode(value)
     return value

@@ -1,7 +1,7 @@
 """Suggested fixes for task and node errors, chosen by matching the error text.
 
-Text matching is necessary because older nodes report no error codes. Each pattern covers the wording of both executors and of
-Docker Engine, including the wording of older nodes.
+Text matching is necessary because nodes with older stackd versions report no error codes. Each pattern covers the wording of
+Docker Engine and of stackd's executors, including that of older versions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""Warnings about services that lack the `host` permission (full host access), but use something that needs it. Read-only."""
+"""Warnings about services that were deployed without the `host` permission, which grants full access to a node, but use
+something that needs it. Read-only.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,9 @@ from stackd.engine.state.view import View
 
 
 def host_access_warnings(view: View, stack: str) -> Iterator[WarningView]:
-    """Yield a warning for host access that a new service would be refused, and for commands that run on a node's files."""
+    """Yield warnings for a stack's services that lack the `host` permission (full access to a node): one for each setting that
+    a new service could not use without it, and one if the service may run on a node's own filesystem instead of its image.
+    """
     for service in sorted(view.services_of_stack(stack), key=lambda one: one.name):
         row = view.specs.get(service.spec)
         if row is None or service.removing or HOST in service.allowed:
