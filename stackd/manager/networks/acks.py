@@ -2,9 +2,9 @@
 
 A task stops without losing a request if events happen in this order:
 
-  - A Raft log entry marks the task for shutdown, while other tasks of its service run and can take its clients.
-  - Every node that routes to other nodes applies the change in its kernel and acknowledges it.
-  - The task's node is told to stop the task. It routes no new connections there, waits for the open ones, and stops it.
+- A Raft log entry marks the task for shutdown, while other tasks of its service run and can take its clients.
+- Every node that routes to other nodes applies the change in its kernel and acknowledges it.
+- The task's node is told to stop the task. It routes no new connections there, waits for the open ones, and stops it.
 
 A node's kernel routes connections even without a daemon, so a disconnected node is waited for like any other. A down node is
 not waited for. A node that has timed out is waited for again only after it has caught up.

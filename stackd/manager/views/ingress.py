@@ -1,4 +1,4 @@
-"""Public views of ingress routes: their services, HTTPS status and problems. Pure."""
+"""API representations of HTTP ingress routes: their services, HTTPS status and problems. Pure."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ _NO_ENTRY = "the cluster has no entry node to serve host names"
 
 
 def name_views(view: View) -> tuple[NameView, ...]:
-    """Return all routes, sorted by name. Routes from other proxies' labels are included once there is an ingress node."""
+    """Return the status of every HTTP ingress route, sorted by host name and path. Routes derived from service labels for other
+    proxies, such as Traefik, are included only if some node runs the ingress proxy.
+    """
     with_labels = has_ingress_node(view)
     named = [
         (str(route), service, route)
@@ -52,7 +54,9 @@ def _route_view(view: View, route: Route, service: Service, owner: Service) -> N
 
 
 def _unserved_reason(view: View, service: Service, owner: Service) -> str:
-    """Return the reason why a route does not reach its service, or "" if it does."""
+    """Return the reason why requests for an HTTP ingress route do not reach `service`, or "" if they do. `owner` is the service
+    that claimed the route first.
+    """
     if not has_ingress_node(view):
         return _NO_ENTRY
     if owner is not service:
@@ -102,7 +106,9 @@ def _minute(at: Instant) -> str:
 
 
 def name_problems(view: View) -> Iterator[ProblemView]:
-    """Yield a problem for each unusable ingress node or port conflict, and one if routes exist but no ingress node does."""
+    """Yield the HTTP ingress problems for `stackd status`: nodes that should run the ingress proxy but cannot, services that
+    take its ports, and routes that no node is configured to serve.
+    """
     for node in view.ingress_nodes():
         status = view.node_statuses.get(node.id)
         if ingress_ports(node) is None or status is None or status.state is not NodeState.READY:
@@ -132,7 +138,9 @@ def name_problems(view: View) -> Iterator[ProblemView]:
 
 
 def _port_conflicts(view: View) -> Iterator[ProblemView]:
-    """Yield a problem for each service that publishes a port of the ingress proxy and so receives all of its traffic."""
+    """Yield a problem for each service that publishes a port on which the HTTP ingress proxy listens, and so receives the
+    traffic that is meant for the proxy.
+    """
     taken = {port for node in view.ingress_nodes() for port in ingress_ports(node) or ()}
     for endpoint in view.endpoints.values() if taken else ():
         service = view.services.get(endpoint.service_id)

@@ -47,7 +47,9 @@ def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
 
 
 def _manager_status(is_leader: bool, manager: ManagerStatus | None) -> str:
-    """Return a node's manager status. The responding manager knows the leader better than the stored status does."""
+    """Return the manager status shown by `node ls`: "leader", "reachable", "unreachable", or "" for a worker. `is_leader`
+    overrides the stored status, which may lag behind an election.
+    """
     if is_leader:
         return "leader"
     if manager is None:
@@ -79,7 +81,9 @@ def cluster_view(view: View) -> ClusterView:
 def cluster_info_view(
     view: View, *, leader: str, managers: tuple[str, ...], root_digest: str, next_root_digest: str
 ) -> ClusterInfoView:
-    """Return the cluster overview. The digests are those of the current and next root in `view.authority`."""
+    """Return the overview that `stackd cluster info` prints. The digests are those of the current root CA certificate and,
+    during a rotation, of the new one.
+    """
     authority, cluster = view.authority, view.cluster
     rotation = authority.rotation if authority is not None else None
     return ClusterInfoView(

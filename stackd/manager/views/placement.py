@@ -22,8 +22,8 @@ from stackd.manager.views.tasks import task_name
 from stackd.spec.constraints import Attribute
 
 NODES_COMPARED = 20
-"""Cluster size above which only `stackd why` checks each node against a pending task. Status is requested often and covers many
-services.
+"""Largest cluster for which `stackd status` checks every node against a pending task to suggest a fix. Status is requested
+often and covers many services, so in larger clusters only `stackd why` does that.
 """
 
 _IMPOSSIBLE = 100
@@ -55,7 +55,9 @@ class Verdict(NamedTuple):
 
     @property
     def change(self) -> str:
-        """Return all steps needed for the node to run the task, or "" if that is impossible."""
+        """Return the instructions that tell the user how to make this node eligible for the pending task, or "" if that is
+        impossible.
+        """
         if any(reason.effort >= _IMPOSSIBLE for reason in self.reasons):
             return ""
         options = " ".join(reason.options for reason in self.reasons if reason.options)
@@ -65,7 +67,9 @@ class Verdict(NamedTuple):
 
 
 def verdicts_on(view: View, service: Service, task: Task | None = None) -> tuple[Verdict, ...]:
-    """Return, for each node, the reasons why it cannot run the task, with the easiest node to fix first."""
+    """Return, for each node, the reasons why the scheduler cannot place the service's task there. The node that is easiest to
+    make eligible comes first.
+    """
     comparison = build_filter_report(view, service, task)
     found = [
         Verdict(node_name(view, each.info.id), tuple(_reasons(view, comparison, each.info, [one.code for one in each.filters])))
@@ -79,12 +83,16 @@ def verdict_view(verdict: Verdict) -> NodeVerdictView:
 
 
 def easiest_fix(verdicts: Iterable[Verdict]) -> str:
-    """Return the easiest fix that lets a node run the task, or "" if none is possible or needed."""
+    """Return the instructions that make the first node in `verdicts`, which are sorted by effort, eligible for a pending task.
+    Return "" if no fix is possible or needed.
+    """
     return next((verdict.change for verdict in verdicts), "")
 
 
 def change_for(view: View, service: Service, task: Task) -> str:
-    """Return the easiest fix for a pending task, or "" if the cluster is too large to compare nodes cheaply."""
+    """Return the easiest change with which a user can get a pending task scheduled, or "" if the cluster is too large to check
+    every node cheaply.
+    """
     return easiest_fix(verdicts_on(view, service, task)) if len(view.nodes) <= NODES_COMPARED else ""
 
 
@@ -136,7 +144,7 @@ def _constraints(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
 
 
 def _resources(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
-    """Yield a reason for each resource that the node is short of, with the free amount."""
+    """Yield a reason for each resource (CPU, memory or generic) of which the node has less free than the task reserves."""
     whole = info.status.description.resources
     wanted, free = demand.reservations, info.available
     kinds: list[tuple[str, int, int, int, Callable[[int], str]]] = [
@@ -165,7 +173,7 @@ def _resources(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
 
 
 def _port(view: View, demand: TaskRequirements, info: NodeInfo) -> Reason:
-    """Return the reason that lists the conflicting ports and the tasks that use them."""
+    """Explain that a node cannot run a task because its host ports are taken, naming each port and the task that uses it."""
     taken = sorted(demand.ports & info.used_ports)
     holders: dict[tuple[str, int], str] = {}
     for task in view.tasks_of_node(info.id):

@@ -60,7 +60,9 @@ _INSTEAD = {"schedule.constraints": "change the constraints", "schedule.volume_e
 
 
 def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
-    """Sort problems with those that need action first, and the newest first within each level."""
+    """Sort the problems for `stackd status`: those that need the user's action before the informational ones, and the newest
+    first within each group.
+    """
     latest_first = sorted(problems, key=lambda one: one.since or "", reverse=True)
     return tuple(sorted(latest_first, key=lambda one: one.level != ACT))
 
@@ -69,7 +71,8 @@ def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
 
 
 def service_problem(view: View, service: Service, trouble: ServiceCondition | None) -> ProblemView | None:
-    """Return the problem of a service that has not converged or differs from its file.
+    """Return the problem to report for a service that is unhealthy or stuck, was rolled back, or was changed by hand. `trouble`
+    is its health diagnosis, which is None if it has converged.
 
     Return None if the service is healthy or is progressing normally.
     """
@@ -103,7 +106,9 @@ def service_problem(view: View, service: Service, trouble: ServiceCondition | No
 
 
 def _stuck_task(view: View, service: Service) -> ServiceCondition | None:
-    """Return the diagnosis of a task that its node keeps retrying to start, and that therefore has not failed yet."""
+    """Return a degraded health diagnosis if one of the service's tasks has an error that its node keeps retrying before the
+    start. Such a task has not failed yet, so it would otherwise look like normal progress.
+    """
     if not view.ledger.underway.count(service.id):
         return None
     for task in view.tasks_of_service(service.id):
@@ -116,7 +121,7 @@ def _stuck_task(view: View, service: Service) -> ServiceCondition | None:
 
 
 def _summary(service: Service, trouble: ServiceCondition) -> str:
-    """Return the problem's summary, prefixed with the service name unless it already names a task."""
+    """Return the headline of a service's problem report, prefixed with the service name unless it already names a task."""
     if trouble.kind is ConditionKind.WAITING:
         return f"{trouble.what} can't be placed"
     return trouble.what if trouble.what.startswith(f"{service.name}.") else f"{service.name}: {trouble.what}"
@@ -173,8 +178,8 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
 
 
 def _rollback_command(view: View, service: Service) -> str:
-    """Return the rollback command to suggest. A service deployed from a git source is rolled back with its whole revision, so
-    that it stays in sync with the source.
+    """Return the rollback command to suggest to the user. For a service deployed from git, it rolls back the whole commit
+    rather than just that service, so that the cluster still matches one commit.
     """
     stack = view.stacks.get(service.stack)
     if stack is None or not stack.owner.source:
@@ -198,7 +203,9 @@ def is_rolled_back(view: View, service: Service) -> bool:
 
 
 def _drift_problem(view: View, service: Service) -> ProblemView | None:
-    """Return the problem of a healthy service that differs from its stack file, or None."""
+    """Return a problem report if a healthy service does not run what its stack file specifies, because it was rolled back or
+    changed by hand. Otherwise return None.
+    """
     rollout = view.rollouts.get(service.id)
     stack = view.stacks.get(service.stack)
     if rollout is not None and rollout.cause and is_rolled_back(view, service):
@@ -254,7 +261,9 @@ def node_problems(view: View) -> Iterator[ProblemView]:
 
 
 def source_problems(source: SourceView, since: str | None = None) -> Iterator[ProblemView]:
-    """Yield the problems of a git or directory source. `since` is the time at which they were detected."""
+    """Yield the problems of a git repository or directory that the cluster deploys from, such as sync errors and commits that
+    await approval. `since` is the time at which they were detected.
+    """
 
     def problem(
         kind: str,

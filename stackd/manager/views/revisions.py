@@ -1,4 +1,6 @@
-"""Public views of revisions: what was deployed, when, by whom and with what result."""
+"""API representations of the deployment history: what was deployed, when, by whom and with what result. Each deployment is
+called a revision.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +25,10 @@ def history(
     passed: bool = False,
     show: Callable[[View, Revision], RevisionView] | None = None,
 ) -> tuple[RevisionView, ...]:
-    """Return the deployed revisions of one or all git sources, newest first, up to `limit` (0 for all).
+    """Return the recorded deployments from the git repository `source` ("" for all), newest first, up to `limit` (0 for all).
 
-    With `passed`, also include commits that were not deployed. `show` overrides how each revision's view is built.
+    With `passed`, also include commits that were not deployed. `show` overrides how each deployment is converted to its API
+    form.
     """
     found = [row for row in view.revisions.values() if source in ("", row.source)]
     found.sort(key=lambda row: (row.created_at, row.id), reverse=True)
@@ -34,7 +37,9 @@ def history(
 
 
 def _with_passed(view: View, source: str, shown: list[RevisionView], limit: int) -> Iterator[RevisionView]:
-    """Merge undeployed commits into the history: refused and waiting ones by time, superseded ones after their successor."""
+    """Add the git commits that were never deployed to the deployment history `shown`. Refused and waiting commits are sorted in
+    by time, and a superseded one follows the commit that superseded it.
+    """
     statuses = [status for status in view.source_statuses.values() if source in ("", status.name)]
     others = [_passed_view(status.name, one) for status in statuses for one in reversed(status.passed)]
     overtaken = {newer: [one for one in others if one.newer == newer] for newer in {one.newer for one in others if one.newer}}
@@ -70,7 +75,7 @@ def _passed_view(source: str, one: SkippedCommit) -> RevisionView:
 
 
 def _message(view: View, revision: Revision) -> str:
-    """Return a revision's result message, or what it is waiting for while it rolls out."""
+    """Return the status message of a deployment: its result or, while it rolls out, what one of its services is waiting for."""
     if revision.state is not RevisionState.ROLLING:
         return revision.message
     rows = (view.services.get(service) for service in revision.services)
@@ -115,14 +120,16 @@ def _evidence_view(view: View, one: FailureEvidence) -> EvidenceView:
 
 
 def revision_label(view: View, revision: RevisionId) -> str:
-    """Return a revision's display name: its commit ID, or the content digest of a directory."""
+    """Return the display name of a deployment: its git commit ID, or a digest of the deployed files if they did not come from
+    git.
+    """
     record = view.revisions.get(revision)
     return record.label if record else ""
 
 
 def change_position(view: View, revision: RevisionId, service: str) -> tuple[str, int]:
-    """Return the stack file and line of the first change with a known position that a revision made to a service, or ("",
-    0).
+    """Return the stack file and line number of the first change that a deployment made to a service, or ("", 0) if no position
+    is known.
     """
     row = view.revisions.get(revision)
     places = (

@@ -24,7 +24,9 @@ from stackd.spec.stack import TaskSpec
 
 
 def service_view(view: View, service: Service, troubles: Troubles | None = None) -> ServiceView:
-    """Return the public view of a service. `troubles` supplies its diagnosis if that is already computed."""
+    """Return the API representation of a service. `troubles` has each service's health diagnosis, if the caller has already
+    computed them.
+    """
     row = view.specs.get(service.spec)
     live = [task for task in view.tasks_of_service(service.id) if is_live(task)]
     running = [task for task in live if view.status_of(task.id).state == TaskState.RUNNING]
@@ -87,6 +89,8 @@ def _ports(view: View, spec: TaskSpec, running: Iterable[Task]) -> Iterator[Port
 
 
 def spec_json(view: View, digest: SpecDigest, *, values: bool = True) -> Any:
-    """Return a task spec as JSON values, with secrets as names and digests. Without `values`, hide passwords elsewhere too."""
+    """Return the stored task spec with this digest as JSON-compatible data, in which secrets appear only as names and digests.
+    If `values` is False, also redact passwords in its other fields.
+    """
     row = view.specs.get(digest)
     return as_json(row.spec if values else redact_values(row.spec)) if row else None

@@ -1,4 +1,6 @@
-"""Warnings about volumes, host names and secrets that are shared between git sources (`engine.state.ownership`). Read-only."""
+"""Warnings about volumes, host names and secrets that stacks from different git repositories share (`engine.state.ownership`).
+Read-only.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +15,8 @@ from stackd.engine.state.view import View
 _HINT = "if that is not intended, give each source its own"
 
 _claims: WeakKeyDictionary[View, tuple[int, Claims]] = WeakKeyDictionary()
-"""Cache of which git source uses which volumes and host names, per state version, so that listing all stacks scans the services
-only once.
+"""Cache of which services use each volume and ingress host name. It is rebuilt when the cluster state changes, so that listing
+all stacks scans the services only once.
 """
 
 
@@ -41,8 +43,8 @@ def sharing_warnings(view: View, stack: str) -> Iterator[WarningView]:
 
 
 def source_warnings(view: View, status: SourceStatus) -> tuple[str, ...]:
-    """Return the warnings of a git source's last poll, and one for each secret of another source that its `.stackd.yaml`
-    names.
+    """Return the warnings from the last poll of a git repository, plus one for each secret that its `.stackd.yaml` uses for
+    notifications but that belongs to a stack from elsewhere.
     """
     names = {status.outlets.token, *(name for one in status.outlets.recipients for name in one.secrets)}
     secrets = (secret for name in sorted(names) if (secret := view.secrets.get(name)) is not None)

@@ -35,7 +35,9 @@ def shown_stacks(view: View) -> list[Stack]:
 
 
 def stack_view(view: View, stack: Stack, troubles: Sequence[ServiceCondition | None] | None = None) -> StackView:
-    """Return the public view of a stack. `troubles` supplies its services' diagnoses if they are already computed."""
+    """Return the API representation of a stack. `troubles` has its services' health diagnoses, if the caller has already
+    computed them.
+    """
     if troubles is None:
         troubles = [service_condition(view, service) for service in view.services_of_stack(stack.name)]
     return StackView(
@@ -54,14 +56,18 @@ def stack_view(view: View, stack: Stack, troubles: Sequence[ServiceCondition | N
 
 
 def _message(troubles: Iterable[ServiceCondition | None]) -> str:
-    """Return the reason why a stack has not converged, preferring a service that waits for a dependency."""
+    """Return the reason why a stack has not converged, taken from its services' health diagnoses. A service that waits for a
+    dependency is preferred.
+    """
     found = [trouble for trouble in troubles if trouble is not None]
     found.sort(key=lambda trouble: trouble.kind is not ConditionKind.TURN)
     return found[0].message if found else ""
 
 
 def _stack_sync(view: View, stack: Stack) -> str:
-    """Return `synced`, `out-of-sync` (changed by hand or rolled back) or `error` (the source is unreadable)."""
+    """Return whether a stack matches its files: `synced`, `out-of-sync` (a service was changed by hand or rolled back) or
+    `error` (its git repository or directory cannot be synced).
+    """
     if any(service.override or is_rolled_back(view, service) for service in view.services_of_stack(stack.name)):
         return "out-of-sync"
     status = view.source_statuses.get(stack.owner.source)
@@ -69,10 +75,11 @@ def _stack_sync(view: View, stack: Stack) -> str:
 
 
 def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_at: Instant | None) -> SourceView:
-    """Return the public view of the git or directory source that owns `stacks`.
+    """Return the API representation of a git repository or directory that the cluster deploys from. `stacks` are the stacks
+    deployed from it.
 
-    `looked_at` is the time of the leader's last poll, or None before the first. The store records only polls that found a
-    change.
+    `looked_at` is the time of the leader's last poll, or None before the first. The cluster state records only polls that found
+    a change.
     """
     status = view.source_statuses.get(source.name)
     revision: Revision | None = view.revisions.get(status.revision) if status else None
@@ -114,7 +121,9 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
 
 
 def _awaits(source: Source, status: SourceStatus | None) -> str:
-    """Return the commit that needs approval, wholly or for some stacks, or "". A refused commit cannot be approved."""
+    """Return the ID of the git repository's latest commit if it, or its changes to some stacks, still needs a user's approval.
+    Otherwise return "". A commit that was refused cannot be approved.
+    """
     if status is None or not status.seen or any(one.commit == status.seen and one.error for one in status.passed):
         return ""
     approved = source.approval is not None and source.approval.commit == status.seen
@@ -140,7 +149,9 @@ def _suspension_view(suspension: Suspension) -> SuspensionView:
 
 
 def _source_state(source: Source, status: SourceStatus | None, revision: Revision | None, healths: list[str]) -> str:
-    """Return a git source's overall state. A converged deployment is not enough, because its stacks may have degraded since."""
+    """Return the one-word state shown for a git repository that the cluster deploys from, such as "suspended" or "error". It
+    also reflects its stacks' `healths`, because they may have degraded since the last deployment converged.
+    """
     if source.suspension is not None:
         return "suspended"
     if status is not None and status.error:

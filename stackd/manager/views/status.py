@@ -27,9 +27,11 @@ def status_view(
     troubles: Troubles | None = None,
     faults: FaultLog | None = None,
 ) -> StatusView:
-    """Return the cluster status. `looks` has each source's last poll time; `troubles` has any precomputed diagnoses.
+    """Return the cluster summary that `stackd status` shows. `looks` has the time of each git repository's last poll, and
+    `troubles` the services' health diagnoses if they are already computed.
 
-    An exception in the view of an object or a part is recorded in `faults` and shown as a problem, or else raised.
+    An exception while building one object or section is recorded in `faults` and shown as a problem. Without `faults`, it is
+    raised.
     """
     show = ContainedViews(view, faults or FaultLog(strict=True))
     if troubles is None:

@@ -1,7 +1,7 @@
 """Warnings about stacks that are otherwise healthy. Read-only.
 
-Examples are services that share a network but run on nodes with no overlay path between them, and a stack that uses another
-source's secret.
+Examples are services that share a network but run on nodes with no overlay path between them, and a stack that uses a secret of
+a stack from another git repository.
 """
 
 from __future__ import annotations
@@ -30,7 +30,9 @@ _HINT = "place them on one node with a constraint (node.hostname == NAME), or pu
 
 
 def warnings_of(view: View, stack: str) -> tuple[WarningView, ...]:
-    """Return a stack's warnings: unreachable services, foreign secrets, backup obstacles and unsupported proxy labels."""
+    """Return all warnings for a stack: services that cannot reach each other, secrets, volumes and host names shared with other
+    git repositories, privileged settings, obstacles to backups, and unsupported reverse proxy labels.
+    """
     return (
         *_unreachable_services(view, stack),
         *_secrets_of_others(view, stack),
@@ -42,7 +44,9 @@ def warnings_of(view: View, stack: str) -> tuple[WarningView, ...]:
 
 
 def _labels(view: View, stack: str) -> Iterator[WarningView]:
-    """Yield a warning for each service whose labels for another proxy use unsupported features and so create no route."""
+    """Yield a warning for each service whose routing labels for another reverse proxy, such as Traefik, use features that the
+    built-in ingress does not support. Such a service gets no route.
+    """
     for service in view.services_of_stack(stack) if has_ingress_node(view) else ():
         if unread := routes_from_labels(view, service).unread if not service.removing and not service.settings.routes else ():
             message = f"{service.name}: not served by entry nodes, which do not support these labels: {', '.join(unread)}"
@@ -50,8 +54,8 @@ def _labels(view: View, stack: str) -> Iterator[WarningView]:
 
 
 def _secrets_of_others(view: View, stack: str) -> tuple[WarningView, ...]:
-    """Return warnings for services that use another git source's secrets, which a cluster without full host access would
-    refuse.
+    """Return a warning for each use of a secret that belongs to a stack from another git repository. Only clusters that grant
+    the `host` permission (full access to nodes) are checked, because other clusters refuse such a deployment.
     """
     if view.cluster is None or HOST not in view.cluster.allowed:
         return ()

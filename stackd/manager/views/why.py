@@ -23,13 +23,17 @@ from stackd.manager.views.revisions import change_position, revision_label
 from stackd.manager.views.tasks import task_name
 
 WAITING_SHOWN = 5
-"""Maximum number of distinct pending reasons shown. Usually all pending tasks share one."""
+"""Maximum number of groups of pending tasks that `stackd why` explains. Tasks that are pending for the same reason form one
+group, and usually there is only one.
+"""
 
 STEPS_SHOWN = 30
 
 
 def why_view(view: View, service: Service, task: Task | None = None) -> WhyView:
-    """Explain a service, or one `task` together with its predecessors in the same slot."""
+    """Return the output of `stackd why`: the health of a service, why its tasks are pending, and its recent task history. With
+    `task`, cover only that task's slot.
+    """
     trouble = service_condition(view, service)
     slots = slots_of(view, service, None if task is None else {slot_key(task)}).values()
     name = service.name if task is None else task_name(view, service.name, task)
@@ -76,7 +80,9 @@ def _waiting(view: View, service: Service, live: Iterable[Task], *, is_whole: bo
 
 
 def _unsuitable_nodes(view: View, service: Service) -> Iterator[WaitingView]:
-    """Yield the nodes on which a global service has no task because they do not meet its requirements."""
+    """Yield one `stackd why` item that lists the nodes on which a global service has no task because they do not meet its
+    requirements, if there are any.
+    """
     there = {node_name(view, task.node_id) for task in view.tasks_of_service(service.id) if is_live(task)}
     verdicts = [one for one in verdicts_on(view, service) if one.reasons and one.node not in there]
     if verdicts:
@@ -90,7 +96,9 @@ def _unsuitable_nodes(view: View, service: Service) -> Iterator[WaitingView]:
 
 
 def _steps(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[StepView]:
-    """Yield the history of one replica slot, oldest first. `tasks` are in creation order."""
+    """Yield the events of one replica slot (started, restarted, replaced, moved and so on), oldest first. `tasks` are the
+    slot's tasks in creation order.
+    """
     if tasks:
         yield _creation_step(view, service, tasks[0], None)
     earlier: set[str] = set()

@@ -42,7 +42,9 @@ class LostVolumeGroup(NamedTuple):
 
 
 def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
-    """Yield the lost volume groups in which every service opts in and every volume has a backup."""
+    """Yield the volumes to restore automatically because their node was removed or has been down for LOST_AFTER, grouped by the
+    services that use them. A group qualifies only if all its services opt in and all its volumes have a backup.
+    """
     seen: set[str] = set()
     for copy in sorted(view.volumes.values(), key=lambda one: one.key):
         status = view.node_statuses.get(copy.node_id)
@@ -57,8 +59,8 @@ def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
 
 
 def _is_restorable(view: View, copy: Volume) -> bool:
-    """Return True if a volume's copy has a backup and is the only one in use. Other nodes' copies would conflict with a
-    restore.
+    """Return True if a lost node's volume can be restored automatically: it has a backup, no global service uses it, and no
+    other node has a volume of the same name in use, which would conflict with the restore.
     """
     is_alone = sum(bool(other.holders) for other in view.copies_of(copy.name)) == 1
     return is_alone and all(holder.slot for holder in copy.holders) and copy.backup is not None and bool(copy.backup.at)
@@ -80,7 +82,7 @@ def choose_restore_node(view: View, services: list[Service]) -> NodeId | None:
 
 
 class AutoRestorer:
-    """Controller that restores lost volumes from their last backup."""
+    """Restores the volumes of a node that stays down onto another node, from their last backup, for services that opt in."""
 
     def __init__(self, writer: Writer, backups: VolumeBackups, clock: Clock) -> None:
         self._writer = writer
@@ -92,7 +94,9 @@ class AutoRestorer:
         )
 
     async def _reconcile(self) -> None:
-        """Restore lost volumes one at a time: a lost node usually holds only one database."""
+        """Restore the volumes of lost nodes from backup on other nodes. One at a time is enough, because a node usually has
+        only one database.
+        """
         now = self._clock.now()
         for one in list(find_lost_volumes(self._writer.view, now)):
             name = one.copies[0].name

@@ -1,4 +1,6 @@
-"""Handlers for backup targets, manual backups, restores and volume moves. Targets are sealed before they are submitted."""
+"""Handlers for backup targets (restic repositories), manual backups, restores and volume moves. A target's credentials are
+encrypted before they are submitted for storage.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +34,9 @@ _VOLUME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,200}")
 
 
 class BackupHandlers:
-    """RPC handlers for the methods in `api.control.backups`."""
+    """RPC handlers that manage backup destinations (restic repositories), and that back up, restore and move volumes on
+    request.
+    """
 
     def __init__(self, view: Callable[[], View], command: Execute, sealer: SecretSealer, backups: VolumeBackups) -> None:
         self._get_view = view
@@ -55,7 +59,9 @@ class BackupHandlers:
 
     @handles(backups.ADD_BACKUP_TARGET)
     async def add_target(self, request: backups.AddTargetRequest, caller: Caller) -> backups.BackupTargetView:
-        """Add a backup target. Raises StackdError with backup.* if a node cannot reach it or the password is wrong."""
+        """Register a restic repository as a destination for backups. Raises StackdError with backup.* if a node cannot reach it
+        or the password is wrong.
+        """
         if not _NAME.fullmatch(request.name):
             hint = "use letters, digits, - _ and ."
             raise Refused("backup.target.name", f'invalid backup target name "{request.name}"', hint=hint)
@@ -72,8 +78,8 @@ class BackupHandlers:
         return _target_view(target)
 
     async def _open(self, repository: Repository) -> None:
-        """Open or initialize the backup repository on one node. A directory repository may be node-local, so all nodes open
-        it.
+        """Check that a restic repository is usable by having one node open or initialize it. If it is a directory, which may be
+        local to each node, all nodes that have restic do so.
         """
         first, *others = self._capable_nodes()
         await self._open_on(first, repository)
@@ -130,7 +136,7 @@ class BackupHandlers:
 
     @handles(backups.SNAPSHOTS)
     async def snapshots(self, request: backups.SnapshotsRequest, caller: Caller) -> backups.Snapshots:
-        """List a volume's snapshots through the node that has the volume, or through another node if that one is
+        """List a volume's backup snapshots. restic runs on the node that has the volume, or on another node if that one is
         unavailable.
         """
         capable = self._capable_nodes()
@@ -233,7 +239,9 @@ class BackupHandlers:
         return copies[0]
 
     def _copies(self, name: str, node: str) -> list[Volume]:
-        """Return a volume's copies, optionally on one node: those in use if there are any, else the stale ones."""
+        """Return the per-node records of the local volumes called `name`, optionally only on `node`. If services use any of
+        them, return only those.
+        """
         found = sorted(self._view.copies_of(name), key=lambda copy: copy.key)
         found = [copy for copy in found if node in ("", copy.node_id, copy.hostname) and not copy.removing]
         return [copy for copy in found if copy.holders] or found

@@ -26,7 +26,9 @@ RETRY_NS = (5 * MINUTE, HOUR)
 
 
 class ScheduledBackup(NamedTuple):
-    """A volume copy with the service and the settings that schedule its backups."""
+    """A volume on one node that is backed up on a schedule, with the service that requests this and that service's backup
+    settings.
+    """
 
     copy: Volume
     service: Service
@@ -34,7 +36,7 @@ class ScheduledBackup(NamedTuple):
 
 
 def scheduled_backups(view: View) -> Iterator[ScheduledBackup]:
-    """Yield each volume copy that has a backup schedule, once even if several services use it."""
+    """Yield each volume that has a backup schedule, once per node that has it, even if several services use it."""
     seen: set[str] = set()
     for service in sorted(view.services.values(), key=lambda one: one.name):
         settings, row = service.settings.backup, view.specs.get(service.spec)

@@ -27,9 +27,9 @@ MAX_CONCURRENT_BACKUPS = 4
 
 
 class VolumeBackupScheduler:
-    """Controller for scheduled volume backups.
+    """Starts volume backups when their schedules are due, and removes expired snapshots afterwards.
 
-    Old snapshots are removed only while no backup uses the same target, because restic cannot do both at once.
+    Snapshots are removed only while no backup uses the same restic repository, because restic cannot do both at once.
     """
 
     def __init__(self, writer: Writer, backups: VolumeBackups, clock: Clock) -> None:
@@ -40,14 +40,18 @@ class VolumeBackupScheduler:
         self._users: Counter[str] = Counter()
         self._pending_retention: defaultdict[str, dict[str, tuple[Volume, ExpireSnapshots]]] = defaultdict(dict)
         self._pruning: set[str] = set()
-        """Targets from which old snapshots are currently being removed."""
+        """Names of the backup destinations from which old snapshots are currently being removed. No backup to them starts
+        meanwhile.
+        """
 
     async def _reconcile(self) -> None:
         for backup in self._due():
             self.controller.start_job(backup.copy.key, partial(self._run_backup, backup))
 
     def _due(self) -> list[ScheduledBackup]:
-        """Return the due backups that can start now."""
+        """Return the scheduled volume backups to start now: those that are due, whose node is ready and whose destination is
+        not being pruned, up to the concurrency limit.
+        """
         view, now = self._writer.view, self._clock.now()
         found = []
         for backup in scheduled_backups(view):
@@ -61,7 +65,9 @@ class VolumeBackupScheduler:
         return found[: max(0, MAX_CONCURRENT_BACKUPS - running)]
 
     def _target_name(self, backup: ScheduledBackup) -> str:
-        """Return the name of a backup's target, resolving the default if the stack file names none."""
+        """Return the name of the restic repository that a scheduled backup goes to, resolving the default if the stack file
+        names none.
+        """
         try:
             return self._backups.target(backup.settings.to, backup.copy.backup).name
         except StackdError:
@@ -96,7 +102,9 @@ class VolumeBackupScheduler:
             await self._apply_retention(target_name)
 
     def _retention_request(self, backup: ScheduledBackup) -> ExpireSnapshots:
-        """Return the retention request for a volume. Disk space is reclaimed (restic prune) once a week."""
+        """Return the request that makes a node delete a volume's expired backup snapshots. Their disk space is reclaimed
+        (restic prune) once a week.
+        """
         settings, known = backup.settings, backup.copy.backup
         is_new_week = known is not None and known.at > 0 and _week(known.at) != _week(self._clock.now())
         label = snapshot_label(self._writer.view, backup.copy)

@@ -1,6 +1,6 @@
 """Runs volume backups and restores on nodes, and records the results.
 
-A target's credentials are unsealed here and sent only to the node that does the work.
+The credentials of a backup target (a restic repository) are decrypted here and sent only to the node that does the work.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def sealing_label(target: str) -> BlobDigest:
 
 
 class VolumeBackups:
-    """Runs volume backups and restores on nodes. `command` submits their results to the writer loop."""
+    """Runs volume backups and restores on nodes. `command` stores their results in the cluster state."""
 
     def __init__(self, view: Callable[[], View], command: Execute, keys: Opener, session_of: SessionLookup) -> None:
         self._get_view = view
@@ -65,7 +65,9 @@ class VolumeBackups:
         return self._get_view()
 
     def operations(self, node_id: NodeId) -> VolumeOperations:
-        """Return the volume operations of a node that supports backups. Raises Refused or Unavailable."""
+        """Return the channel for running backups and restores on a node. Raises Refused if the node lacks restic, or
+        Unavailable if it is not connected.
+        """
         status = self._view.node_statuses.get(node_id)
         if status is None or BACKUP_FEATURE not in status.description.features:
             where = node_name(self._view, node_id)
@@ -85,7 +87,9 @@ class VolumeBackups:
             raise Unavailable(error.code, f"{node_name(self._view, node_id)} is not connected", hint=hint) from error
 
     def target(self, name: str, known: VolumeBackup | None = None) -> BackupTarget:
-        """Return the named backup target, or for "" the last backup's target or the only target. Raises NotFound or Refused."""
+        """Return the backup destination called `name`. For "", use the destination of the previous backup (`known`), or else
+        the cluster's only one. Raises NotFound or Refused.
+        """
         targets = self._view.cluster.backup_targets if self._view.cluster is not None else ()
         wanted = name or (known.target if known is not None else "")
         if (found := next((one for one in targets if one.name == wanted), None)) is not None:
@@ -105,7 +109,9 @@ class VolumeBackups:
         return targets[0]
 
     async def target_or_failure(self, copy: Volume, name: str) -> BackupTarget:
-        """Return the target for a scheduled backup. If there is none, record the failure in the store and raise."""
+        """Return the destination for a volume's scheduled backup. If none can be found, record that as a failed backup of the
+        volume and raise.
+        """
         try:
             return self.target(name, copy.backup)
         except StackdError as error:
@@ -159,7 +165,9 @@ class VolumeBackups:
         yield kept.backup if kept is not None and kept.backup is not None else backup
 
     async def snapshots(self, target: BackupTarget, label: str, node_id: NodeId) -> list[Snapshot]:
-        """Return the restorable snapshots that a node finds in a target, newest first."""
+        """Return the restorable snapshots of the volume `label` in a backup repository, newest first. restic runs on the node
+        `node_id`.
+        """
         return restorable_snapshots(
             (await self.operations(node_id).result(self.unseal(target), ListSnapshots(label=label))).snapshots
         )
@@ -167,7 +175,8 @@ class VolumeBackups:
     async def restore(
         self, name: str, snapshot: Snapshot, target: BackupTarget, node_id: NodeId, principal: Principal, beside: str = ""
     ) -> AsyncGenerator[str]:
-        """Restore a snapshot over a volume on a node and move its tasks there, or restore it into the new volume `beside`.
+        """Restore a backup snapshot over the volume `name` on a node, and move the tasks that use the volume there. If `beside`
+        is given, restore into a new volume of that name instead.
 
         Yields progress messages, and finally the name of the volume that keeps the previous data, or "" if there was none.
         """
@@ -193,10 +202,12 @@ class VolumeBackups:
     async def run_restore(
         self, record: RecordRestore, target: BackupTarget, *, replaces: bool
     ) -> AsyncGenerator[tuple[VolumeReport, str]]:
-        """Run and record a restore, yielding each report with the name of the volume that receives the snapshot.
+        """Restore a backup snapshot on a node and record that in the cluster state. Yield each progress report with the name of
+        the volume that is being written.
 
-        With `replaces`, the snapshot then replaces the content of the volume `record.name`. A name that is taken on the node
-        belongs to the leftover of an earlier restore, which may be the only copy of its data: it is listed and skipped.
+        With `replaces`, that is an auxiliary volume, whose content then replaces that of the volume `record.name`. If its name
+        is taken on the node, it is left over from an earlier restore and may be the only copy of its data, so it is added to
+        the volume list and another name is tried.
         """
         while True:
             into = unused_name(self._view, f"{record.name}.before-{record.backup.snapshot}") if replaces else record.name
@@ -213,9 +224,11 @@ class VolumeBackups:
     async def _attempt_restore(
         self, record: RecordRestore, target: BackupTarget, operation: Restore
     ) -> AsyncGenerator[VolumeReport]:
-        """Run one restore. The volumes that it creates are recorded first, so that an interruption leaves none unlisted.
+        """Run one restore on a node, yielding its progress reports. The volumes that it creates are recorded in the cluster
+        state first, so that `volume ls` shows them even after an interruption.
 
-        A name that the user chose is recorded only once the node has accepted it, because it may belong to a foreign volume.
+        A name that the user chose is recorded only once the node has accepted it, because the node may have a volume of that
+        name that the cluster does not manage.
         """
         operations, repository = self.operations(record.node), self.unseal(target)
         names = filter(None, (operation.into, operation.over))
@@ -242,7 +255,7 @@ class VolumeBackups:
         await self._command(msgspec.structs.replace(record, created=created, kept=kept))
 
     async def _move_affinity(self, name: str, node_id: NodeId, principal: Principal) -> None:
-        """Move the volume's affinity to the node that now has the data, so that its tasks run there."""
+        """Make the scheduler place the tasks that use a restored volume on the node that now has the data."""
         copies = self._view.copies_of(name)
         if any(copy.holders and copy.node_id == node_id for copy in copies):
             return
@@ -264,7 +277,9 @@ def unused_name(view: View, name: str) -> str:
 
 
 def snapshot_label(view: View, copy: Volume) -> str:
-    """Return the snapshot label of a volume copy: the volume name, plus the host name if several nodes have their own data."""
+    """Return the label that identifies a volume's snapshots in a backup repository: the volume name, plus the node's host name
+    if several nodes have their own data under that name.
+    """
     is_global = any(not holder.slot for holder in copy.holders)
     is_one_of_several = sum(bool(other.holders) for other in view.copies_of(copy.name)) > 1
     return f"{copy.name}@{copy.hostname}" if is_global or is_one_of_several else copy.name

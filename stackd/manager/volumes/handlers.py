@@ -1,4 +1,4 @@
-"""Handlers that list, release and remove volumes."""
+"""Handlers that list and remove volumes, and release the tasks that use a volume from the node that has its data."""
 
 from __future__ import annotations
 
@@ -44,7 +44,9 @@ class VolumeHandlers:
 
     @handles(REMOVE_VOLUME)
     async def remove_volume(self, request: RemoveVolumeRequest, caller: Caller) -> Empty:
-        """Remove a volume's copy on one node. The node is matched against the copies, because it may have left the cluster."""
+        """Delete a volume's data on one node. The requested node is looked up in the volume's records rather than the node
+        list, because it may have left the cluster.
+        """
         copies = [copy for copy in self._view().copies_of(request.name) if request.node in ("", copy.node_id, copy.hostname)]
         if not copies:
             raise NotFound(

@@ -1,7 +1,8 @@
-"""Moves volumes and their services to another node, through a backup target.
+"""Moves volumes and their services to another node, by way of a backup repository.
 
-A move backs up the live volume, stops the service, backs up the remainder, restores on the destination, and starts the service
-there. Nothing is committed before the last step, so after any failure the service resumes on its old node with all its data.
+A move backs up the live volume, stops the service, backs up what changed meanwhile, restores on the destination, and starts the
+service there. Nothing is committed before the last step, so after any failure the service resumes on its old node with all its
+data.
 """
 
 from __future__ import annotations
@@ -46,7 +47,9 @@ def volume_group(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]
 
 
 def check_move(view: View, copies: list[Volume], services: list[Service], to: NodeId) -> None:
-    """Raise Refused if the services cannot run on the destination, or if it already has live data in one of the volumes."""
+    """Check that volumes can be moved to the node `to`. Raises Refused if their services cannot run there, or if that node
+    already has one of the volumes in use.
+    """
     copy = copies[0]
     where, node = node_name(view, to), view.nodes.get(to)
     taken = [one.name for one in copies if (other := view.volumes.get(f"{one.name}@{to}")) is not None and other.holders]
@@ -68,7 +71,9 @@ def check_move(view: View, copies: list[Volume], services: list[Service], to: No
 
 
 class VolumeMover:
-    """Moves volumes between nodes. `command` submits state changes to the writer loop."""
+    """Moves volumes and their services to another node by backing them up and restoring them there. `command` submits changes
+    to the cluster state.
+    """
 
     def __init__(self, backups: VolumeBackups, command: Execute) -> None:
         self._backups = backups
@@ -77,7 +82,9 @@ class VolumeMover:
     async def move(
         self, view: View, copies: list[Volume], target: BackupTarget, to: NodeId, principal: Principal
     ) -> AsyncGenerator[str]:
-        """Move volumes, yielding progress messages. Raises StackdError, in which case the volumes stay on the source node."""
+        """Move volumes to the node `to` by backing them up to `target` and restoring them there, yielding progress messages.
+        Raises StackdError, in which case the volumes stay on their old node.
+        """
         source = copies[0].node_id
         if len(copies) > 1:  # pre-copy, or the service would be down during the second volume's first backup
             for copy in copies:
@@ -116,7 +123,9 @@ class VolumeMover:
     async def _restore(
         self, view: View, name: str, made: BackupResult, target: BackupTarget, to: NodeId, principal: Principal
     ) -> None:
-        """Restore a volume on the destination. An existing stale copy is kept under another name."""
+        """Restore the final backup of a volume that is being moved on its new node. If that node has an outdated volume of the
+        same name, its data is kept under another name.
+        """
         backup = VolumeBackup(target=target.name, at=view.now, snapshot=made.snapshot, size_bytes=made.size_bytes)
         record = RecordRestore(name=name, node=to, backup=backup, principal=principal)
         async for _ in self._backups.run_restore(record, target, replaces=True):
@@ -124,7 +133,9 @@ class VolumeMover:
 
 
 async def _until_made(reports: AsyncGenerator[VolumeReport]) -> AsyncIterator[VolumeReport]:
-    """Yield reports until the final backup is complete. The source node then waits with the service stopped."""
+    """Yield the progress reports of a volume move's last backup, up to the one with the finished snapshot. The operation stays
+    open, so the old node keeps the service stopped.
+    """
     while True:
         report = await anext(reports)
         yield report

@@ -1,4 +1,4 @@
-"""Public views of volumes: their nodes, their users and their last backup."""
+"""API representations of volumes: their nodes, the services that use them and their last backup."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ def volume_view(view: View, copy: Volume) -> VolumeView:
 
 
 def backup_view(copy: Volume | None, backup: VolumeBackup) -> BackupView:
-    """Return the public view of a backup. `copy` is None for a backup of the cluster state."""
+    """Return the API representation of a volume's last backup. `copy` is the volume, or None for a backup of the cluster
+    state.
+    """
     return BackupView(
         volume=copy.name if copy is not None else "",
         node=(copy.hostname or copy.node_id) if copy is not None else "",
