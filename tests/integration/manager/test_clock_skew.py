@@ -22,7 +22,7 @@ async def make_an_entry(hosts: ManagerCluster, name: str) -> float:
 
 
 @pytest.mark.parametrize("off", [HOUR, Duration(-HOUR)])
-def test_cluster_time_stays_continuous_across_leaders_with_clocks_an_hour_apart(off: Duration) -> None:
+def test_cluster_clock_does_not_jump_when_a_new_leaders_wall_clock_differs_by_an_hour(off: Duration) -> None:
     async def story(hosts: ManagerCluster) -> None:
         await hosts.bootstrap()
         for _ in range(2):

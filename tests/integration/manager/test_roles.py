@@ -56,7 +56,7 @@ def test_promoted_worker_gets_a_manager_certificate_and_becomes_a_voter() -> Non
     play(story)
 
 
-def test_move_manager_updates_a_managers_address_and_refuses_a_worker() -> None:
+def test_manager_can_change_its_raft_address_but_a_worker_cannot() -> None:
     async def story(hosts: ManagerCluster) -> None:
         first = await hosts.bootstrap()
         moved = await hosts.join(Role.MANAGER)

@@ -91,7 +91,7 @@ def churn(harness: DispatcherHarness, rng: random.Random) -> str:
 
 @settings(max_examples=150, deadline=None)
 @given(seed=st.integers(0, 2**32), steps=st.lists(st.integers(1, 6), min_size=1, max_size=12))
-def test_assignment_increments_add_up_to_a_fresh_complete_set(seed: int, steps: list[int]) -> None:
+def test_incremental_task_assignments_give_an_agent_the_same_state_as_a_full_sync(seed: int, steps: list[int]) -> None:
     rng = random.Random(seed)
     harness = DispatcherHarness(a_service(), *map(a_spec_row, SPECS), *map(a_secret, CONTENTS), *map(a_network, NETWORKS))
     for _ in range(5):

@@ -87,7 +87,9 @@ async def read_everything(manager: LiveManager) -> None:
 
 
 @pytest.mark.parametrize("function", VIEW_FUNCTIONS, ids=lambda function: function.__name__)
-def test_status_lists_and_dashboard_answer_when_a_view_raises(function: FunctionType, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_lists_and_dashboard_still_respond_when_displaying_one_object_raises(
+    function: FunctionType, monkeypatch: pytest.MonkeyPatch
+) -> None:
     calls: list[int] = []
 
     async def story(manager: LiveManager) -> None:
@@ -106,7 +108,9 @@ def test_status_lists_and_dashboard_answer_when_a_view_raises(function: Function
     play(story)
 
 
-def test_service_whose_view_cannot_be_encoded_is_a_placeholder_until_it_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_service_that_cannot_be_serialized_is_listed_as_a_placeholder_until_it_is_removed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service("db"), a_service("web")))
         await manager.settle()
@@ -177,7 +181,7 @@ def test_state_change_that_cannot_be_encoded_fails_only_its_request(monkeypatch:
     play(story)
 
 
-def test_input_that_cannot_be_encoded_fails_with_a_stackd_error() -> None:
+def test_command_that_cannot_be_serialized_fails_with_a_stackd_error() -> None:
     async def story(manager: LiveManager) -> None:
         with pytest.raises(StackdError, match="OverflowError"):
             await manager.submit(ScaleService(name="shop_web", replicas=10**30, principal=SYSTEM))
@@ -185,7 +189,7 @@ def test_input_that_cannot_be_encoded_fails_with_a_stackd_error() -> None:
     play(story)
 
 
-def test_listener_that_raises_does_not_stop_the_writer_or_later_listeners() -> None:
+def test_state_change_listener_that_raises_does_not_stop_the_manager_or_later_listeners() -> None:
     async def story(manager: LiveManager) -> None:
         seen: list[Changes] = []
         manager.writer.listen(fail)

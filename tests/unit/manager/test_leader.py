@@ -61,7 +61,7 @@ def scenario(story: Callable[[Manager], Awaitable[None]], *controllers: Controll
     run(whole())
 
 
-def test_leader_welcomes_agents() -> None:
+def test_leader_accepts_agent_sessions() -> None:
     async def story(manager: Manager) -> None:
         agent, first = await manager.hello()
         assert isinstance(first, Welcome)
@@ -144,7 +144,7 @@ def test_controllers_run_only_while_the_manager_is_the_leader() -> None:
     scenario(story, Controller("endless", reconcile))
 
 
-def test_controller_retries_a_failed_pass_and_reruns_when_a_watched_row_changes() -> None:
+def test_controller_retries_a_failed_pass_and_reruns_when_a_watched_record_changes() -> None:
     passes: list[float] = []
 
     async def reconcile() -> None:

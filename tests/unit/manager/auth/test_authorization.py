@@ -196,7 +196,7 @@ def test_user_permissions_are_limited_by_both_record_and_certificate() -> None:
     assert not state.allows(user("ann", UserRole.ADMIN), RENEW)
 
 
-def test_forwarded_call_keeps_the_lesser_of_certificate_role_and_stored_role() -> None:
+def test_call_forwarded_by_a_manager_gets_the_lesser_of_the_users_certificate_and_stored_roles() -> None:
     state, manager = State(), node("m1", Role.MANAGER)
     for certificate, role in ((UserRole.VIEWER, UserRole.VIEWER), (UserRole.ADMIN, UserRole.DEPLOYER)):
         caller = state.caller(user("ann", certificate), STATUS)
@@ -207,7 +207,7 @@ def test_forwarded_call_keeps_the_lesser_of_certificate_role_and_stored_role() -
     assert state.caller(manager, STATUS, called_by(PrincipalKind.LOCAL_USER, "0")).role is UserRole.ADMIN
 
 
-def test_caller_principal_comes_from_the_certificate() -> None:
+def test_caller_identity_comes_from_the_client_certificate() -> None:
     state = State()
     assert str(state.caller(user("ann", UserRole.VIEWER), STATUS).principal) == "certificate:ann"
     assert str(state.caller(node("w1", Role.WORKER), RENEW).principal) == "node:w1"

@@ -112,7 +112,7 @@ def test_root_key_and_join_secrets_are_not_stored_in_plaintext(desk: IssuerHarne
     assert not any(desk.issuer.token(role).secret.encode() in stored for role in Role)
 
 
-def test_join_token_grants_its_role_and_pins_the_root(desk: IssuerHarness) -> None:
+def test_join_token_grants_its_role_and_contains_the_root_ca_digest(desk: IssuerHarness) -> None:
     for role in Role:
         token = desk.issuer.token(role)
         assert JoinToken.parse(str(token)) == token

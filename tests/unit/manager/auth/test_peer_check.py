@@ -39,11 +39,11 @@ def a_node(name: str, role: Role) -> Node:
     return Node(id=NodeId(name), created_at=Instant(0), role=role)
 
 
-def test_peer_check_accepts_a_known_manager() -> None:
+def test_raft_accepts_a_known_manager_as_a_peer() -> None:
     assert peers(a_node("m1", Role.MANAGER)).name_of(certificate("m1")) == "m1"
 
 
-def test_peer_check_accepts_a_demoted_manager_until_it_is_removed_from_raft() -> None:
+def test_raft_accepts_a_demoted_manager_as_a_peer_until_its_membership_is_removed() -> None:
     demoted = a_node("m1", Role.WORKER)
     status = NodeStatus(id=NodeId("m1"), state=NodeState.READY, at=NOW, manager=ManagerStatus(address="10.0.0.1:2378"))
     assert peers(demoted, status).name_of(certificate("m1")) == "m1"
@@ -51,13 +51,13 @@ def test_peer_check_accepts_a_demoted_manager_until_it_is_removed_from_raft() ->
         peers(demoted).name_of(certificate("m1"))
 
 
-def test_peer_check_accepts_a_newly_added_manager_but_not_a_removed_one() -> None:
+def test_raft_accepts_a_newly_added_manager_as_a_peer_but_not_a_removed_one() -> None:
     assert peers().name_of(certificate("m2", begins=LATER)) == "m2"
     with pytest.raises(ValueError, match="no longer a manager"):
         peers().name_of(certificate("m2"))
 
 
-def test_peer_check_with_an_empty_store_accepts_any_manager_of_the_cluster() -> None:
+def test_manager_without_state_accepts_any_manager_of_its_cluster_as_a_raft_peer() -> None:
     store = Store()
     assert PeerCheck(lambda: store.view, "c1").name_of(certificate("m2")) == "m2"
 
@@ -72,7 +72,7 @@ def test_peer_check_with_an_empty_store_accepts_any_manager_of_the_cluster() -> 
         {**certificate("m1"), "subject": ()},
     ],
 )
-def test_peer_check_rejects_workers_users_and_other_clusters(shown: dict[str, Any]) -> None:
+def test_raft_rejects_peers_with_worker_user_or_other_clusters_certificates(shown: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=r"certificate|cluster"):
         peers(a_node("m1", Role.MANAGER)).name_of(shown)
 

@@ -114,7 +114,7 @@ def test_concurrent_applies_each_get_their_own_spec_version() -> None:
     play(story)
 
 
-def test_apply_accepts_a_plan_that_is_still_current() -> None:
+def test_apply_succeeds_if_the_cluster_is_unchanged_since_the_deployment_was_planned() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -124,7 +124,7 @@ def test_apply_accepts_a_plan_that_is_still_current() -> None:
     play(story)
 
 
-def test_task_status_reports_do_not_make_a_plan_stale() -> None:
+def test_task_status_reports_do_not_invalidate_a_deployment_plan() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         plan = await manager.plan(shop("web:v2"))
@@ -134,7 +134,7 @@ def test_task_status_reports_do_not_make_a_plan_stale() -> None:
     play(story)
 
 
-def test_plan_becomes_stale_after_another_change() -> None:
+def test_deployment_plan_cannot_be_applied_after_another_change_to_the_cluster() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         plan = await manager.plan(shop("web:v2"))
@@ -146,7 +146,7 @@ def test_plan_becomes_stale_after_another_change() -> None:
     play(story)
 
 
-def test_plan_stays_stale_after_a_removed_stack_is_fully_deleted() -> None:
+def test_outdated_deployment_plan_stays_invalid_after_a_removed_stack_is_fully_deleted() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("blog", a_service("page")))
         await manager.apply(two_services())
@@ -161,7 +161,7 @@ def test_plan_stays_stale_after_a_removed_stack_is_fully_deleted() -> None:
     play(story)
 
 
-def test_plan_made_on_an_empty_cluster_can_become_stale() -> None:
+def test_deployment_plan_made_on_an_empty_cluster_is_invalidated_by_a_later_change() -> None:
     async def story(manager: LiveManager) -> None:
         plan = await manager.plan(shop())
         await manager.apply(shop("somebody:elses"))
@@ -397,7 +397,7 @@ def test_logs_selects_a_service_by_name_or_a_task_by_id_prefix() -> None:
     play(story)
 
 
-def test_logs_are_sent_in_blocks_only_to_clients_that_ask_for_blocks() -> None:
+def test_log_lines_are_batched_only_for_clients_that_ask_for_batches() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -539,7 +539,7 @@ def test_forced_update_with_other_changes_needs_override_for_a_git_managed_servi
     play(story)
 
 
-def test_manual_changes_to_a_git_managed_stack_need_override() -> None:
+def test_manual_changes_to_a_git_managed_stack_need_the_override_flag() -> None:
     async def story(manager: LiveManager) -> None:
         calls = manager.calls
         await manager.deploy_from_source(shop())
@@ -645,7 +645,7 @@ def test_down_stops_git_sync_and_removes_all_stacks_before_stopping_the_daemon()
     play(story)
 
 
-def test_down_waits_for_a_task_that_does_not_stop() -> None:
+def test_stackd_down_waits_for_a_task_that_does_not_stop() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()
@@ -657,7 +657,7 @@ def test_down_waits_for_a_task_that_does_not_stop() -> None:
     play(story)
 
 
-def test_down_without_remove_stops_the_daemon_and_keeps_tasks_running() -> None:
+def test_stackd_down_without_remove_stops_the_daemon_and_keeps_tasks_running() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop())
         await manager.settle()

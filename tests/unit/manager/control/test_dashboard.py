@@ -66,7 +66,7 @@ async def caught_up(manager: LiveManager, client: DashboardClient) -> None:
         await client.receive()
 
 
-def test_dashboard_deltas_add_up_to_the_results_of_the_list_rpcs() -> None:
+def test_dashboard_built_from_incremental_updates_matches_the_results_of_the_list_rpcs() -> None:
     async def story(manager: LiveManager) -> None:
         client = DashboardClient(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
         await caught_up(manager, client)

@@ -46,7 +46,7 @@ def test_merge_logs_orders_lines_by_time() -> None:
     assert source.open == 0
 
 
-def test_merge_logs_keeps_blocks_within_the_message_limit() -> None:
+def test_merged_log_lines_are_sent_in_batches_within_the_message_size_limit() -> None:
     async def story() -> list[int]:
         source = EndlessLogs(lines=LOG_WINDOW)
         merged = merge_logs(VIEW, source.session, TASKS, LogsRequest(name="x"))

@@ -42,7 +42,7 @@ class FakeSession:
         ("docker", (CLUSTER_NETWORKS_FEATURE,), []),  # managed by Docker Engine
     ],
 )
-def test_missing_network_is_a_fault_unless_docker_engine_manages_it(
+def test_network_missing_on_a_node_is_reported_unless_docker_engine_manages_it(
     executor: str, words: tuple[str, ...], faults: list[tuple[str, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(networks, "RECHECK_SECONDS", 0)

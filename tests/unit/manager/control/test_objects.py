@@ -106,7 +106,7 @@ def test_config_can_be_created_and_inspected() -> None:
     play(story)
 
 
-def test_created_secret_is_sealed_and_never_returned() -> None:
+def test_created_secret_is_stored_encrypted_and_never_returned() -> None:
     async def story(manager: LiveManager) -> None:
         made = await manager.calls.call(CREATE_SECRET, FileRequest(name="password", data=PASSWORD), ANN)
         assert made.services == ()

@@ -69,7 +69,9 @@ def test_cluster_time_equals_a_correct_wall_clock() -> None:
 
 @pytest.mark.parametrize("looks", [1, 100])
 @pytest.mark.parametrize(("jump", "expected"), [(5 * MINUTE, 15.0), (WEEK, 15.0), (-5 * MINUTE, 5.0), (-WEEK, 5.0)])
-def test_cluster_time_slews_at_half_or_one_and_a_half_speed_after_a_clock_jump(jump: int, expected: float, looks: int) -> None:
+def test_cluster_clock_adjusts_to_a_wall_clock_jump_at_half_or_one_and_a_half_speed(
+    jump: int, expected: float, looks: int
+) -> None:
     async def story() -> None:
         manager = Manager()
         manager.stamp()
@@ -142,7 +144,7 @@ def test_cluster_time_jumps_to_the_wall_clock_only_once_after_a_long_shutdown() 
     play(story)
 
 
-def test_manager_started_with_a_clock_behind_the_log_slews_after_a_later_jump() -> None:
+def test_manager_started_with_a_slow_wall_clock_follows_a_later_clock_jump_only_gradually() -> None:
     async def story() -> None:
         manager = Manager()
         manager.latest = Instant(manager.clock.now() + MINUTE)
@@ -166,7 +168,7 @@ def test_cluster_time_never_runs_fast_while_waiting_for_an_unreachable_task_to_s
     play(story)
 
 
-def test_restarted_cluster_waits_for_task_fencing_before_its_time_jumps_to_the_wall_clock() -> None:
+def test_restarted_clusters_clock_jumps_forward_only_after_unreachable_tasks_must_have_stopped() -> None:
     async def story() -> None:
         manager = Manager()
         manager.latest = Instant(manager.clock.now() - WEEK)
@@ -178,7 +180,7 @@ def test_restarted_cluster_waits_for_task_fencing_before_its_time_jumps_to_the_w
     play(story)
 
 
-def test_seconds_until_returns_the_earliest_possible_arrival_of_a_deadline() -> None:
+def test_sleep_until_a_deadline_ends_when_the_cluster_clock_can_first_reach_it() -> None:
     async def story() -> None:
         manager = Manager()
         due = Instant(manager.stamp() + 30 * SECOND)
@@ -203,13 +205,13 @@ def a_node_is_lost(*, fence: bool) -> ToyCluster:
     return cluster
 
 
-def test_task_fencing_is_pending_from_node_loss_until_the_task_has_certainly_stopped() -> None:
+def test_wait_for_a_task_that_must_not_run_twice_lasts_from_node_loss_until_it_must_have_stopped() -> None:
     view = a_node_is_lost(fence=True).view
     assert is_fencing(view, view.now)
     assert is_fencing(view, Instant(view.now + 25 * SECOND))
     assert not is_fencing(view, Instant(view.now + 30 * SECOND))
 
 
-def test_cluster_time_does_not_wait_for_unreachable_tasks_that_need_no_fencing() -> None:
+def test_cluster_clock_does_not_wait_for_unreachable_tasks_that_may_run_twice() -> None:
     view = a_node_is_lost(fence=False).view
     assert not is_fencing(view, view.now)

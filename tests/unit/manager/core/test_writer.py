@@ -89,7 +89,7 @@ def test_writer_batches_commands_that_arrive_during_a_raft_commit() -> None:
     play(story, LiveManager(delay_seconds=0.1))
 
 
-def test_writer_returns_replies_in_input_order() -> None:
+def test_replies_to_a_batch_of_commands_are_in_submission_order() -> None:
     async def story(manager: LiveManager) -> None:
         unknown = ReportNode(id=NodeId("nobody"), state=NodeState.DOWN)
         first, second, third = await manager.submit(a_source_report(1), unknown, a_source_report(1))
@@ -100,7 +100,7 @@ def test_writer_returns_replies_in_input_order() -> None:
     play(story)
 
 
-def test_writer_appends_no_entry_for_a_no_op_command() -> None:
+def test_command_that_changes_nothing_appends_no_raft_entry() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(a_source_report(1))
         before = manager.log.last_index
@@ -110,7 +110,7 @@ def test_writer_appends_no_entry_for_a_no_op_command() -> None:
     play(story)
 
 
-def test_full_log_fails_commands_and_retries_reports_later() -> None:
+def test_raft_log_without_space_fails_user_commands_and_retries_status_reports_later() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service()))
         manager.log.full = True
@@ -160,7 +160,7 @@ def test_writer_processes_a_timer_when_it_is_due() -> None:
     play(story)
 
 
-def test_writer_continues_oversized_state_changes_in_the_next_raft_entry() -> None:
+def test_state_changes_too_large_for_one_raft_entry_continue_in_the_next() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3000)))
         await manager.until(lambda: len(manager.tasks()) == 3000)
@@ -169,7 +169,7 @@ def test_writer_continues_oversized_state_changes_in_the_next_raft_entry() -> No
     play(story)
 
 
-def test_writer_spreads_concurrent_large_content_over_several_entries() -> None:
+def test_large_concurrent_requests_are_spread_over_several_raft_entries() -> None:
     async def story(manager: LiveManager) -> None:
         before = entries(manager)
         async with asyncio.TaskGroup() as group:
@@ -181,7 +181,7 @@ def test_writer_spreads_concurrent_large_content_over_several_entries() -> None:
     play(story)
 
 
-def test_writer_rejects_only_the_oversized_input_of_a_batch() -> None:
+def test_oversized_command_is_rejected_without_failing_the_rest_of_its_batch() -> None:
     async def story(manager: LiveManager) -> None:
         too_large = content(MAX_ENTRY_BYTES, 1)
         async with asyncio.TaskGroup() as group:
@@ -194,7 +194,7 @@ def test_writer_rejects_only_the_oversized_input_of_a_batch() -> None:
     play(story, LiveManager(delay_seconds=0.1))
 
 
-def test_engine_exception_fails_only_the_offending_input() -> None:
+def test_orchestration_exception_fails_only_the_command_that_caused_it() -> None:
     async def story(manager: LiveManager) -> None:
         decide = manager.writer._decide_on
 
@@ -318,7 +318,7 @@ def test_installed_snapshot_replaces_the_state_and_notifies_listeners() -> None:
     play(story, LiveManager())
 
 
-def test_writer_refuses_submissions_beyond_the_inbox_limit() -> None:
+def test_manager_refuses_new_commands_while_its_queue_is_full() -> None:
     async def story(manager: LiveManager) -> None:
         floods = [asyncio.ensure_future(manager.writer.submit(Wake(services=()))) for _ in range(INBOX_LIMIT + 1)]
         results = await asyncio.gather(*floods, return_exceptions=True)
@@ -329,7 +329,7 @@ def test_writer_refuses_submissions_beyond_the_inbox_limit() -> None:
     play(story)
 
 
-def test_inbox_batch_is_limited_by_count_and_size_but_has_at_least_one_submission() -> None:
+def test_batch_of_queued_commands_is_limited_by_count_and_size_but_has_at_least_one() -> None:
     inbox = Inbox()
     large = Submission((content(BATCH_BYTES, 1),))
     for pending in (large, large, *(Submission((a_source_report(1),)) for _ in range(BATCH_LIMIT + 1))):
@@ -337,7 +337,7 @@ def test_inbox_batch_is_limited_by_count_and_size_but_has_at_least_one_submissio
     assert [len(inbox.take_batch()) for _ in range(5)] == [1, 1, BATCH_LIMIT, 1, 0]
 
 
-def test_inbox_returns_requeued_submissions_first_and_in_order() -> None:
+def test_requeued_requests_are_processed_first_and_in_order() -> None:
     inbox = Inbox()
     first, second, third = (Submission((a_source_report(number),)) for number in range(3))
     inbox.put(third)
@@ -345,7 +345,7 @@ def test_inbox_returns_requeued_submissions_first_and_in_order() -> None:
     assert [id(one) for one in inbox.take_batch()] == [id(first), id(second), id(third)]
 
 
-def test_status_reports_count_as_retryable_observations_and_commands_do_not() -> None:
+def test_status_reports_are_retryable_after_a_failed_raft_write_and_commands_are_not() -> None:
     report = ReportTasks(node_id=NODE, statuses=())
     assert Submission((report, a_source_report(1))).is_observation
     assert not Submission((report, ScaleService(name="a", replicas=1, principal=SYSTEM))).is_observation

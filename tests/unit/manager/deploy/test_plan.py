@@ -194,7 +194,7 @@ def test_plan_reports_when_the_rollout_simulation_was_cut_short(monkeypatch: pyt
     play(story)
 
 
-def test_plan_does_not_change_the_store() -> None:
+def test_planning_a_deployment_does_not_change_the_cluster_state() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3)))
         await manager.settle()
@@ -232,7 +232,7 @@ def test_brief_plan_lists_the_same_changes_without_simulating_the_rollout(monkey
     play(story)
 
 
-def test_plan_base_version_is_never_zero() -> None:
+def test_state_version_recorded_in_a_deployment_plan_is_never_zero() -> None:
     assert base_version(Store().view) != 0
 
 

@@ -77,7 +77,7 @@ def test_second_rollback_goes_further_back_and_resume_deploys_the_current_commit
     play(story)
 
 
-def test_rollback_finds_a_revision_by_the_id_prefix_that_apply_prints() -> None:
+def test_rollback_finds_a_deployment_by_the_id_prefix_that_apply_prints() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -107,7 +107,7 @@ def test_rollback_that_removes_most_stacks_needs_approve_prune() -> None:
     play(story)
 
 
-def test_rollback_changes_nothing_if_the_revisions_mounted_files_are_gone() -> None:
+def test_rollback_changes_nothing_if_the_git_files_that_the_old_version_mounts_are_gone() -> None:
     """This happens after a restore from backup."""
 
     async def gone(_contents: object) -> None:
@@ -125,7 +125,7 @@ def test_rollback_changes_nothing_if_the_revisions_mounted_files_are_gone() -> N
     play(story)
 
 
-def test_revision_diff_lists_changes_across_all_stacks() -> None:
+def test_diff_of_two_deployments_lists_changes_across_all_stacks() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()
@@ -177,7 +177,7 @@ def test_git_source_that_requires_approval_deploys_no_commit_until_it_is_approve
     play(story)
 
 
-def test_deployer_role_can_roll_back_a_revision_using_the_git_sources_host_permissions() -> None:
+def test_deployer_can_roll_back_to_a_commit_using_the_host_privileges_granted_to_its_repository() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()

@@ -60,7 +60,7 @@ class Recorder:
         return await self._manager.submit(*inputs)
 
 
-def test_staging_never_submits_or_logs_a_plaintext_secret() -> None:
+def test_deployment_never_submits_or_logs_a_plaintext_secret() -> None:
     async def story(manager: LiveManager) -> None:
         recorder = Recorder(manager)
         content = prepared(secretive())
@@ -75,7 +75,7 @@ def test_staging_never_submits_or_logs_a_plaintext_secret() -> None:
     play(story)
 
 
-def test_secret_shared_by_two_stacks_is_staged_as_one_blob() -> None:
+def test_secret_shared_by_two_stacks_is_stored_once() -> None:
     content = prepared(secretive("shop"), secretive("blog"))
     assert len(content.blobs) == 1
     refs = {ref.digest for row in content.specs for ref in row.spec.container.secrets}
@@ -105,13 +105,13 @@ def test_client_supplied_secret_digest_is_ignored() -> None:
         prepared(msgspec.structs.replace(forged, configs=()))
 
 
-def test_identical_specs_are_staged_once() -> None:
+def test_identical_task_specs_are_stored_once() -> None:
     content = prepared(a_stack("shop", a_service("a"), a_service("b"), a_service("c", "other")))
     assert len(content.specs) == 2
     assert len(content.manifests[0].services) == 3
 
 
-def test_staging_pieces_stay_below_the_size_limit_and_cover_all_content() -> None:
+def test_deployment_data_is_split_into_pieces_below_the_size_limit_with_nothing_left_out() -> None:
     configs = [a_stack(f"s{n}", a_service(config=bytes([n]) * 100_000), config=bytes([n]) * 100_000) for n in range(12)]
     content = prepared(*configs, large_stack(2000))
     pieces = list(staging_inputs(content, EMPTY))
@@ -188,14 +188,14 @@ class CollectingWriter:
         return (*(Applied(changed=True) for _ in others), missing if self.times >= 0 else Applied(changed=True))
 
 
-def test_content_garbage_collected_before_deployment_is_staged_again() -> None:
+def test_data_garbage_collected_before_its_deployment_commits_is_stored_again() -> None:
     writer = CollectingWriter(times=1)
     content = prepared(secretive())
     assert run(deploy(writer, content, revision(content))) == Applied(changed=True)
     assert len(writer.staged) == 2
 
 
-def test_deploy_fails_after_staged_content_is_lost_on_every_attempt() -> None:
+def test_deploy_fails_if_its_uploaded_data_is_garbage_collected_on_every_attempt() -> None:
     writer = CollectingWriter(times=100)
     content = prepared(secretive())
     reply = run(deploy(writer, content, revision(content)))

@@ -68,7 +68,7 @@ def session(
     asyncio.run(main())
 
 
-def test_welcome_lists_the_managers_leader_first_and_the_trusted_roots() -> None:
+def test_connecting_agent_receives_the_manager_addresses_leader_first_and_the_root_cas() -> None:
     async def story(_desk: DispatcherHarness, _agent: Any, welcome: Welcome) -> None:
         assert welcome.standing == NodeConfig(managers=("z:2377", "a:2377"), roots=b"old;")
 
@@ -121,7 +121,7 @@ def test_root_rotation_sends_both_roots_and_staggers_renewals() -> None:
     session(story, AUTHORITY, a_node(), status(shown=certificate()))
 
 
-def test_nodes_certificate_info_is_registered_on_hello_and_when_it_changes() -> None:
+def test_nodes_certificate_info_is_stored_when_its_agent_connects_and_when_it_changes() -> None:
     hello = Hello(node_id=NODE, description=NodeDescription(hostname="box"), version="1", certificate=certificate())
 
     async def story(harness: DispatcherHarness, agent: Any, welcome: Welcome) -> None:
@@ -136,7 +136,7 @@ def test_nodes_certificate_info_is_registered_on_hello_and_when_it_changes() -> 
     session(story, AUTHORITY, a_node(), status(), hello=hello)
 
 
-def test_agent_whose_hello_does_not_match_its_certificate_is_rejected() -> None:
+def test_agent_that_claims_a_node_id_other_than_its_certificates_is_rejected() -> None:
     async def main() -> None:
         harness = DispatcherHarness(a_node())
         agent, manager = memory_pair()

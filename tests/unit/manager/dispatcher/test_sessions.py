@@ -111,7 +111,7 @@ def states(harness: DispatcherHarness) -> list[NodeState]:
     return [one.state for one in harness.inputs if isinstance(one, ReportNode)]
 
 
-def test_hello_registers_the_node_and_returns_its_complete_assignments() -> None:
+def test_connecting_agent_is_registered_and_receives_all_its_tasks() -> None:
     async def main(harness: DispatcherHarness, connect: Callable[[], AgentEnd]) -> None:
         complete = await connect().open()
         assert harness.inputs == [RegisterNode(id=NODE, description=NodeDescription(hostname="n1"), version="1")]
@@ -122,7 +122,7 @@ def test_hello_registers_the_node_and_returns_its_complete_assignments() -> None
     scenario(main, *ROWS, a_task("elsewhere", node="n2"), a_task("unplaced"))
 
 
-def test_rejected_node_gets_a_goodbye_with_the_reason() -> None:
+def test_agent_of_a_rejected_node_is_told_the_reason() -> None:
     async def main(harness: DispatcherHarness, connect: Callable[[], AgentEnd]) -> None:
         harness.reply = Rejected(code="node.unknown", message="no such node")
         agent = connect()
@@ -134,7 +134,7 @@ def test_rejected_node_gets_a_goodbye_with_the_reason() -> None:
     scenario(main)
 
 
-def test_dispatcher_closes_a_stream_that_sends_no_hello() -> None:
+def test_dispatcher_closes_the_stream_of_an_agent_that_never_identifies_itself() -> None:
     async def main(harness: DispatcherHarness, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await asyncio.sleep(11)
@@ -407,7 +407,7 @@ IN_BLOCKS = tuple(LogBlock(request=1, lines=(LogLine(at=Instant(1), stream="stdo
 
 
 @pytest.mark.parametrize("messages", [ONE_BY_ONE, IN_BLOCKS], ids=["older node", "node"])
-def test_log_stream_is_granted_credit_as_lines_are_read(messages: tuple[LogChunk | LogBlock, ...]) -> None:
+def test_agent_may_send_more_log_lines_as_earlier_ones_are_read(messages: tuple[LogChunk | LogBlock, ...]) -> None:
     async def main(harness: DispatcherHarness, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()

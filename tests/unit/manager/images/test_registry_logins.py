@@ -25,7 +25,7 @@ from tests.support.builders.manager import unseal
 HUB = LoginRequest(login=RegistryLogin(registry="https://index.docker.io/v1/", user="ann", password="s3cret"), check=False)
 
 
-def test_registry_login_is_sealed_and_its_password_is_never_returned() -> None:
+def test_registry_login_is_stored_encrypted_and_its_password_is_never_returned() -> None:
     async def story(manager: LiveManager) -> None:
         with pytest.raises(Refused) as early:  # an older manager would drop the login
             await manager.calls.call(LOG_IN, HUB, ANN)

@@ -45,7 +45,7 @@ def test_node_counts_as_up_to_date_once_it_acknowledges_its_latest_network_updat
     assert node.settled == math.inf
 
 
-def test_ack_tracker_waits_for_a_disconnected_node_until_it_catches_up() -> None:
+def test_connection_draining_waits_for_a_disconnected_node_until_it_catches_up() -> None:
     tracker, first = AckTracker(), a_node()
     assert tracker.settled({ONE: first, TWO: a_node()}) == math.inf
     tracker.disconnected(TWO)
@@ -57,14 +57,14 @@ def test_ack_tracker_waits_for_a_disconnected_node_until_it_catches_up() -> None
     assert tracker.settled({ONE: first, TWO: second}) == math.inf
 
 
-def test_ack_tracker_does_not_wait_for_a_down_node() -> None:
+def test_connection_draining_does_not_wait_for_a_down_node() -> None:
     tracker = AckTracker()
     tracker.disconnected(TWO)
     tracker.drop(TWO)
     assert tracker.settled({ONE: a_node()}) == math.inf
 
 
-def test_ack_tracker_skips_a_timed_out_node_until_it_catches_up() -> None:
+def test_connection_draining_ignores_a_timed_out_node_until_it_catches_up() -> None:
     tracker, first, second = AckTracker(), a_node(noted=7), a_node(noted=7, confirmed=False)
     present = {ONE: first, TWO: second}
     assert tracker.settled(present) == 0
@@ -79,7 +79,7 @@ def test_ack_tracker_skips_a_timed_out_node_until_it_catches_up() -> None:
     assert tracker.settled(present) == 8
 
 
-def test_timed_out_node_is_awaited_again_after_it_restarts_and_catches_up() -> None:
+def test_connection_draining_waits_for_a_timed_out_node_again_after_it_restarts_and_catches_up() -> None:
     tracker, first = AckTracker(), a_node()
     tracker.disconnected(TWO)
     assert tracker.give_up({ONE: first}, 3) == {TWO}

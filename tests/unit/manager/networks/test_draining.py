@@ -90,7 +90,7 @@ def stop_after(*, sleeps: bool) -> float:
     return waited[0]
 
 
-def test_drained_task_stops_as_soon_as_all_nodes_acknowledge() -> None:
+def test_draining_task_stops_as_soon_as_all_nodes_confirm_that_they_no_longer_route_to_it() -> None:
     assert stop_after(sleeps=False) < 0.1
 
 

@@ -95,7 +95,7 @@ def test_leader_change_does_not_remove_tasks_from_load_balancing() -> None:
 
 
 @pytest.mark.parametrize("old", [HERE, THERE])
-def test_older_node_exchanges_no_remote_endpoints_until_it_is_upgraded(old: str) -> None:
+def test_node_with_an_older_stackd_has_no_cross_node_overlay_traffic_until_it_is_upgraded(old: str) -> None:
     harness = EndpointHarness(a_node(old, features=(CLUSTER_NETWORKS_FEATURE,)))
     assert harness.after() == []
     assert harness.after(a_node(old)) == [("192.0.2.2", False)]
@@ -127,6 +127,6 @@ def test_attached_container_is_resolvable_by_name_while_it_runs() -> None:
     assert EndpointHarness(a_guest(HERE)).guests == (a_guest(HERE),)
 
 
-def test_encrypted_network_has_no_remote_endpoints_without_keys() -> None:
+def test_encrypted_network_does_not_route_between_nodes_without_wireguard_keys() -> None:
     assert EndpointHarness(options=(("encrypted", ""),)).after() == []
     assert EndpointHarness(options=(("encrypted", "false"),)).after() == [("192.0.2.2", False)]

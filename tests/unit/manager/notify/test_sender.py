@@ -245,7 +245,7 @@ def test_notification_of_a_reverted_commit_includes_its_tasks_last_log_lines() -
 
 
 @pytest.mark.parametrize(("owner", "has_host", "is_sent"), [("other", False, False), ("", False, False), ("other", True, True)])
-def test_notifications_may_use_another_git_sources_secret_only_with_full_host_access(
+def test_notifications_may_use_another_git_repositorys_secret_only_with_the_host_permission(
     owner: str, has_host: bool, is_sent: bool
 ) -> None:
     async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:

@@ -116,7 +116,7 @@ def test_stack_removal_waits_for_approval_like_other_changes() -> None:
     play(story)
 
 
-def test_rollback_restores_a_partly_deployed_revision_as_it_ran() -> None:
+def test_rollback_to_a_partly_deployed_commit_restores_the_stack_versions_that_actually_ran() -> None:
     async def story(manager: LiveManager) -> None:
         repository = Repository(manager)
         await repository.follow()

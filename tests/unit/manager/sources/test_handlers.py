@@ -37,7 +37,7 @@ async def upgraded(manager: LiveManager) -> None:
     await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
 
 
-def test_source_credentials_are_sealed_and_can_be_unsealed_with_the_cluster_key() -> None:
+def test_git_credentials_are_stored_encrypted_and_can_be_decrypted_with_the_cluster_key() -> None:
     async def story(manager: LiveManager) -> None:
         await upgraded(manager)
         shown = await manager.calls.call(PUT_SOURCE, OPS, ANN)
@@ -54,7 +54,7 @@ def test_source_credentials_are_sealed_and_can_be_unsealed_with_the_cluster_key(
     play(story)
 
 
-def test_source_update_keeps_other_fields_and_never_reuses_credentials_for_a_new_host(tmp_path: Path) -> None:
+def test_git_source_update_keeps_other_fields_and_never_reuses_credentials_for_a_new_host(tmp_path: Path) -> None:
     root = Authority(tmp_path).certificate.read_text()
 
     async def story(manager: LiveManager) -> None:

@@ -28,7 +28,7 @@ def with_environment(*variables: str) -> ServiceSpec:
     return msgspec.structs.replace(service, task=msgspec.structs.replace(service.task, container=container))
 
 
-def test_history_shows_each_revisions_author_changes_result_and_duration() -> None:
+def test_history_shows_each_deployments_author_changes_result_and_duration() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         await manager.deploy_from_source(a_stack("blog", a_service()))
@@ -90,7 +90,7 @@ def test_history_keeps_a_failed_deployments_errors_and_logs_after_its_tasks_are_
     play(story, FaultyNode())
 
 
-def test_history_shows_what_a_rolling_revision_waits_for() -> None:
+def test_history_shows_what_a_deployment_in_progress_waits_for() -> None:
     cluster = ToyCluster()
     deploy_with_migration(cluster, "v1")
     cluster.settle()

@@ -68,7 +68,7 @@ def test_crash_loop_problem_shows_the_first_failure_time_and_last_log_lines() ->
     assert found.revision.startswith("commit-")
 
 
-def test_problem_needs_action_after_three_failures() -> None:
+def test_status_marks_a_failing_task_as_needing_user_action_after_three_failures() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(FLAPPING))
     cluster.until(lambda: any(task.failures == 1 for task in cluster.tasks()))

@@ -114,7 +114,7 @@ def test_combined_health_is_the_worst_of_its_parts() -> None:
     assert views.worst_health(["healthy", "failed", "degraded"]) == "failed"
 
 
-def test_views_never_contain_secret_content() -> None:
+def test_api_responses_never_contain_secret_content() -> None:
     async def story(manager: LiveManager) -> None:
         stack = a_stack("shop", a_service(secret="password"), secrets={"password": SECRET})
         calls = manager.calls
@@ -245,7 +245,7 @@ def test_git_source_is_degraded_when_a_service_fails_after_its_deployment_conver
     play(story)
 
 
-def test_event_view_names_the_principal() -> None:
+def test_event_in_the_api_names_the_user_who_caused_it() -> None:
     event = Event(
         seq=7, at=Instant(1), kind="stack.changed", subject="shop", message="m", stack="shop", principal=ANN.principal
     )

@@ -73,7 +73,7 @@ def test_fix_suggested_by_why_makes_the_task_schedulable(
     assert explain(cluster).waiting == ()
 
 
-def test_why_lists_all_obstacles_of_each_node() -> None:
+def test_stackd_why_lists_all_reasons_why_each_node_cannot_run_a_task() -> None:
     cluster = ToyCluster(nodes=3, cpus=4)
     cluster.crash(2)
     cluster.run(a_spec(placement=GPU, reservations=Resources(nano_cpus=6 * 10**9)), settings(2))

@@ -113,7 +113,7 @@ def beside(story: Callable[..., object]) -> None:
     play(main)
 
 
-def test_backup_target_is_verified_and_its_password_is_sealed() -> None:
+def test_new_backup_repository_is_verified_and_its_password_is_stored_encrypted() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         assert node.asked == [OpenRepository()]
         (shown,) = (await manager.calls.call(BACKUP_TARGETS, Empty(), ANN)).items

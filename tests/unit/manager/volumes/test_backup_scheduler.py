@@ -70,7 +70,7 @@ def a_service(name: str, schedule: str) -> ServiceSpec:
     return ServiceSpec(name=name, task=task, settings=ServiceSettings(backup=backup))
 
 
-def test_scheduled_backups_run_and_old_snapshots_are_removed_only_while_the_target_is_idle() -> None:
+def test_scheduled_backups_run_and_old_snapshots_are_removed_only_while_the_repository_is_idle() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         registration = manager.registration()
