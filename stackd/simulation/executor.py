@@ -76,7 +76,7 @@ class FakeController:
         return _handle(container)
 
     async def _wait_healthy(self, container: Container) -> None:
-        """Wait until the container is healthy. Raises TaskEnded if it exits first."""
+        """Wait until the container is healthy. Raises TaskExitedError if it exits first."""
         loop = asyncio.get_running_loop()
         if loop.time() >= container.healthy_at:
             return
