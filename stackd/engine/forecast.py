@@ -27,16 +27,19 @@ from stackd.engine.state.values import ACTIVE, NodeState
 from stackd.engine.step import step
 
 EVENTS_MAX = 50_000
-"""Maximum number of engine steps in a plan simulation, so that planning ends for any stack file."""
+"""Maximum number of engine runs in the simulated deployment behind `stackd plan`, so that planning ends for any stack file."""
 
 SCANNED_TASKS_MAX = 20_000_000
-"""Maximum number of task records that a plan simulation may scan, about one minute of work like EVENTS_MAX.
+"""Maximum number of task records that the simulated deployment behind `stackd plan` may scan, which is about one minute of
+work.
 
-Each step scans all tasks of the affected jobs, so the cost of a job is quadratic in its number of runs.
+Each engine run scans all tasks of the affected jobs, so the cost of a job is quadratic in its number of runs.
 """
 
 SCANNED_TASKS_PER_REPORT = 20
-"""Estimated number of task records scanned per status report of a service that is not a job."""
+"""Estimated number of task records that the engine scans per status report of a service that is not a job. Used to limit the
+work of a simulated deployment.
+"""
 
 HORIZON = Duration(24 * HOUR)
 """Maximum simulated time that the dry run of a deployment covers."""
@@ -44,7 +47,9 @@ HORIZON = Duration(24 * HOUR)
 
 @dataclass(frozen=True, slots=True)
 class TaskTimings:
-    """Assumed durations of task operations on a node, with images already pulled. `run_ns` is a guess for one run of a job."""
+    """Durations that a simulated deployment assumes for task operations on a node, with images already pulled. `run_ns` is a
+    guess for one run of a job.
+    """
 
     prepare_ns: Duration = Duration(300 * MILLISECOND)
     start_ns: Duration = Duration(400 * MILLISECOND)
@@ -64,7 +69,9 @@ STOPPED = "stopped"
 
 @dataclass(frozen=True, slots=True)
 class ForecastEvent:
-    """A user-visible task event that a plan simulation predicts. `action` is "created", "running" or "stopped"."""
+    """A task event that a simulated deployment predicts, as shown by `stackd plan`. `action` is "created", "running" or
+    "stopped".
+    """
 
     after: Duration
     service_id: ServiceId
@@ -92,7 +99,9 @@ class Forecast:
 
 
 class _CountedEntropy:
-    """Deterministic generator of IDs for the tasks in a plan simulation."""
+    """Deterministic replacement for the random number generator, so that a simulated deployment always generates the same task
+    IDs.
+    """
 
     def __init__(self) -> None:
         self._count = 0
@@ -114,7 +123,7 @@ _STATE_AFTER = {
 
 
 class _ForecastRun:
-    """A plan simulation in progress: the copy of the state, the queue of future events, and the results so far.
+    """A simulated deployment in progress: a copy of the cluster state, the queue of future events, and the results so far.
 
     `_expected` holds the next status that each task's node will report. A queued report that is no longer expected, because the
     task was stopped in the meantime, is skipped.
@@ -192,7 +201,9 @@ class _ForecastRun:
         heapq.heappush(self._events, (at, self._order, event))
 
     def _apply(self, transaction: Transaction, now: Instant) -> None:
-        """Apply a transaction, record its task events, and queue the status reports that the nodes would send."""
+        """Apply a transaction to the simulated cluster state, record the tasks that it creates, starts and stops, and queue the
+        status reports that the nodes would send.
+        """
         view = self._store.view
         task_events = list(_task_events(view, transaction))
         self._store.apply(self._store.index + 1, encode(transaction))
@@ -209,7 +220,9 @@ class _ForecastRun:
                 self._expect_report(present, now)
 
     def _count(self, task_events: Sequence[tuple[Task, str]]) -> None:
-        """Update each service's minimum number of running tasks. A log entry is atomic, so only the count after it matters."""
+        """Update the lowest number of running tasks that each service has had in the simulation. A transaction is atomic, so
+        only the count after all its `task_events` matters.
+        """
         before = {task.service_id: self._running[task.service_id] for task, _ in task_events}
         for task, action in task_events:
             self._records[task.service_id] += action == CREATED
@@ -234,7 +247,9 @@ class _ForecastRun:
 
 
 def _services_with_deadlines(view: View) -> Iterator[ServiceId]:
-    """Yield the services that may be waiting for a deadline. Reconciling them schedules their wake-ups again."""
+    """Yield the services that may be waiting for a timer, such as an update delay. Timers are not stored, so a simulation
+    reconciles these services first to set them again.
+    """
     yield from (rollout.service_id for rollout in view.rollouts.values() if rollout.state in ACTIVE)
     yield from {task.service_id: None for task in view.replacement_tasks()}
     yield from (service.id for service in view.services.values() if service.settings.depends_on)
@@ -267,10 +282,10 @@ def forecast(
     *,
     ahead: bool = True,
 ) -> Forecast:
-    """Predict the effects of the commands in `inputs` by simulating them from time `now`.
+    """Predict which tasks the commands in `inputs` create, start and stop, and when, by simulating the cluster from time `now`.
 
-    If `ahead` is False, run only one engine step. `store` is modified, so pass a fork of the live store. `abandoned` is called
-    at every step, and the simulation stops early when it returns True.
+    If `ahead` is False, only apply the commands, without simulating the nodes. `store` is modified, so pass a copy of the live
+    store. `abandoned` is called repeatedly, and the simulation stops early when it returns True.
     """
     run = _ForecastRun(store, now, timings or TaskTimings())
     return run.run(inputs, abandoned) if ahead else run.begin(inputs)

@@ -1,11 +1,12 @@
 """The engine's entry point: computes the next state changes from the state, the incoming commands and reports, and the time.
 
-The pipeline admits the inputs. For each dirty service it then counts update failures, advances the tasks in each slot, and runs
-the orchestrator and the updater. Finally it allocates and schedules new tasks, reaps old ones and updates revisions. Every
-stage is level-triggered and sees the writes of earlier stages, so repeating a step after its decision changes nothing.
+One such computation is a step. It first applies the commands and reports. For each affected service it then counts update
+failures, advances the tasks in each replica slot, and runs the orchestrator and the rolling updater. Finally it allocates and
+schedules new tasks, reaps old ones and records the results of deployments. Every stage is level-triggered and sees the writes
+of earlier stages, so repeating a step after its changes are committed changes nothing.
 
-If a stage fails for one service, its writes are undone and only that service is frozen, with the error as the reason. If a
-stage fails as a whole, it is skipped. No stored or received data can make a step raise.
+If a stage fails for one service, its writes are undone and only that service stops being reconciled (it is frozen), with the
+error as the reason. If a stage fails as a whole, it is skipped. No stored or received data can make a step raise.
 """
 
 from __future__ import annotations
@@ -51,11 +52,11 @@ from stackd.spec.stack import ServiceMode
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """The result of one engine step.
+    """The engine's result for one batch of commands and reports: the state changes to commit, and the replies.
 
-    `transaction` is None if nothing changes. `replies` has one reply per input, in order. `wakeups` lists when to reconcile
-    services again. `rest` is the work that did not fit into the log entry and must be the next input. `reasons` explains the
-    changes by record key. `faults` has the name and the error of each stage that failed as a whole.
+    `transaction` is None if nothing changes. `replies` has one reply per command or report, in order. `wakeups` lists when to
+    reconcile services again. `rest` is the work that did not fit into the Raft log entry and must be passed to the engine next.
+    `reasons` explains the changes by record key. `faults` has the name and the error of each stage that failed as a whole.
     """
 
     transaction: Transaction | None
@@ -125,7 +126,9 @@ def _add_dependents(draft: Draft, dirty: Dirty, service_id: ServiceId, services:
 
 
 def _time_only_transaction(draft: Draft, dirty: Dirty) -> Transaction | None:
-    """Return an empty transaction that advances cluster time if tasks may have become stable (`stability`), otherwise None."""
+    """Return an empty transaction that only advances the cluster time, if tasks may have run long enough to count as stable,
+    otherwise None. Health queries use the time of the last Raft log entry, so they would not notice otherwise.
+    """
     return Transaction(now=draft.now) if dirty.stability_due and draft.time_advanced else None
 
 
@@ -180,7 +183,9 @@ def _orchestrate(slots: SlotSet) -> None:
 
 
 def _mark_changed(draft: Draft, dirty: Dirty) -> None:
-    """Mark the slots that this engine step changed for its final stages. A slot that only got its first task is skipped."""
+    """Mark the replica slots whose tasks have uncommitted changes, so that the task reaper and the convergence checks look at
+    them. A slot that only got its first task is skipped.
+    """
     for key in draft.changed_tasks():
         task = draft.tasks.get(key)
         if task is None or task.service_id not in dirty.services:
@@ -232,8 +237,8 @@ def _unfreeze(draft: Draft) -> None:
 
 
 class _Guard:
-    """Isolates errors to one service by freezing it. A frozen service is skipped until it is changed or a new leader retries
-    it.
+    """Runs work for one service and catches any exception, so that other services are unaffected. The service is then marked as
+    frozen, and skipped until it is changed or a new leader retries it.
     """
 
     def __init__(self, draft: Draft) -> None:

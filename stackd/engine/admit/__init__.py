@@ -268,7 +268,9 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
 
 
 def _check_feature_level(draft: Draft, given: Input) -> None:
-    """Reject a command that uses a field which not all managers support yet, because the field would be silently dropped."""
+    """Reject a command that uses a field which some manager's stackd version does not know yet, because the field would be
+    silently dropped.
+    """
     need = required_level(given)
     if need.level > draft.level:
         raise Refusal(

@@ -16,7 +16,9 @@ from stackd.engine.state.view import TABLE_OF
 
 
 def audited(draft: Draft, given: Input, admit: Callable[[], Applied]) -> Applied:
-    """Run the `admit` callback so that the events it emits name the command's sender (its principal), if there is one."""
+    """Run the `admit` callback, which applies a command, so that the audit events it emits name the command's sender, if there
+    is one.
+    """
     principal = getattr(given, "principal", SYSTEM)
     if principal == SYSTEM:
         return admit()

@@ -67,7 +67,9 @@ def report_backup(draft: Draft, given: ReportBackup) -> Applied:
 
 
 def record_restore(draft: Draft, given: RecordRestore) -> Applied:
-    """Record the volumes that a restore creates on a node, and forget those that it has removed again."""
+    """Record the progress of restoring a volume from a backup: add the volumes that the restore creates on the node to the
+    cluster state, and delete those that the restore has removed again.
+    """
     status = draft.node_statuses.get(given.node)
     hostname = status.description.hostname if status is not None else ""
     for name in given.created:
@@ -89,7 +91,9 @@ def record_restore(draft: Draft, given: RecordRestore) -> Applied:
 
 
 def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
-    """Pin the replicas that use the moved volumes to the target node. The copies on the old node are kept, but not mounted."""
+    """Pin the replicas whose volumes were copied to another node to that node, and restart them there. The copies on the old
+    node are kept, but not mounted.
+    """
     status = draft.node_statuses.get(given.to)
     hostname = status.description.hostname if status is not None else ""
     for name in given.names:

@@ -33,7 +33,7 @@ def rotate_token(draft: Draft, given: RotateToken) -> Applied:
 
 
 def rotate_root(draft: Draft, given: RotateRoot) -> Applied:
-    """Start a root CA rotation. If one is already in progress, the new root replaces its target."""
+    """Start rotating the cluster's root CA. If a rotation is already in progress, it switches to the root given here."""
     authority = _authority_at_version(draft, given.version)
     rotation = msgspec.structs.replace(given.rotation, started_at=draft.now)
     draft.put(msgspec.structs.replace(authority, rotation=rotation, version=draft.next_version))

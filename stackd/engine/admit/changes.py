@@ -18,7 +18,9 @@ _FILE_LENGTH = 200
 
 
 class ChangeCollector:
-    """Collects the stack file changes of one deployed revision. `places` holds the file and line of each key."""
+    """Collects the stack file keys that one deployment changes, for the deployment history. `places` holds the file and line of
+    each key.
+    """
 
     def __init__(self, places: Iterable[KeyPosition]) -> None:
         self._places = {(place.service, place.key): place for place in places}

@@ -138,7 +138,9 @@ def _set_certificate_life(draft: Draft, life_ns: Duration | None) -> bool:
 
 
 def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
-    """Enable the features that all managers now support, and reconcile everything to write the records that need them."""
+    """Raise the cluster's feature level once all managers run a version that supports it, and reconcile all services so that
+    the records of the new features are written.
+    """
     present = draft.cluster
     if present is None or given.level <= present.feature_level:
         return Applied(changed=False)

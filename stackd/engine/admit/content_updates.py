@@ -72,7 +72,9 @@ def update_content_users(
 
 
 def _renewed_spec(draft: Draft, digest: SpecDigest, contents: Mapping[tuple[ExternalKind, str], BlobDigest]) -> SpecDigest:
-    """Return the digest of the spec with the given config and secret contents, and store that spec if it is new."""
+    """Return the digest of a copy of a task spec that uses the given config and secret contents, and store the copy if it is
+    new.
+    """
     spec = existing_spec(draft, digest)
     changed = _with_contents(spec, contents)
     if changed is spec:

@@ -1,7 +1,8 @@
-"""Admission of deployments: one command applies a revision to all its stacks atomically.
+"""Admission of deployments: one command atomically applies a revision, which is one version of a set of stacks, such as a git
+commit.
 
-Its specs, configs and secrets are uploaded (staged) first. Only records that differ from the state are written. Deploying an
-unchanged manifest writes nothing.
+The revision's task specs, configs and secrets are uploaded (staged) first. Only records that differ from the state are written.
+Deploying an unchanged stack writes nothing.
 """
 
 from __future__ import annotations
@@ -63,7 +64,9 @@ def stage_content(draft: Draft, given: StageContent) -> Applied:
 
 
 def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applied:
-    """Create, update and prune stacks so that they match the manifests of the revision being deployed."""
+    """Create, update and remove stacks so that they match the stack definitions in a deployment command, and add the deployment
+    to the history.
+    """
     if given.base_version and given.base_version != base_version(draft):
         raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
     if (held := _rolled_back_before(draft, given)) is not None:
@@ -94,9 +97,9 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
 
 
 def _existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
-    """Return the ID of the existing revision that an unchanged manifest corresponds to.
+    """Return the ID of the history record (revision) that already covers a deployment which changed nothing.
 
-    Return None if the git source is at a new commit, which is recorded as a revision even if it changes nothing.
+    Return None if the deployment is of a new git commit, which gets its own record even if it changes nothing.
     """
     if given.source:
         latest = latest_revision(view, given.source)
@@ -106,8 +109,8 @@ def _existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
 
 
 def _rolled_back_before(view: View, given: DeployRevision) -> Revision | None:
-    """Return the git source's latest revision if it is the same commit and was rolled back. Only a user may retry that
-    commit.
+    """Return the record of a git source's latest deployment if it was rolled back and the automatic sync is trying the same
+    commit again. Only a user may retry that commit.
     """
     if given.principal.kind is not PrincipalKind.SOURCE:
         return None
@@ -126,7 +129,9 @@ def _check_new(view: View, given: DeployRevision) -> None:
 
 
 def _check_manifest(view: View, given: DeployRevision) -> None:
-    """Raise Refusal if a revision has duplicate stack names, missing content, or stacks that belong to another owner."""
+    """Raise Refusal if a deployment names a stack twice, has invalid dependencies, needs specs or file contents that were not
+    uploaded, or includes a stack that was deployed from another source.
+    """
     names = Counter([*(stack.name for stack in given.stacks), *given.prune])
     for name, number in names.items():
         if number > 1:
@@ -183,16 +188,17 @@ class _Deployment:
         self._changes = ChangeCollector(given.places)
 
     def put_objects(self, manifest: StackManifest) -> None:
-        """Write a stack's networks, configs and secrets. They come before all services, as other stacks may use them as
-        external.
+        """Write a stack's networks, configs and secrets. This happens before any service is written, because other stacks may
+        use them with `external: true`.
         """
         if self._objects.put(manifest):
             self._changed_objects.add(manifest.name)
 
     def update_content_users(self) -> None:
-        """Update the services of other stacks that use a config or secret whose content this revision changed.
+        """Update the services of stacks outside this deployment that use a config or secret whose content the deployment
+        changed.
 
-        The revision's own stacks get the new content from their manifests, and may have to wait for their dependencies.
+        The deployed stacks get the new content from their own definitions, and may have to wait for their dependencies.
         """
         own = {stack.name for stack in self._given.stacks}
         update_content_users(self._draft, self._dirty, self._objects.renewed, self._given.principal, but=own)
@@ -320,8 +326,8 @@ class _Deployment:
     def _if_unchanged(
         self, service: Service, spec: SpecDigest, settings: ServiceSettings, allowed: tuple[str, ...]
     ) -> Service | None:
-        """Return the service with its override cleared if its current or pending version matches the manifest, otherwise
-        None.
+        """Return the service with its "changed manually" flag cleared if its current or queued version already has the given
+        spec and settings. Return None if the service needs an update.
         """
         version = service.next
         if (spec, settings) == (service.spec, service.settings):
@@ -331,9 +337,9 @@ class _Deployment:
         return msgspec.structs.replace(service, override=False, next=msgspec.structs.replace(version, allowed=allowed))
 
     def _change(self, service: Service, one: ServiceManifest, allowed: tuple[str, ...]) -> Service:
-        """Apply a new version of a service, or store it as pending if it may have to wait for its dependencies.
+        """Apply a new version of a service, or queue it if it may have to wait for the services in its `depends_on`.
 
-        The dependencies are checked later, once the whole revision has been written.
+        The dependencies are checked later, once the whole deployment has been written.
         """
         draft, spec = self._draft, self._keep_force(service, one.spec)
         version = NextVersion(spec=spec, settings=one.settings, spec_version=draft.next_version, at=draft.now, allowed=allowed)
@@ -356,8 +362,8 @@ class _Deployment:
         )
 
     def _keep_force(self, service: Service, wanted: SpecDigest) -> SpecDigest:
-        """Return the digest of the current spec if it differs from `wanted` only in the force-update counter, otherwise
-        `wanted`.
+        """Return the digest of the spec to deploy: `wanted`, or the service's current spec if the two differ only in the
+        force-update counter. Redeploying after a forced update then replaces no tasks.
         """
         if wanted == service.spec:
             return wanted
@@ -387,7 +393,9 @@ class _Deployment:
         return service
 
     def prune_stack(self, name: str) -> None:
-        """Remove a stack whose file is no longer in its git or directory source, unless the stack has another owner."""
+        """Remove a stack whose file was deleted from the git repository or directory being deployed, unless the stack now
+        belongs to another source.
+        """
         stack = self._draft.stacks.get(name)
         if stack is not None and stack.owner.source == self._given.source:
             self.touched = True

@@ -1,7 +1,8 @@
-"""Admission check of a command's effects: a caller that changes what a service runs needs that service's host access.
+"""Admission check against privilege escalation: a user who changes what a service runs must be allowed the host resources and
+privileges (host access) that the service uses.
 
-A new spec is checked where it is granted (`host_policy`). This module checks every other way into a service: its settings and
-backup hook, the content of its configs and secrets, its image, and its volumes.
+New task specs are checked in `host_policy`. This module checks every other way to influence a service: its settings and
+pre-backup command, the content of its configs and secrets, its image, and its volumes.
 """
 
 from __future__ import annotations
@@ -40,9 +41,10 @@ _WITH_EFFECTS = (DeployRevision, SetSpec, CreateService, CreateFile, UpdateFile,
 
 
 def with_checked_effects(view: View, given: Input, apply: Callable[[], Applied]) -> Applied:
-    """Apply a command, then raise Refusal if its sender lacks the host access of a service that it affects.
+    """Apply a command, then raise Refusal if it affects a service that uses host resources or privileges, such as bind mounts,
+    which the sender is not allowed.
 
-    Effects are judged on the state before the command, but reported last, so that the command's own errors come first.
+    The check uses the state before the command, but is reported last, so that the command's own errors come first.
     """
     if not isinstance(given, _WITH_EFFECTS):
         return apply()
@@ -66,7 +68,9 @@ def with_checked_effects(view: View, given: Input, apply: Callable[[], Applied])
 
 
 def check_restore(view: View, principal: Principal, role: UserRole, volume: str) -> None:
-    """Raise Refused if the caller lacks the host access of a service that mounts the volume that is to be restored."""
+    """Raise Refused if the volume to restore from a backup is mounted by a service with host resources or privileges that the
+    caller is not allowed.
+    """
     rights = HostAccessChecker(view, principal, role)
     _Effects(view, rights).volumes("restore", {volume})
     try:
@@ -93,8 +97,8 @@ def _check_revision(view: View, rights: HostAccessChecker, given: DeployRevision
 
 
 class _Effects:
-    """Finds the services that a change affects, and checks that the sender, or the `stack`'s git `source`, has their host
-    access.
+    """Finds the services that a change affects, and checks that the sender is allowed the host resources and privileges that
+    they use. For a `stack` deployed from a git `source`, the permissions of that source apply.
     """
 
     def __init__(self, view: View, rights: HostAccessChecker, stack: str = "", source: str = "") -> None:
@@ -104,7 +108,9 @@ class _Effects:
         self._source = source
 
     def service(self, present: Service | None, digest: SpecDigest, settings: ServiceSettings) -> None:
-        """Check that the sender has the host access needed to set the settings and volumes of a new or changed service."""
+        """Check that the sender does not gain host privileges through a service's new settings, pre-backup command or writable
+        volumes. The sender must be allowed the privileges of every service that these reach.
+        """
         row = self._view.specs.get(digest)
         if row is None:
             return  # the command itself is refused
@@ -125,12 +131,15 @@ class _Effects:
             self._require("set the command to run before backups", (*own, *others), with_node_files=True)
 
     def volumes(self, verb: str, names: set[str], but: Service | None = None) -> None:
-        """Check that a caller who changes the data of volumes has the host access of the services that mount them."""
+        """Check that a caller who changes the data in volumes is allowed the host resources and privileges of all services that
+        mount those volumes.
+        """
         for name in sorted(names):
             self._require(f'{verb} the volume "{name}"', self._mounting({name}, but), with_node_files=False)
 
     def file(self, kind: ExternalKind, file: FileManifest, but: Collection[str] = ()) -> None:
-        """Check that a caller who changes a config or secret has the host access of the services that use it.
+        """Check that a caller who changes a config or secret is allowed the host resources and privileges of all services that
+        use it.
 
         Services of the stacks in `but` are exempt.
         """
@@ -141,7 +150,8 @@ class _Effects:
         self._require(f'change the {kind} "{file.name}"', users, with_node_files=True)
 
     def images(self, names: Iterable[str]) -> None:
-        """Check that a caller who pushes or removes images has the host access of the services that use them.
+        """Check that a caller who pushes or removes images is allowed the host resources and privileges of all services that
+        run those images.
 
         An image that a service would roll back to counts too.
         """
@@ -152,9 +162,9 @@ class _Effects:
             self._require(f'change the image "{name}"', users, with_node_files=False)
 
     def network(self, spec: NetworkSpec) -> None:
-        """Check the host access needed to create a network.
+        """Check that a caller who creates a macvlan or ipvlan network is allowed to use the host's network interfaces.
 
-        Services name their networks, so a rollback could join one that was created again.
+        Services refer to networks by name, so a rollback could join a network that was recreated with such a driver.
         """
         present = self._view.networks.get(spec.name)
         if spec.driver in HOST_INTERFACE_DRIVERS and (present is None or present.spec.driver != spec.driver):
@@ -183,7 +193,9 @@ def _unscaled(settings: ServiceSettings) -> ServiceSettings:
 
 
 def _unresolved(spec: TaskSpec) -> TaskSpec:
-    """Return a spec without what admission adds to it: the force-update counter and the digests of contents."""
+    """Return a task spec as the user wrote it, without the force-update counter and the digests and template drivers of its
+    configs and secrets.
+    """
     replace, container = msgspec.structs.replace, spec.container
     configs = tuple(replace(ref, digest=BlobDigest(""), template="") for ref in container.configs)
     secrets = tuple(replace(ref, digest=BlobDigest(""), template="") for ref in container.secrets)

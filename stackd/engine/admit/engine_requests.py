@@ -6,7 +6,7 @@ from stackd.engine.admit.inputs import Applied, RecordEngineRequest
 from stackd.engine.state.draft import Draft
 
 REQUEST_LENGTH = 200
-"""Maximum length of a request in an event. It fits a path with a full container ID."""
+"""Maximum length of a Docker Engine API request as quoted in an audit event. It fits a path with a full container ID."""
 
 
 def record_engine_request(draft: Draft, given: RecordEngineRequest) -> Applied:

@@ -1,4 +1,6 @@
-"""Details of the failed tasks of a revision. They are stored with the revision, because task records are soon deleted."""
+"""Details of the tasks that failed in a deployment. They are copied to the deployment history, because task records are soon
+deleted.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +13,15 @@ from stackd.engine.state.values import FailureEvidence
 from stackd.engine.state.view import View
 
 SERVICES_MAX = 5
-"""Maximum number of services with failure details per revision. Further services usually fail for the same reason."""
+"""Maximum number of services whose failure details are stored per deployment. Further services usually fail for the same
+reason.
+"""
 
 _FAILED_STATES = (TaskState.FAILED, TaskState.REJECTED)
 
 
 def evidence_of(view: View, revision: Revision) -> tuple[FailureEvidence, ...]:
-    """Return the details of the last failed task of each service that the revision changed."""
+    """Return the error, exit code and last log lines of the last failed task of each service that a deployment changed."""
     return tuple(_evidence(view, revision))[:SERVICES_MAX]
 
 

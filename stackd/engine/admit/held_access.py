@@ -1,6 +1,8 @@
-"""Read-only lookup of the host access of deployed services. Anyone who changes what they run needs the same access.
+"""Read-only lookup of the host resources and privileges (host access) that deployed services use. Anyone who changes what such
+a service runs must be allowed the same access.
 
-Some access is checked only at admission. Nodes don't check it again, so a service that has it without `host` keeps running.
+Some access is checked only at admission. Nodes don't check it again, so a service that has it keeps running even without the
+unrestricted `host` permission.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ _PROCESS = "process"
 
 
 class GrantedSpec(NamedTuple):
-    """One version of a service's spec, with the host access allowlist under which it was accepted."""
+    """One version of a service's task spec, with the allowlist of host paths and privileges under which it was accepted."""
 
     service: Service
     spec: TaskSpec
@@ -44,7 +46,10 @@ def granted_specs(view: View, service: Service, *, previous: bool = False, tasks
 
 
 def held_access(view: View, granted: GrantedSpec, *, with_node_files: bool) -> Iterator[HostAccess]:
-    """Yield the host access that a task spec has. `with_node_files` also counts reading all files of a node without Docker."""
+    """Yield each host resource or privilege that a task spec uses, such as a bind mount, a device or the host's network.
+
+    With `with_node_files`, also count that a task run without Docker may be able to read all files of its node.
+    """
     is_unrestricted = HOST in granted.allowed
     for access in host_access_of(granted.spec):
         # Nodes don't check where the templates of an unrestricted service lead.
@@ -56,7 +61,9 @@ def held_access(view: View, granted: GrantedSpec, *, with_node_files: bool) -> I
 
 
 def admission_only_access(view: View, spec: TaskSpec) -> Iterator[HostAccess]:
-    """Yield the kinds of host access in a task spec that only admission checks, and that nodes don't check again."""
+    """Yield the privileges in a task spec that managers check on submission and nodes don't check again: weakened container
+    security settings, and macvlan or ipvlan networks.
+    """
     yield from weakened_protection(spec.container)
     for attachment in spec.networks:
         network = view.networks.get(attachment.network)

@@ -1,9 +1,10 @@
-"""Admission check of the host access that a task spec requests.
+"""Admission check of the host resources and privileges (host access) that a task spec requests, such as bind mounts and
+devices.
 
-Deployers and git sources are restricted by an allowlist. Admins, users of a manager's local socket and directory sources are
-not, because they already control the hosts. A service keeps the permissions that it was submitted with, so scaling and rolling
-back need none, and a changed allowlist applies only to later submissions. `effects` checks the changes that
-leave the spec as it is.
+Users with the deployer role and git sources are restricted by an allowlist. Admins, users of a manager's local socket and
+directory sources are not, because they already control the hosts. A service keeps the permissions that it was submitted with,
+so scaling and rolling back need none, and a changed allowlist applies only to later submissions. The `effects` module checks
+the changes that leave the spec as it is.
 """
 
 from __future__ import annotations
@@ -32,11 +33,14 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
 ENTRIES_MAX = 100
-"""Maximum number of host access allowlist entries: more than can be reviewed, yet small enough to send with every task."""
+"""Maximum number of entries in an allowlist of host paths and privileges: more than can be reviewed, yet small enough to send
+with every task.
+"""
 
 
 class HostAccessChecker:
-    """Checks the host access requested by `principal`, whose certificate has the given `role`.
+    """Checks whether a caller (`principal`), whose certificate has the given `role`, may use host resources and privileges such
+    as bind mounts and devices.
 
     Violations are collected, and `check` reports them all at once.
     """
@@ -50,10 +54,12 @@ class HostAccessChecker:
         self._violations: list[Violation] = []
 
     def grant(self, stack: str, name: str, spec: TaskSpec, present: Service | None, *, source: str = "") -> tuple[str, ...]:
-        """Return the host access allowlist for the service `name` with the given spec, and collect any violations.
+        """Return the allowlist of host paths and privileges to store with the service `name`, and record a violation for
+        everything in `spec` that the caller may not use.
 
-        A stack owned by a `source` gets that source's permissions, regardless of who plans it. The spec of the existing service
-        (`present`) was already granted, possibly by an admin.
+        A stack deployed from a GitOps `source` gets that source's permissions, regardless of who plans the deployment. The spec
+        of the existing service (`present`) was already accepted, possibly from an admin, so submitting it again is no
+        violation.
         """
         principal = self._acting(source)
         if principal == SYSTEM:
@@ -70,12 +76,12 @@ class HostAccessChecker:
         return allowed
 
     def allowlist(self) -> tuple[str, ...]:
-        """Return the host access allowlist of the checker's principal."""
+        """Return the allowlist of host paths and privileges that the caller being checked may use."""
         return self._allowed(self._principal)
 
     def require(self, subject: str, held: Iterable[HostAccess], *, stack: str = "", source: str = "") -> None:
-        """Record a policy violation if the caller is not allowed some of the host access in `held`. `subject` starts the
-        message.
+        """Record a policy violation if the caller may not use one of the host resources or privileges in `held`. `subject` is
+        the start of the error message.
         """
         principal = self._acting(source)
         for access in denied_access(held, self._allowed(principal))[:1]:
@@ -84,11 +90,13 @@ class HostAccessChecker:
                 self._violations.append(violation)
 
     def is_unrestricted(self, source: str = "") -> bool:
-        """Return True if the caller, or the git or directory `source` if one is given, has unrestricted host access."""
+        """Return True if the caller, or the git or directory `source` if one is given, may use all host resources and
+        privileges.
+        """
         return HOST in self._allowed(self._acting(source))
 
     def check(self) -> None:
-        """Raise Refusal if any of the requested host access is not allowed."""
+        """Raise Refusal with all policy violations that were recorded so far, if there are any."""
         if self._violations:
             first, more = self._violations[0], len(self._violations) - 1
             message = f"{first.message} (and {more} more)" if more else first.message
@@ -98,8 +106,8 @@ class HostAccessChecker:
         return Principal(kind=PrincipalKind.SOURCE, name=source) if source else self._principal
 
     def _granted_before(self, stack: str, spec: TaskSpec, present: Service | None) -> tuple[str, ...]:
-        """Return the host access allowlist for a spec that an automatic revert restores. The revert grants no additional
-        access.
+        """Return the allowlist of host paths and privileges for a task spec that the automatic revert of a failed deployment
+        restores. The revert grants nothing that the spec did not have before.
         """
         for one in granted_specs(self._view, present, previous=True) if present is not None else ():
             if msgspec.structs.replace(spec, force=one.spec.force) == one.spec:
@@ -111,15 +119,15 @@ class HostAccessChecker:
         return EVERYTHING if denied_access(host_access_of(spec), allowed) else allowed  # only an admin could have added it
 
     def _new_admission_only_access(self, spec: TaskSpec, present: Service | None) -> list[HostAccess]:
-        """Return the host access that nodes don't check again, except what the service already had without the `host`
-        permission.
+        """Return the privileges in `spec` that only managers check, such as joining a macvlan network. Leave out those that the
+        existing service already had under a restricted allowlist.
         """
         specs = granted_specs(self._view, present) if present is not None else ()
         kept = {access for one in specs if HOST not in one.allowed for access in admission_only_access(self._view, one.spec)}
         return [access for access in admission_only_access(self._view, spec) if access not in kept]
 
     def _allowed(self, principal: Principal) -> tuple[str, ...]:
-        """Return the host access allowlist that applies to the principal."""
+        """Return the allowlist of host paths and privileges that applies to a user or GitOps source."""
         match principal.kind:
             case PrincipalKind.CERTIFICATE:
                 is_unrestricted = self._role is UserRole.ADMIN
@@ -189,7 +197,7 @@ def _source_of(view: View, stack: str) -> str | None:
 
 
 def update_allowlist(present: tuple[str, ...], allow: Iterable[str], disallow: Iterable[str]) -> tuple[str, ...]:
-    """Return the host access allowlist with `disallow` removed and `allow` added.
+    """Return an allowlist of host paths and privileges with the entries in `disallow` removed and those in `allow` added.
 
     Raises Refusal if a removed entry is still covered by a broader one.
     """
@@ -202,7 +210,9 @@ def update_allowlist(present: tuple[str, ...], allow: Iterable[str], disallow: I
 
 
 def validate_allowlist(entries: Iterable[str]) -> tuple[str, ...]:
-    """Normalize, deduplicate and sort a host access allowlist. Raises Refusal if an entry is invalid or there are too many."""
+    """Normalize, deduplicate and sort an allowlist of host paths and privileges. Raises Refusal if an entry is invalid or there
+    are too many.
+    """
     try:
         found = tuple(sorted({normalize_entry(entry) for entry in entries}))
     except ValueError as error:

@@ -1,7 +1,7 @@
-"""The inputs that the writer loop passes to `step`: client commands, node reports and expired timers.
+"""The inputs that the leader passes to the decision engine: client commands, node reports and expired timers.
 
-Inputs mark the objects to reconcile; the facts come from the view. A command with a stale version, a missing object or a
-conflict gets a `Rejected` reply and changes nothing. Inputs are not stored, only the resulting transaction is.
+Inputs mark the objects to reconcile; the facts come from the cluster state. A command with a stale version, a missing object or
+a conflict gets a `Rejected` reply and changes nothing. Inputs are not stored, only the resulting transaction is.
 """
 
 from __future__ import annotations
@@ -51,14 +51,14 @@ class StageContent(Record):
 
 
 class DeployRevision(Record):
-    """Command to deploy a revision to all its stacks atomically.
+    """Command to deploy one version of a set of stacks (a revision), such as a git commit, atomically.
 
-    - `prune`: stacks to remove because the source no longer has them.
-    - `adopt`: allow taking over stacks from another owner.
+    - `prune`: stacks to remove because the git repository or directory no longer has them.
+    - `adopt`: allow taking over stacks that were deployed from another source or manually.
     - `principal`, `role`: the caller, and the role in the caller's certificate.
-    - `base_version`: the `base_version` of the state that the plan was made for, or 0 for any state.
-    - `places`: the known source positions of the stack file keys.
-    - `back_from`: for a revert to an earlier revision's manifests, the commit being reverted. The source is held until it has a
+    - `base_version`: identifies the cluster state that `stackd plan` saw, or 0 for any state.
+    - `places`: the known file and line of each stack file key.
+    - `back_from`: for a revert to an earlier revision, the commit being reverted. Syncing then pauses until there is a
       different commit.
     - `left`: stacks that changed in the source but are not deployed yet.
     - `reverts`: on failure, revert to the last converged revision. The source's settings can also enable this.
@@ -101,7 +101,9 @@ class ForceUpdate(Record):
 
 
 class SetSpec(Record):
-    """Command to change one service directly, for example its image. `spec` must be staged; `role` is the caller's role."""
+    """Command to change one service without a stack file, for example its image. `spec` is the digest of a task spec uploaded
+    beforehand; `role` is the caller's role.
+    """
 
     name: str
     spec: SpecDigest
@@ -115,8 +117,8 @@ class SetSpec(Record):
 class CreateService(Record):
     """Command to create one service.
 
-    `name` is the full name, and `stack` is "" for a service without a stack. `spec` must be staged; `role` is the caller's
-    role.
+    `name` is the full name, and `stack` is "" for a service without a stack. `spec` is the digest of a task spec uploaded
+    beforehand; `role` is the caller's role.
     """
 
     name: str
@@ -129,7 +131,7 @@ class CreateService(Record):
 
 
 class RecordTaskAction(Record):
-    """Command to record an audit event for an `exec` or another request to a task. `deed` describes the action."""
+    """Command to record an audit event for an `exec` or another request to a task. It carries a description of the action."""
 
     task: TaskId
     deed: str
@@ -188,8 +190,8 @@ class RemoveStack(Record):
 class UpdateCluster(Record):
     """Command to change cluster settings. A field that is None is left unchanged.
 
-    `address_pools` and `subnet_bits` apply to subnets allocated from now on. `disallow` is removed from the host access
-    allowlist, then `allow` is added. `no_backup` turns off backups of the cluster state.
+    `address_pools` and `subnet_bits` apply to subnets allocated from now on. `disallow` is removed from the allowlist of host
+    paths and privileges that stacks may use, then `allow` is added. `no_backup` turns off backups of the cluster state.
     """
 
     principal: Principal
@@ -250,7 +252,7 @@ class RenewNetworkKeys(Record):
 
 
 class CreateFile(Record):
-    """Command to create a config or secret manually, optionally in a `stack`. The content must be staged."""
+    """Command to create a config or secret manually, optionally in a `stack`. Its data must have been uploaded beforehand."""
 
     kind: ExternalKind
     file: FileManifest
@@ -260,9 +262,9 @@ class CreateFile(Record):
 
 
 class UpdateFile(Record):
-    """Command to replace the content of a manually created config or secret and update the services that use it.
+    """Command to replace the data of a manually created config or secret and update the services that use it.
 
-    The content must be staged. Only the name and digest of `file` are used.
+    The new data must have been uploaded beforehand. Only the name and digest of `file` are used.
     """
 
     kind: ExternalKind
@@ -305,7 +307,7 @@ class PutSource(Record):
 
 
 class RemoveSource(Record):
-    """Command to remove a GitOps source (a git repository or directory). Its stacks keep running without an owner."""
+    """Command to remove a GitOps source (a git repository or directory). Its stacks keep running, but are no longer synced."""
 
     name: str
     principal: Principal
@@ -333,8 +335,8 @@ class SuspendSource(Record):
 class ReportSource(Record):
     """Report of the result of polling a GitOps source. A report with an error changes nothing but the source's status.
 
-    The engine fills in the start time of each of the `waits`. If `outlets` is None, the notification settings stay unchanged.
-    `passed` lists the commits that were not deployed.
+    `waits` lists the deployments that wait for an approval or a deployment window; the engine fills in their start times.
+    `outlets` holds the notification settings, or None to keep them. `passed` lists the commits that were not deployed.
     """
 
     name: str
@@ -454,8 +456,8 @@ class RotateRoot(Record):
 
 
 class FinishRootRotation(Record):
-    """Command to finish a root CA rotation and trust only the new root. Rejected while any node uses a certificate of
-    another.
+    """Command to finish a root CA rotation and trust only the new root. It is rejected while any node still has a certificate
+    from an older root.
     """
 
     sealed_secrets: bytes
@@ -463,8 +465,8 @@ class FinishRootRotation(Record):
 
 
 class AddFileKey(Record):
-    """Command to add an `age` key for decrypting files and encrypting new ones. With `only_first`, do nothing if a key
-    exists.
+    """Command to add an `age` key, which decrypts secret files stored in git and is used to encrypt new ones. With
+    `only_first`, do nothing if the cluster already has a key.
     """
 
     key: FileKey
@@ -516,7 +518,7 @@ class ReportTasks(Record):
 class Wake(Record):
     """Request to reconcile services again: completely if `whole`, otherwise only the slots that wait for a deadline.
 
-    The services in `unfilled` only lack tasks that did not fit into the previous log entry.
+    The services in `unfilled` only need the rest of their tasks created, which did not fit into the previous Raft log entry.
     """
 
     services: tuple[ServiceId, ...]
@@ -525,7 +527,9 @@ class Wake(Record):
 
 
 class ReleaseVolume(Record):
-    """Command to unpin replicas from a volume's node, so that they start without the data or with the copy on the node `to`."""
+    """Command to stop pinning replicas to the node that stores a volume. They then start elsewhere without the data, or with
+    the copy on the node `to`.
+    """
 
     name: str
     principal: Principal
@@ -583,8 +587,8 @@ class RecordRestore(Record):
 
 
 class RestartVolumeUsers(Record):
-    """Command to replace the tasks that use a volume on a node. The node starts the replacements once its volume work is
-    done.
+    """Command to replace the tasks that use a volume on a node. The node starts the replacements once it has finished working
+    on the volume, for example restoring it.
     """
 
     name: str
@@ -701,7 +705,9 @@ OBSERVATIONS = (
 
 
 class Applied(Record):
-    """Reply to a successful command. `changed` is False for a no-op, which writes nothing. Deployments set `revision`."""
+    """Reply to a successful command. `changed` is False for a no-op, which writes nothing. After a deployment, `revision` is
+    its ID in the history.
+    """
 
     changed: bool
     version: int = 0

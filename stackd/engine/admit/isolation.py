@@ -1,8 +1,8 @@
-"""Admission check that a command takes no volume or host name from another GitOps source (`state.ownership`).
+"""Admission check that stacks from one GitOps source take no volume or HTTP host name from the stacks of another.
 
-The check compares the claims before and after the command, so it covers routes and labels from every entry point, and what a
-source uses already keeps deploying. `host` in the allowlist permits sharing between sources. It does not permit two services on
-the same host name and path.
+The check compares what the services use before and after the command. So it covers routes and proxy labels however they were
+submitted, and a source can keep deploying what it already uses. The unrestricted `host` permission allows sharing between
+sources. It does not allow two services on the same host name and path.
 """
 
 from __future__ import annotations
@@ -37,7 +37,9 @@ _SHARE_HINT = "use another {what}; to share it on purpose, an admin must deploy 
 
 @contextmanager
 def checked_isolation(view: View, given: ServiceCommand) -> Iterator[None]:
-    """Raise Refusal after the `with` block if the services that the command wrote use another owner's volume or host name."""
+    """Raise Refusal after the `with` block if a service written in it starts to use a volume or HTTP host name that belongs to
+    the stacks of another GitOps source.
+    """
     stacks = _stacks_of(view, given)
     before = _services_of(view, stacks)
     yield
@@ -78,10 +80,10 @@ def _services_of(view: View, stacks: Iterable[str]) -> dict[str, Service]:
 
 
 def _check_duplicates(view: View, new: list[RouteClaim]) -> None:
-    """Raise Refusal if a new HTTP route has the host name and path of another service.
+    """Raise Refusal if a new HTTP route has the same host name and path as a route of another service.
 
-    Labels within one stack may repeat them, because another proxy can tell such services apart by their entry points. But they
-    cannot take a name that an ingress node serves already.
+    Services of one stack may repeat a route in their Traefik labels, because an external proxy can tell them apart by their
+    entry points. But they cannot take a route that stackd's own ingress proxy already serves.
     """
     if not new:
         return
@@ -101,7 +103,9 @@ def _check_duplicates(view: View, new: list[RouteClaim]) -> None:
 
 
 class _Owners:
-    """The owners of volumes and host names before a command. `before` has the former services of the changed `stacks`."""
+    """Lookup of the stacks that used each volume and HTTP host name before a command. `before` has the former services of the
+    `stacks` that the command changed.
+    """
 
     def __init__(self, view: View, stacks: set[str], before: Iterable[Service]) -> None:
         self._view = view
@@ -142,8 +146,8 @@ def _check_owners(owners: _Owners, view: View, given: ServiceCommand, new: list[
 
 
 def _may_share(view: View, given: ServiceCommand, stack: str) -> bool:
-    """Return True if the command may use others' volumes and host names. A rollback has the permissions of the version it
-    restores.
+    """Return True if a command may give a stack the volumes and HTTP host names of other GitOps sources. A rollback has the
+    permissions of the version that it restores.
     """
     if isinstance(given, RollbackService):
         service = view.service_named(given.name)

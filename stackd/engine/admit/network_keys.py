@@ -25,9 +25,11 @@ def renew_network_keys(draft: Draft, given: RenewNetworkKeys) -> Applied:
 
 
 def activate_next_keys(draft: Draft, status: NodeStatus) -> None:
-    """Activate the announced WireGuard keys that all peers are ready for, after a node's status changed.
+    """Activate each node's new WireGuard key once all its peers report that they are ready for it. Called after a node's status
+    changed.
 
-    No key is activated while a peer is unreachable, because it would miss the switch. Down nodes have no tasks and are ignored.
+    No key is activated while a peer is unreachable, because that peer would miss the switch. Down nodes have no tasks and are
+    ignored.
     """
     if status.state is not NodeState.DOWN and not (feature_value(status, NEXT) or feature_value(status, READY)):
         return
@@ -44,7 +46,9 @@ def activate_next_keys(draft: Draft, status: NodeStatus) -> None:
 
 
 def nodes_on_encrypted_networks(view: View) -> list[NodeStatus]:
-    """Return the nodes that support encryption and have a task, container or proxy endpoint on an encrypted network."""
+    """Return the nodes that support WireGuard and have a task, a standalone container or an ingress proxy address on an
+    encrypted network.
+    """
     encrypted = {network.id for network in view.networks.values() if network.spec.is_encrypted}
     return [one for one in view.node_statuses.values() if active_key(one) and encrypted and _is_attached(view, one, encrypted)]
 

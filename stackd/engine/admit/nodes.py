@@ -21,7 +21,9 @@ from stackd.engine.state.values import NodeState, Role
 
 
 def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
-    """Store the description that an agent reported. The node becomes ready unless it reports a failing condition."""
+    """Store the node description that an agent sent when it registered. The node becomes ready unless it reports a problem that
+    prevents it from running tasks.
+    """
     if given.id not in draft.nodes:
         if given.node is None:
             raise Refusal("node.unknown", f"node {given.id} is not a member of this cluster")
@@ -46,9 +48,10 @@ def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
 
 
 def _state_of(view: Draft, before: NodeStatus | None, given: RegisterNode) -> NodeState:
-    """Return the state of a registering node.
+    """Return the state (ready, disconnected or down) of a node whose agent is registering.
 
-    An unhealthy node gets no new tasks. It counts as down if its tasks are unsupervised and other nodes should take them over.
+    An unhealthy node gets no new tasks. It counts as down if nothing supervises its tasks and other nodes should take them
+    over.
     """
     if given.trouble is None:
         return NodeState.READY

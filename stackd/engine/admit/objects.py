@@ -83,7 +83,7 @@ def _check_network(spec: NetworkSpec) -> None:
 
 
 def put_network(draft: Draft, dirty: Dirty, spec: NetworkSpec, stack: str) -> None:
-    """Create a network. The allocator assigns its subnets in the same decision, if any are free."""
+    """Create a network. The allocator assigns its subnets in the same transaction, if any are free."""
     _check_network(spec)
     network = Network(
         name=spec.name,
@@ -100,7 +100,7 @@ def put_network(draft: Draft, dirty: Dirty, spec: NetworkSpec, stack: str) -> No
 
 
 def check_file(view: View, kind: ExternalKind, file: FileManifest) -> None:
-    """Raise Refusal if a config or secret uses a driver, or its content was not staged."""
+    """Raise Refusal if a config or secret uses a driver, which is not supported, or if its data was not uploaded beforehand."""
     if file.driver:
         raise Refusal(
             "deploy.secret.driver",

@@ -60,7 +60,7 @@ def _ports_in_use(view: View) -> Iterator[tuple[Service, Port]]:
 
 
 def _published(view: View, service: Service) -> tuple[Port, ...]:
-    """Return the ports published by the service's current spec and by its pending spec."""
+    """Return the ports published by the service's current spec and by a queued update that waits for its dependencies."""
     digests = dict.fromkeys((service.spec, service.submitted.spec))
     rows = (view.specs.get(digest) for digest in digests)
     return tuple(dict.fromkeys(port for row in rows if row is not None for port in row.spec.ports))

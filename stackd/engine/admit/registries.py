@@ -1,4 +1,4 @@
-"""Admission of sealed registry credentials and of images pushed to the cluster."""
+"""Admission of encrypted registry credentials, and of images that users push directly to the cluster instead of a registry."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ LOGINS_MAX = 64
 
 
 IMAGES_MAX = 256
-"""Maximum number of pushed images. Every manager stores all of them on disk, and the cluster record lists them."""
+"""Maximum number of images pushed directly to the cluster. Every manager stores all of them on disk, and the cluster record
+lists them.
+"""
 
 
 def set_login(draft: Draft, given: SetLogin) -> Applied:
@@ -38,7 +40,9 @@ def set_login(draft: Draft, given: SetLogin) -> Applied:
 
 
 def set_images(draft: Draft, given: SetImages) -> Applied:
-    """Add pushed images to the cluster, or remove them."""
+    """Update the cluster's list of images that users pushed to it directly: add or replace the given images, and delete the
+    removed ones.
+    """
     present = draft.cluster
     if present is None:
         raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")

@@ -21,11 +21,11 @@ from stackd.engine.state.values import SYSTEM, RevisionState
 from stackd.engine.state.view import View
 
 FAILED_TO_REVERT = "revision.stays"
-"""Kind of the event that explains why a failed revision could not be reverted."""
+"""Kind of the event that explains why a failed deployment could not be reverted automatically."""
 
 
 def revert_failed(draft: Draft, dirty: Dirty) -> None:
-    """Revert every failed revision that has automatic revert enabled."""
+    """Redeploy the last successful version for every failed deployment that has automatic revert enabled."""
     for failed in list(_revisions_to_revert(draft)):
         savepoint = draft.savepoint()
         try:
@@ -43,7 +43,7 @@ def _revisions_to_revert(view: View) -> Iterator[Revision]:
 
 
 def _is_latest(view: View, revision: Revision) -> bool:
-    """Return True if no newer deployment has replaced the given revision."""
+    """Return True if a past deployment (revision) has not been replaced by a newer one."""
     if revision.source:
         return latest_revision(view, revision.source) == revision
     stacks = [view.stacks.get(name) for name in revision.stacks]
@@ -51,10 +51,10 @@ def _is_latest(view: View, revision: Revision) -> bool:
 
 
 def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
-    """Build the deployment that reverts a failed revision.
+    """Build the command that undoes a failed deployment.
 
-    A GitOps source returns to its last converged revision. Manually applied stacks each return to their own last converged
-    manifest.
+    A GitOps source returns to its last deployment that converged. Manually deployed stacks each return to their own last
+    definition that converged.
     """
     stacks: dict[str, StackManifest] = {}
     targets: list[Revision] = []
@@ -79,7 +79,9 @@ def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
 
 
 def _stacks_created_by(view: View, failed: Revision, stacks: dict[str, StackManifest]) -> Iterator[str]:
-    """Yield the stacks that the failed commit created. Other stacks missing from the target revision are left to the user."""
+    """Yield the stacks that a failed commit created, which its revert removes. Other stacks that the restored version
+    (`stacks`) lacks are left to the user.
+    """
     for stack in view.stacks.values():
         is_its_own = bool(failed.source) and stack.owner.source == failed.source
         if is_its_own and stack.name not in stacks and stack.created_at >= failed.created_at:

@@ -1,4 +1,4 @@
-"""Tracking of revisions from deployment until their services have converged or one has failed.
+"""Tracking of each deployment (a revision) until its services have converged or one has failed.
 
 A revision converges when its tasks are running, not when it is accepted. Its result covers only the services that it changed.
 Earlier revisions have their own results, and a service that is changed again belongs to the later revision. A revision with no
@@ -23,11 +23,11 @@ from stackd.engine.state.values import RevisionState, RolloutState
 from stackd.engine.state.view import View
 
 REVISIONS_KEPT = 100
-"""Maximum number of stored revisions. The oldest finished revisions are deleted first."""
+"""Maximum number of records in the deployment history. The oldest finished deployments are deleted first."""
 
 
 def latest_revision(view: View, source: str) -> Revision | None:
-    """Return the most recently deployed revision of a GitOps source, or None."""
+    """Return the record of the most recent deployment from a GitOps source, or None."""
     return max(
         (revision for revision in view.revisions.values() if revision.source == source),
         key=lambda revision: (revision.created_at, revision.id),
@@ -36,9 +36,10 @@ def latest_revision(view: View, source: str) -> Revision | None:
 
 
 def last_good_revision(view: View, source: str, *, stack: str = "") -> Revision | None:
-    """Return the last converged revision before the GitOps source's current one whose manifests are still stored.
+    """Return the deployment to revert to: the last one from a GitOps source that converged before the current one, and whose
+    stack definitions are still stored.
 
-    For manual deployments, only revisions that include `stack` count. Repeated reverts go further back in the history.
+    For manual deployments, only those that include `stack` count. Repeated reverts go further back in the history.
     """
     own = [row for row in view.revisions.values() if row.source == source and (not stack or stack in row.stacks)]
     latest = max(own, key=lambda row: (row.created_at, row.id), default=None)
@@ -49,7 +50,9 @@ def last_good_revision(view: View, source: str, *, stack: str = "") -> Revision 
 
 
 def trim_revisions(draft: Draft) -> None:
-    """Delete the oldest finished revisions that no stack references, down to REVISIONS_KEPT."""
+    """Shorten the deployment history to REVISIONS_KEPT records by deleting the oldest finished ones that no stack
+    references.
+    """
     surplus = len(draft.revisions) - REVISIONS_KEPT
     if surplus <= 0:
         return
@@ -61,9 +64,9 @@ def trim_revisions(draft: Draft) -> None:
 
 
 def keep_manifests(draft: Draft, stacks: Iterable[StackManifest]) -> tuple[ManifestDigest, ...]:
-    """Store a deployed revision's stack manifests and return their digests.
+    """Store the stack definitions of a deployment, so that a revert can restore them later, and return their digests.
 
-    If they do not fit into the log entry, none are stored and the revision cannot be a revert target.
+    If they do not fit into the Raft log entry, none are stored, and the deployment cannot be reverted to.
     """
     manifests = [manifest_of(stack) for stack in stacks]
     new = [manifest for manifest in manifests if manifest.digest not in draft.manifests]
@@ -93,14 +96,16 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
 
 
 def _own_services(view: View, revision: Revision) -> list[Service]:
-    """Return the services that a revision deployed and that have not been changed since."""
+    """Return the services that a deployment (revision) created or updated and that have not been changed since."""
     rows = (view.services.get(key) for key in revision.services)
     ours = (row for row in rows if row is not None and not row.removing and row.revision == revision.id)
     return [row for row in ours if not row.override or _was_rolled_back(view, row, revision) or _is_rolling_back(view, row)]
 
 
 def _superseded_reason(view: View, revision: Revision) -> str:
-    """Return why later changes superseded a deployed revision, or "" if it changed no service or one still has its version."""
+    """Return a message that explains what superseded a deployment, such as a later commit or manual changes. Return "" if the
+    deployment changed no service, or if a service still has the version that it deployed.
+    """
     if not revision.services or _own_services(view, revision):
         return ""
     rows = [row for key in revision.services if (row := view.services.get(key)) is not None and not row.removing]
@@ -115,20 +120,24 @@ def _superseded_reason(view: View, revision: Revision) -> str:
 
 
 def _is_all_new(view: View, revision: Revision) -> bool:
-    """Return True if the revision created all its stacks, in which case it leaves no garbage to collect."""
+    """Return True if a deployment created all its stacks, in which case it replaced nothing that needs garbage collection."""
     stacks = [view.stacks.get(name) for name in revision.stacks]
     return bool(stacks) and all(stack is not None and stack.created_at >= revision.created_at for stack in stacks)
 
 
 def _is_underway(draft: Draft, revision: Revision) -> bool:
-    """Return True if any task of the revision's services has yet to start. This avoids scanning all their tasks."""
+    """Return True if any task of the services that a deployment changed has yet to start. It reads counters instead of scanning
+    the tasks.
+    """
     return any(draft.ledger.underway.count(service.id) for service in _own_services(draft, revision))
 
 
 def _outcome(view: View, revision: Revision, services: Container[ServiceId], dirty: Dirty) -> tuple[RevisionState, str] | None:
-    """Return the revision's final state and message based on `services`, or None while any of them is in progress.
+    """Return the final state of a deployment and a message, judging by `services`, or None while any of them is still
+    converging.
 
-    Only the dirty slots of dirty services are checked. One failed service fails the whole revision.
+    For a service that `dirty` marks for reconciliation, only the marked slots are checked. One failed service fails the whole
+    deployment.
     """
     converged = True
     for service in _own_services(view, revision):

@@ -27,7 +27,7 @@ from stackd.spec.stack import REPLICAS_MAX, ServiceSettings, TaskSpec
 
 
 def existing_spec(view: View, digest: SpecDigest) -> TaskSpec:
-    """Return the spec with the given digest. Raises Refusal if it was not staged."""
+    """Return the task spec with the given digest. Raises Refusal if it was not uploaded beforehand."""
     row = view.specs.get(digest)
     if row is None:
         raise Refusal("deploy.content.missing", f"the spec {digest} was not staged", "retry the command")
@@ -44,7 +44,9 @@ def change_service(
     principal: Principal,
     **fields: Any,
 ) -> Service:
-    """Store a new spec or new settings for a service. A service that was frozen after an internal error is reconciled again."""
+    """Store a new spec or new settings for a service. If an internal error had stopped the service's reconciliation, it
+    resumes.
+    """
     scaled_only = spec == service.spec and _unscaled(settings) == _unscaled(service.settings)
     rollout = draft.rollouts.get(service.id)
     rolling = rollout is not None and rollout.state in ACTIVE
@@ -80,8 +82,8 @@ def _unscaled(settings: ServiceSettings) -> ServiceSettings:
 
 
 def _rescaled_previous(service: Service, settings: ServiceSettings) -> Any:
-    """Return the rollback target with the new replica count, so that scaling during an update keeps the old spec as that
-    target.
+    """Return the version that a service would roll back to, with the replica count from `settings`. Scaling during an update
+    must not replace that version with the one being rolled out.
     """
     previous = service.previous
     if previous is None:
@@ -128,9 +130,9 @@ def scale_service(draft: Draft, dirty: Dirty, given: ScaleService) -> Applied:
 
 
 def force_update(draft: Draft, dirty: Dirty, given: ForceUpdate) -> Applied:
-    """Replace all tasks of a service by incrementing the spec's force counter.
+    """Replace all tasks of a service by incrementing the force-update counter in its spec.
 
-    The service still matches its stack file, so no override is required.
+    The service still matches its stack file, so `--override` is not required for a stack synced from git.
     """
     service = service_of(draft, given.name, given.version)
     present = existing_spec(draft, service.spec)
@@ -168,7 +170,9 @@ def _submit(
     principal: Principal,
     **fields: Any,
 ) -> Applied:
-    """Apply a manual change to a service. If a GitOps source owns the stack, the change is an override until the next sync."""
+    """Apply a manual change to a service. If the stack is synced from a GitOps source, mark the change as an override, which
+    the next sync undoes.
+    """
     override = _is_owned(draft, service) or service.override
     changed = change_service(draft, dirty, service, spec, settings, principal=principal, override=override, **fields)
     check_ports(draft, [changed])

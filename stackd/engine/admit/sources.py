@@ -1,4 +1,6 @@
-"""Admission for GitOps sources: adding, removing, suspending and approving them, and recording poll results."""
+"""Admission for GitOps sources, the git repositories and directories that stacks are synced from: adding, removing and
+suspending them, approving commits, and recording poll results.
+"""
 
 from __future__ import annotations
 
@@ -86,12 +88,14 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
 
 
 def _credentials_for(source: Source, before: Source | None) -> SealedCredentials | None:
-    """Return the git source's stored credentials, or None if its repository location changed."""
+    """Return the credentials to keep when a git source is updated: the stored ones, or None if the repository location
+    changed.
+    """
     return before.credentials if before is not None and before.location == source.location else None
 
 
 def remove_source(draft: Draft, given: RemoveSource) -> Applied:
-    """Remove a GitOps source. Its stacks keep running, and the next deployment of each stack becomes its owner."""
+    """Remove a GitOps source. Its stacks keep running, and any source or user may then deploy them and take them over."""
     source = _source(draft, given.name)
     for stack in list(draft.stacks.values()):
         if stack.owner.source == source.name:
@@ -175,8 +179,8 @@ def reverts_on_failure(view: View, given: DeployRevision) -> bool:
 
 
 def hold_source(draft: Draft, given: DeployRevision) -> None:
-    """Pause syncing of a git source after a revert, so that the bad commit is not redeployed, or end the pause at a newer
-    commit.
+    """Pause syncing of a git source if this deployment is a revert, so that the bad commit is not redeployed. Any other
+    deployment from the source ends the pause.
     """
     source = draft.sources.get(given.source)
     if source is not None:
@@ -191,7 +195,9 @@ def _source(view: View, name: str) -> Source:
 
 
 def _location_changed(before: Source, after: Source) -> bool:
-    """Return True if a GitOps source's location changed. A directory whose node is unknown is assumed to be on the same one."""
+    """Return True if a GitOps source now points to another repository, ref, path or node. If either version has no node
+    recorded, the node counts as unchanged.
+    """
     is_another_node = bool(before.node and after.node) and before.node != after.node
     return is_another_node or _location(before) != _location(after)
 
@@ -251,7 +257,9 @@ def _waiting_since(wait: Wait, before: SourceStatus | None, now: Instant) -> Wai
 
 
 def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: ReportSource) -> tuple[SkippedCommit, ...]:
-    """Return the git source's undeployed commits, oldest first. One that was waiting is marked as superseded by a newer one."""
+    """Return the updated list of a git source's commits that were not deployed, oldest first. A commit that was still waiting
+    when a newer one appeared is marked as superseded.
+    """
     found = {one.commit: one for one in known}
     deployed = {row.label for row in view.revisions.values() if row.source == given.name} if given.passed else set()
     for one in given.passed:

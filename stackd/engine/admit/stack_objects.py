@@ -26,17 +26,19 @@ from stackd.spec.stack import ExternalKind, FileRef, NetworkSpec, TaskSpec
 
 
 class StackObjects:
-    """Reconciles the networks, configs and secrets of a stack with its manifest."""
+    """Creates, updates and removes the networks, configs and secrets of a stack during a deployment, so that they match its
+    stack file.
+    """
 
     def __init__(self, draft: Draft, dirty: Dirty, given: DeployRevision) -> None:
         self._draft = draft
         self._dirty = dirty
         self._given = given
         self.renewed: list[tuple[ExternalKind, str]] = []
-        """The configs and secrets whose content changed."""
+        """The configs and secrets whose data this deployment changed. The services that use them need an update."""
 
     def put(self, stack: StackManifest) -> bool:
-        """Create or update the networks, configs and secrets in a manifest. Return True if anything was written."""
+        """Create or update the networks, configs and secrets that a stack defines. Return True if anything was written."""
         wrote = False
         for spec in stack.networks:
             wrote = self._put_network(stack, spec) or wrote
@@ -130,7 +132,9 @@ class StackObjects:
         return other is not None and name not in _listed_names(other, kind)
 
     def drop_unlisted(self, stack: StackManifest) -> bool:
-        """Mark the stack's objects that are no longer in its manifest for removal. Return True if there were any."""
+        """Mark the networks, configs and secrets that the stack file no longer defines for removal. Return True if there were
+        any.
+        """
         gone: list[NamedObject] = []
         for kind in ExternalKind:
             if present := objects_of(self._draft, kind, stack.name):
@@ -203,7 +207,9 @@ def check_networks(view: View, service: str, spec: TaskSpec) -> None:
 
 
 def with_contents(view: View, service: str, spec: TaskSpec) -> TaskSpec:
-    """Return `spec` with the current digests of its external configs and secrets filled in."""
+    """Return a service's task spec with the digest of the current data filled in for each config and secret declared `external:
+    true`.
+    """
     container = spec.container
     if all(ref.digest for ref in (*container.configs, *container.secrets)):
         return spec

@@ -1,4 +1,6 @@
-"""Pending service versions: stored beside the current version until their dependencies are ready (`slots.update_order`)."""
+"""Queued (pending) service updates: a new version is stored beside the current one until the services in its `depends_on` are
+ready.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +27,8 @@ def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
 
 
 def apply_pending_version(draft: Draft, dirty: Dirty, service: Service) -> Service:
-    """Apply a service's pending version if no dependency blocks it. Otherwise schedule a wake-up if a deadline could unblock
-    it.
+    """Apply a service's queued update unless a service in its `depends_on` still blocks it. If the block can expire with time,
+    schedule another check for then.
     """
     version = service.next
     if version is None or service.removing:

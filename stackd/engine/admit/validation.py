@@ -79,7 +79,9 @@ def check_stack_name(view: View, name: str) -> None:
 
 
 def check_service(view: View, name: str, spec: TaskSpec, settings: ServiceSettings, present: Service | None) -> None:
-    """Raise Refusal if a service's spec or settings have an invalid value that the `present` service does not have."""
+    """Raise Refusal if a service's new spec or settings have an invalid value. A value that the stored service (`present`)
+    already has is accepted, so that services from earlier releases can still be updated.
+    """
     if found := list(invalid_in_service(spec, settings)):
         known = set(_invalid_in_stored(view, present)) if present is not None else ()
         _refuse(f"service {name}", (one for one in found if one not in known))
@@ -143,7 +145,9 @@ def _invalid_ingress_ports(labels: Pairs) -> Iterator[InvalidValue]:
 
 
 def _invalid_in_cluster(given: UpdateCluster) -> Iterator[InvalidValue]:
-    """Yield the invalid values among the cluster settings that `update_cluster` stores without parsing them."""
+    """Yield the invalid values in a cluster update's backup settings and in its JSON settings for Docker clients. Nothing else
+    parses them before they are stored.
+    """
     if given.backup is not None:
         yield from invalid_numbers(given.backup, "backup.")
         yield from invalid_schedule(given.backup)

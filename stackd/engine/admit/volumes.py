@@ -1,4 +1,6 @@
-"""Admission of volume commands: releasing a volume, choosing the node whose copy is used, and deleting unused copies."""
+"""Admission of commands for node-local volumes: unpinning replicas from a volume's node, choosing the node whose copy is used,
+and deleting unused copies.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +72,9 @@ def _pin_to_node(draft: Draft, given: ReleaseVolume) -> str:
 
 
 def record_volume_locations(draft: Draft, locations: Iterable[VolumeLocation]) -> None:
-    """Record the nodes that already have volume data, for replicas that are not yet pinned to a copy."""
+    """Record which nodes already store the volume data of the given replicas, so that the replicas are scheduled there.
+    Replicas that are already pinned to a node for that volume are skipped.
+    """
     for location in locations:
         holder, copies = Holder(service=location.service, slot=location.slot), draft.copies_of(location.volume)
         if location.node_id not in draft.nodes or any(holder in copy.holders or copy.removing for copy in copies):
@@ -125,14 +129,16 @@ def _copies(view: View, name: str, *, or_none: bool = False) -> list[Volume]:
 
 
 def _check_idle(view: View, copy: Volume) -> None:
-    """Raise Refusal if a running task uses the volume copy."""
+    """Raise Refusal if a starting or running task uses this node's copy of a volume."""
     if task_using(view, copy) is not None:
         hint = "stop the task first: drain the node, or scale the service to 0"
         raise Refusal("volume.in_use", f"volume {copy.name} is in use by a task on {copy.hostname}", hint)
 
 
 def task_using(view: View, copy: Volume) -> Task | None:
-    """Return a starting or running task that uses a volume copy, or None. Tasks on a lost node are ignored."""
+    """Return a starting or running task that uses one node's copy of a volume, or None. Tasks on a node that is down or removed
+    are ignored.
+    """
     for task in view.tasks_of_node(copy.node_id):
         row = view.specs.get(task.spec)
         uses = row is not None and copy.name in persistent_volumes(row.spec) and not is_lost(view, task)

@@ -1,7 +1,8 @@
-"""The allocation stage: subnets for new networks, endpoints for services, and IP addresses for new tasks.
+"""The engine's allocation stage: subnets for new networks, virtual IPs and published ports for services, and IP addresses for
+new tasks.
 
-A task gets either all its addresses or none, in the decision that creates it and before it is scheduled. Without addresses it
-stays NEW, its status gives the reason, and it is retried when an address is freed. A task's addresses never change.
+A task gets either all its addresses or none, in the transaction that creates it and before it is scheduled. Without addresses
+it stays NEW, its status gives the reason, and it is retried when an address is freed. A task's addresses never change.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
 ATTACHMENT_BYTES = 60
-"""Estimated size that one network attachment adds to a task in the log entry, in bytes."""
+"""Estimated size that one network attachment adds to a task's record in a Raft log entry, in bytes."""
 
 MISSING = "allocate.network.missing"
 
@@ -34,8 +35,8 @@ Guard = Callable[[ServiceId, Callable[[], None]], None]
 
 
 def allocate(draft: Draft, dirty: Dirty, guard: Guard) -> None:
-    """Allocate virtual IPs and ports for changed services, and IP addresses for their new tasks. Tasks that get none go to
-    `dirty.unaddressed`.
+    """Allocate virtual IPs and ports for changed services, and IP addresses for their new tasks. Tasks that get no address are
+    added to `dirty.unaddressed`, so that the scheduler skips them.
     """
     if dirty.subnets:
         allocate_subnets(draft)
@@ -59,7 +60,9 @@ def _retry_missing_networks(draft: Draft) -> None:
 
 
 def _needs_endpoint(view: View, service_id: ServiceId) -> bool:
-    """Return True if the service has an endpoint, or has networks or ports that need one."""
+    """Return True if a service's virtual IPs and published ports must be reconciled: its spec has networks or ports, or it
+    still has an earlier allocation.
+    """
     service = view.services.get(service_id)
     row = view.specs.get(service.spec) if service is not None else None
     if row is None:
@@ -130,7 +133,9 @@ def networks_of(view: View, spec: TaskSpec) -> list[NetworkStatus]:
 
 
 def _allocate_task(draft: Draft, task: Task, allocator: AddressAllocator) -> bool:
-    """Allocate an address on each of the task's networks, all or none. Return False if the log entry is full."""
+    """Allocate an IP address on each of the task's networks, all or none. Return False if the Raft log entry being built has no
+    room for them.
+    """
     spec = spec_of(draft, task.spec)
     networks = networks_of(draft, spec)
     if not networks:
@@ -160,7 +165,9 @@ def _record_failures(draft: Draft, service: Service, failed: list[tuple[Task, Al
 
 
 def release_unused(draft: Draft) -> None:
-    """Release the subnets of unused removed networks, and retry the allocations that freed addresses or new subnets allow."""
+    """Free the subnets of removed networks that are no longer used. Then queue a retry for the tasks and services that wait for
+    an IP address or port, if one may have become available.
+    """
     provided = bool(draft.removed_networks()) and release_subnets(draft) and allocate_subnets(draft)
     tasks, endpoints = draft.addressless_tasks(), draft.unallocated_endpoints()
     if (tasks or endpoints) and (provided or _has_freed(draft)):
@@ -171,13 +178,15 @@ def release_unused(draft: Draft) -> None:
 
 
 def _has_new_subnet(draft: Draft, network_id: str) -> bool:
-    """Return True if the network got its subnet, and so became usable, in the current engine step."""
+    """Return True if the network got its subnet, and so became usable, in the transaction being built."""
     before, status = draft.former(NetworkStatus, network_id), draft.network_statuses.get(network_id)
     return status is not None and not status.reason and (before is None or bool(before.reason))
 
 
 def _has_freed(draft: Draft) -> bool:
-    """Return True if this engine step may have freed an address or port of a task, attached container or service endpoint."""
+    """Return True if the transaction being built may have freed an IP address or published port of a task, standalone container
+    or service.
+    """
     if draft.changed(Endpoint) or draft.changed(AttachedContainer):
         return True
     return any(

@@ -27,7 +27,9 @@ NO_PORT = "allocate.port.exhausted"
 def reconcile_endpoint(
     draft: Draft, service: Service, spec: TaskSpec, networks: list[NetworkStatus], allocator: AddressAllocator
 ) -> Endpoint:
-    """Update a service's endpoint and return it. If allocation fails, the endpoint's `reason` holds the error code."""
+    """Allocate and release a service's virtual IPs and published ports to match its spec, and return the record that holds
+    them. If allocation fails, the record's `reason` holds the error code.
+    """
     present = draft.endpoints.get(service.id) or Endpoint(service_id=service.id)
     wanted = networks if service.settings.endpoint_mode is EndpointMode.VIP else []
     endpoint = msgspec.structs.replace(present, reason="", error="")
@@ -44,7 +46,7 @@ def reconcile_endpoint(
 
 
 def _with_addresses(endpoint: Endpoint, wanted: list[NetworkStatus], allocator: AddressAllocator) -> Endpoint:
-    """Return the endpoint with one virtual IP per wanted network, releasing those on other networks."""
+    """Return a service's endpoint record with one virtual IP on each network in `wanted`, releasing those on other networks."""
     ids = {status.id for status in wanted}
     kept = tuple(one for one in endpoint.virtual if one.network in ids)
     lacking = networks_without_address(kept, wanted)
@@ -54,7 +56,8 @@ def _with_addresses(endpoint: Endpoint, wanted: list[NetworkStatus], allocator: 
 
 
 def _with_ports(draft: Draft, service: Service, spec: TaskSpec, endpoint: Endpoint) -> Endpoint:
-    """Return the endpoint with the spec's published ports, allocating a number for ingress-mode ports that have none.
+    """Return a service's endpoint record with the spec's published ports, allocating a number for ingress-mode ports that have
+    none.
 
     For host-mode ports without a number, the node chooses one.
     """

@@ -20,7 +20,9 @@ from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.values import Attachment
 
 USAGE_WARNING_PERCENT = 80
-"""Address usage, in percent, that triggers a warning. The warning is re-armed when usage falls below three quarters of this."""
+"""Share of a network's IP addresses in use, in percent, that triggers a warning event. The warning is re-armed when usage falls
+below three quarters of this.
+"""
 
 _VERSIONS: tuple[IpVersion, ...] = (4, 6)
 
@@ -39,10 +41,10 @@ class AllocationError(Exception):
 
 @dataclass(slots=True)
 class _Cursors:
-    """Allocation position in the pools of one network.
+    """The position of the round-robin search for a free IP address in each address pool of one network.
 
-    `warned` is True if the low-address warning was emitted. `full_at` holds the usage at which an IP version ran out; its pools
-    are searched again only when the usage is lower.
+    `warned` is True if the warning that addresses are running out was emitted. `full_at` holds the number of used addresses at
+    which an IP version ran out; its pools are searched again only when fewer are in use.
     """
 
     status: NetworkStatus
@@ -54,7 +56,9 @@ class _Cursors:
 
 @dataclass(slots=True)
 class AddressAllocator:
-    """Allocates IP addresses during one engine step. `finish` stores where each network's round-robin search continues."""
+    """Allocates IP addresses for one transaction. Call `finish` afterwards to store where each network's round-robin search
+    continues.
+    """
 
     draft: Draft
     _networks: dict[NetworkId, _Cursors] = field(default_factory=dict)
@@ -64,8 +68,8 @@ class AddressAllocator:
     ) -> Attachments:
         """Return an attachment for each of `networks`, with one free address per IP version. Raises AllocationError.
 
-        The addresses count as used only once their owner's record is written. `requested` maps network names to static
-        addresses.
+        The addresses count as used only once the task, service or container that holds them is stored. `requested` maps network
+        names to static addresses.
         """
         before = [(cursors, cursors.offsets.copy()) for cursors in map(self._cursors, networks)]
         try:
@@ -124,7 +128,9 @@ class AddressAllocator:
         raise AllocationError(NO_ADDRESS, f'no free address in network "{status.name}" ({subnets})')
 
     def finish(self) -> None:
-        """Store each network's allocation position, and warn once when a network is running out of addresses."""
+        """Store where the round-robin search for free IP addresses continues in each network, and warn once when a network is
+        running out of addresses.
+        """
         for cursors in self._networks.values():
             present = self.draft.network_statuses.get(cursors.status.id)
             if present is None:
@@ -135,7 +141,9 @@ class AddressAllocator:
             self.draft.put(msgspec.structs.replace(present, cursors=tuple(cursors.offsets), crowded=crowded))
 
     def _is_nearly_full(self, cursors: _Cursors) -> bool:
-        """Return True if address usage is above the warning threshold, which is lower once the warning has been emitted."""
+        """Return True if the share of a network's IP addresses in use has reached the warning threshold. The threshold is lower
+        once the warning has been emitted, to avoid flapping.
+        """
         used, threshold = (
             self.draft.ledger.addresses.count_in_use(cursors.status.id),
             USAGE_WARNING_PERCENT * _capacity(cursors),

@@ -176,8 +176,8 @@ def _vni(spec: NetworkSpec, used: set[int]) -> int:
 
 
 def _is_used(view: View, status: NetworkStatus) -> bool:
-    """Return True if a task or service has an address on the network. The ingress proxy only serves those, so it doesn't
-    count.
+    """Return True if a task, service or container has an IP address on the network. Addresses of the ingress proxy don't count,
+    because the proxy only needs them to reach tasks.
     """
     proxy_addresses = sum(len(tuple(addresses_of(attachment))) for attachment in proxy_attachments(status))
     return view.ledger.addresses.count_in_use(status.id) > proxy_addresses

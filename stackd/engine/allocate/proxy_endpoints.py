@@ -1,6 +1,7 @@
-"""Allocation of proxy endpoints: one IP address per ingress node on the network of each service that has routes.
+"""Allocation of IP addresses for the HTTP ingress proxy: one for each node that runs the proxy, on the network of each service
+that has HTTP routes.
 
-The ingress proxy reaches the service's tasks from that address. Nothing is allocated while the cluster has no ingress node.
+The proxy reaches the service's tasks from that address. Nothing is allocated while no node runs the proxy.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ from stackd.spec.stack import ROUTES_LEVEL
 
 
 def reconcile_proxy_endpoints(draft: Draft, dirty: Dirty) -> None:
-    """Give each ingress node's proxy an IP address on the networks of changed services, and release those of former ingress
-    nodes.
+    """Give the HTTP ingress proxy on each node that runs it an IP address on the networks of changed services with routes.
+    Release the addresses of nodes that no longer run the proxy.
     """
     if draft.level < ROUTES_LEVEL or not (draft.changed(Node) or draft.ingress_nodes()):
         return

@@ -73,7 +73,9 @@ def _check_references(view: View) -> Iterator[str]:
 
 
 def _check_slots(view: View) -> Iterator[str]:
-    """Check that each slot has at most one active task, plus one for an update and one for a move."""
+    """Check that each replica slot has at most one task that should be running, plus one during a start-first update and one
+    while the replica moves to another node.
+    """
     for service in view.services.values():
         for key, slot in slots_of(view, service).items():
             free = [task for task in slot.live if not slot.is_held(task) and task.desired is not TaskState.READY]
@@ -85,9 +87,10 @@ def _check_slots(view: View) -> Iterator[str]:
 
 
 def _check_listeners(view: View) -> Iterator[str]:
-    """Check that no two starting or running tasks use the same port on a node.
+    """Check that no two starting or running tasks use the same published port on a node.
 
-    Tasks of one service that share a port count once, even if the node has lost that ability since they were scheduled.
+    Replicas of one service may share an ingress-mode port and count once, even if the node has stopped supporting port sharing
+    since they were scheduled.
     """
     for node in view.nodes.values():
         held: dict[Listener, set[str]] = {}
@@ -160,9 +163,9 @@ def _check_assignments(old: View, new: View) -> Iterator[str]:
 
 
 def _check_parallelism(old: View, new: View) -> Iterator[str]:
-    """Check that an update takes down at most `parallelism` slots at once.
+    """Check that a rolling update takes down at most `parallelism` replicas at once.
 
-    Tasks stopped for other reasons (scaling, eviction, removal, a frozen service) do not count.
+    Tasks stopped for other reasons (scaling, eviction, removal, a service halted by an internal error) do not count.
     """
     for service in new.services.values():
         taken = _slots_taken_down(old, new, service)
@@ -196,9 +199,10 @@ def _was_replaced(old: View, new: View, task: Task) -> bool:
 
 
 def _slots_in_transition(view: View, service: Service) -> int:
-    """Count the slots whose new task was allowed to start by the rolling updater but is not running yet.
+    """Count the replica slots whose new task was allowed to start by the rolling updater but is not running yet.
 
-    A task of a superseded update counts only once it is starting. Slots whose node accepts no more tasks are ignored.
+    A task of an update that a newer one has superseded counts only once it is starting. Slots of a global service whose node
+    accepts no more tasks are ignored.
     """
     moving: set[tuple[int, NodeId]] = set()
     wanted = DesiredSpec(view, service)

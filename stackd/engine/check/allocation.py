@@ -25,7 +25,9 @@ def check_allocation(view: View) -> Iterator[str]:
 
 
 def _check_addresses(view: View) -> Iterator[str]:
-    """Check that each IP address has one owner, lies in its network, and matches the address index."""
+    """Check that each IP address is allocated only once, lies in its network's subnet, and is counted correctly in the
+    in-memory index of used addresses.
+    """
     held: Counter[tuple[str, str]] = Counter()
     for attachments in _held(view):
         for one in attachments:
@@ -98,7 +100,9 @@ def _check_named_resources(view: View) -> Iterator[str]:
 
 
 def check_placements(old: View, new: View) -> Iterator[str]:
-    """Check that the tasks scheduled in this step exceed neither a node's resources nor the replicas-per-node limit."""
+    """Check that the tasks scheduled between the `old` and the `new` state exceed neither a node's resources nor the
+    replicas-per-node limit.
+    """
     placed: dict[NodeId, list[Task]] = {}
     for task in new.tasks.values():
         if old.status_of(task.id).state < TaskState.ASSIGNED <= new.status_of(task.id).state <= TaskState.RUNNING:
@@ -111,8 +115,8 @@ def check_placements(old: View, new: View) -> Iterator[str]:
 def _check_capacity(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[str]:
     """Check that newly scheduled tasks do not overcommit a node's CPU or memory.
 
-    A node may already be overcommitted, because it shrank or an unstarted replacement is stopping beside its predecessor. Then
-    its usage must not grow.
+    A node may already be overcommitted, because it lost resources, or because a cancelled replacement task is still stopping
+    beside the task that it was to replace. Then the node's usage must not grow.
     """
     status = new.node_statuses.get(node_id)
     specs = [row.spec for task in placed if (row := new.specs.get(task.spec)) is not None]
@@ -127,7 +131,9 @@ def _check_capacity(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[
 
 
 def _in_use(view: View, node_id: NodeId, but: Sequence[Task] = ()) -> Resources:
-    """Return the resources reserved by a node's tasks, except those in `but`. A task and its replacement there count once."""
+    """Return the resources reserved by a node's tasks, except those in `but`. A reservation that a stop-first replacement
+    shares with the task it replaces counts once.
+    """
     total = view.ledger.usage(node_id).reserved
     left_out = {task.id for task in but}
     for task in view.tasks_of_node(node_id):

@@ -1,4 +1,5 @@
-"""Invariant checks for jobs, start-first drains, fencing and dependency order.
+"""Invariant checks for jobs, start-first node drains, services whose tasks must never run twice at once, and `depends_on`
+order.
 
 As in the rest of `check`, each violation is a message, and only the engine's decisions are checked.
 """
@@ -74,8 +75,8 @@ def _drains(view: View, task: Task) -> bool:
 
 
 def _check_fences(old: View, new: View, service: Service) -> Iterator[str]:
-    """Check that no task is started while an at-most-once (fenced) task of the same slot may still run on an unreachable
-    node.
+    """Check that no task is started while an earlier task of the same replica may still run on an unreachable node, for
+    services that must never run two copies at once.
     """
     if update_config_of(service, new.rollouts.get(service.id)).order is UpdateOrder.START_FIRST:
         return
@@ -94,15 +95,16 @@ def _was_released(old: View, task: Task) -> bool:
 
 
 def _possibly_running(view: View, slot: Slot, task: Task) -> list[Task]:
-    """Return the slot's other at-most-once (fenced) tasks that are not known to have stopped."""
+    """Return the other tasks of a replica slot that must never run beside a second copy and are not known to have stopped."""
     started = [one for one in slot.tasks if one.id != task.id and view.status_of(one.id).running_at]
     return [one for one in started if one.spec in view.specs and spec_of(view, one.spec).fence and not is_down(view, one)]
 
 
 def _check_startup_order(old: View, new: View, service: Service) -> Iterator[str]:
-    """Check that a service gets its first tasks only when its dependencies are satisfied.
+    """Check that a service gets its first tasks only when its `depends_on` conditions are met.
 
-    A dependency that is stopped in the same step, for example by a drain, is accepted, because it was running when checked.
+    A dependency that is stopped in the same state transition, for example by a drain, is accepted, because it was running when
+    the engine checked it.
     """
     before = old.services.get(service.id)
     begins = has_started(new, service) and not (before is not None and has_started(old, before))
@@ -113,7 +115,7 @@ def _check_startup_order(old: View, new: View, service: Service) -> Iterator[str
 
 
 def _check_update_order(old: View, new: View, service: Service) -> Iterator[str]:
-    """Check that a pending service version is applied only when no dependency blocks it."""
+    """Check that a queued service update is applied only when no service in its `depends_on` blocks it."""
     before = old.services.get(service.id)
     version = before.next if before is not None else None
     if version is None or service.next is not None:

@@ -24,7 +24,9 @@ class NodeFilterResult(NamedTuple):
 
 
 class FilterReport(NamedTuple):
-    """A task's requirements and the filter results of each node. `home` is the task's volume affinity, or None."""
+    """A task's scheduling requirements and the scheduler filters that each node fails for it. `home` gives the node that stores
+    the task's volumes, or is None.
+    """
 
     demand: TaskRequirements
     nodes: tuple[NodeFilterResult, ...]

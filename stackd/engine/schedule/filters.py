@@ -17,21 +17,24 @@ SHARES_PORTS = "ports-shared"
 """Feature flag of nodes that can load-balance a published port across several tasks."""
 
 SHARES_ASSIGNED_PORTS = "ports-told"
-"""Feature flag of rootless nodes that can share and map ports if the task listens on its assigned port (`.Task.Port`)."""
+"""Feature flag of nodes that run without root privileges. They can share and remap a published port only if the task listens on
+the port that the node assigns to it (the `.Task.Port` template).
+"""
 
 ON_ONE_ADDRESS = "ports-on-one-address"
 """Feature flag of nodes with a default bind address for published ports. Other nodes must not forward traffic to them."""
 
 FETCHES_FILES = "side-files"
-"""Feature flag of nodes that can fetch the repository files that a task mounts."""
+"""Feature flag of nodes that can download files of a git repository from the managers, for tasks that mount those files."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Filter:
-    """A scheduler filter. `check` returns True if a node passes, and `template` is the message for the rejected nodes.
+    """A scheduler filter. `check` returns True if a node is suitable for a task, and `template` is the message for the rejected
+    nodes.
 
-    The filter is skipped if the requirements field named by `of` is empty. The result of an `about_usage` filter can change
-    when tasks come and go on the node; other results change only with the node itself.
+    `of` names a field of the task's requirements; the filter is skipped if that field is empty. The result of an `about_usage`
+    filter can change when tasks come and go on the node; other results change only with the node itself.
     """
 
     code: str

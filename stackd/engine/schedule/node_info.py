@@ -1,7 +1,7 @@
 """The scheduler's data types: node information, task requirements, and the resources reusable from a replaced task.
 
-A `NodeInfo` is temporary and never stored. The caller builds it from the state, and each placement is charged to it, so that
-later groups see what earlier groups reserved.
+A `NodeInfo` is temporary and never stored. The caller builds it from the state, and each placed task is subtracted from its
+free resources, so that later tasks see what earlier ones reserved.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class ReusableResources:
 
 @dataclass(frozen=True, slots=True)
 class TaskRequirements:
-    """The requirements that each task of a group places on a node.
+    """The requirements that a node must meet to run the tasks of one spec.
 
     `shared_ports` are the ports that replicas may share on nodes that support it. `plugins` holds names such as "volume:nfs".
     `platform` is (os, architecture), with "" for any. A `max_per_node` of 0 means no limit.
@@ -61,9 +61,10 @@ class TaskRequirements:
     def of(
         cls, spec: TaskSpec, network_drivers: Iterable[str] = (), avoids: frozenset[NodeId] = frozenset()
     ) -> TaskRequirements:
-        """Build the requirements of a spec.
+        """Build the scheduling requirements of a task spec.
 
-        `network_drivers` are the drivers of its networks, and `avoids` the nodes with stale copies of its volumes.
+        `network_drivers` are the drivers of its networks. `avoids` are the nodes that it must not run on because they store
+        outdated data under the name of one of its volumes.
         """
         return cls(
             reservations=spec.reservations,
@@ -86,7 +87,9 @@ BindAddresses = Mapping[Listener, frozenset[str]]
 
 
 def shared_addresses(spec: TaskSpec) -> BindAddresses:
-    """Return the spec's ingress-mode ports with their bind addresses. Capable nodes balance them across the service's tasks."""
+    """Return the spec's ingress-mode published ports with the host addresses that each binds to. Nodes that support it
+    load-balance such a port across the service's tasks.
+    """
     found: dict[Listener, frozenset[str]] = {}
     for port in spec.ports:
         if port.published and port.mode is PublishMode.INGRESS:
@@ -119,7 +122,7 @@ def _platform(text: str) -> tuple[str, str]:
 
 @dataclass(slots=True)
 class NodeInfo:
-    """The scheduler's view of one node while it places one task group.
+    """The scheduler's working data about one node while it places a group of identical tasks.
 
     - `available`: the node's resources minus all reservations; negative if the node has shrunk.
     - `tasks_total`, `tasks_of_service`: its active tasks, in total and of the group's service; used for ranking.
@@ -145,7 +148,9 @@ class NodeInfo:
         return self.node.id
 
     def freed(self, reusable: ReusableResources) -> NodeInfo:
-        """Return a copy of the NodeInfo with the replaced task's resources and ports freed."""
+        """Return a copy of this node's scheduling data in which the resources and ports of a task being replaced are free, to
+        check whether its replacement fits.
+        """
         return NodeInfo(
             node=self.node,
             status=self.status,
@@ -159,7 +164,9 @@ class NodeInfo:
         )
 
     def charge(self, requirements: TaskRequirements, reusable: ReusableResources | None = None) -> Generic:
-        """Reserve resources for one more task, reusing those of the task it replaces. Return its assigned generic resources."""
+        """Reserve resources on this node for one more task, reusing those of the task that it replaces. Return the generic
+        resources, such as GPUs, assigned to the new task.
+        """
         given: Generic = ()
         if requirements.reservations != NOTHING:
             held = self._inheritable(reusable) if reusable is not None else NOTHING

@@ -25,11 +25,15 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import Resources, UpdateOrder
 
 FAILURE_WINDOW = Duration(5 * MINUTE)
-"""Time for which a task failure lowers a node's rank (semantics 12.6)."""
+"""Time for which a task failure on a node counts against that node when tasks of the same spec are scheduled (semantics
+12.6).
+"""
 
 
 class NodeSet:
-    """Lazily built NodeInfo objects for scheduling one task group at a time. Call `start_group` before each group."""
+    """The scheduler's per-node data (free resources, task counts), built on demand for one group of identical tasks at a time.
+    Call `start_group` before each group.
+    """
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -40,7 +44,9 @@ class NodeSet:
         self._failures: Counter[NodeId] = Counter()
 
     def start_group(self, service: Service, digest: SpecDigest) -> None:
-        """Reset the counts for a new task group: the active tasks of its service and the recent failures of its spec."""
+        """Prepare for scheduling tasks of the given service and spec: count the service's active tasks and the spec's recent
+        failures on each node.
+        """
         view, failures = self._view, self._view.ledger.failures
         since = Instant(view.now - FAILURE_WINDOW)
         self._seen = {}
@@ -67,8 +73,8 @@ class NodeSet:
         return [info for node_id in node_ids if (info := self.get(node_id)) is not None]
 
     def ranked(self) -> Iterator[Candidate]:
-        """Yield the schedulable nodes, best first, possibly with some unschedulable ones. Only a NodeInfo reflects recent
-        failures.
+        """Yield the rank and ID of each schedulable node, best first for the next task, possibly with some unschedulable nodes.
+        For a node that the scheduler has not examined yet, the rank ignores recent task failures.
         """
         return heapq.merge(sorted(map(candidate, self._seen.values())), self._unseen(frozenset(self._seen)))
 
@@ -110,8 +116,8 @@ class NodeSet:
         )
 
     def _shared_ports(self, node_id: NodeId, used: Usage) -> set[Listener]:
-        """Return the group's sharable ports that are used on the node only by tasks of the same service, on the same
-        addresses.
+        """Return the published ports on a node that the tasks being scheduled may share: those used there only by tasks of the
+        same service, with the same bind addresses.
         """
         wanted = self._sharable.keys() & used.ports.keys()
         if not wanted:
@@ -126,8 +132,8 @@ class NodeSet:
 
 
 def reusable_resources(view: View, service: Service, task: Task) -> ReusableResources | None:
-    """Return the resources and ports of the task's predecessor, which the task can reuse because it starts after that one
-    stops.
+    """Return the resources and ports held by the task that `task` replaces, if `task` starts only after that one stops and can
+    therefore reuse them. Otherwise return None.
     """
     predecessor = _predecessor(view, service, task)
     held = view.ledger.charge(predecessor.id) if predecessor is not None else None
@@ -146,7 +152,9 @@ def _predecessor(view: View, service: Service, task: Task) -> Task | None:
 
 
 def shared_with_predecessor(view: View, task: Task) -> Resources | None:
-    """Return the resources that a task and its predecessor both reserve on the same node, but never use at once."""
+    """Return the resources that a task and the task it replaces both reserve on the same node. They are counted once, because
+    the two never run at the same time.
+    """
     service = view.services.get(task.service_id)
     predecessor = _predecessor(view, service, task) if service is not None else None
     own = view.ledger.charge(task.id)
@@ -159,7 +167,9 @@ def shared_with_predecessor(view: View, task: Task) -> Resources | None:
 
 
 def replaces_in_place(view: View, service: Service, task: Task) -> bool:
-    """Return True if the task is prepared on the same node as the task it replaces, so that they never run at once."""
+    """Return True if the task is waiting on the same node as the task that it replaces stop-first. The two never run at once,
+    so they count as one replica there.
+    """
     predecessor = _predecessor(view, service, task)
     if predecessor is None or predecessor.node_id != task.node_id:
         return False

@@ -26,9 +26,11 @@ NO_NODE = "schedule.no_node"
 
 @dataclass(frozen=True, slots=True)
 class TaskGroup:
-    """A group of identical tasks to place. A task that is already bound to a node (global services) is only checked there.
+    """A group of identical tasks to assign to nodes. A task that is already bound to a node (global services) is only checked
+    there.
 
-    `network_drivers` are the drivers of their networks, and `avoids` the nodes with stale copies of their volumes.
+    `network_drivers` are the drivers of their networks, and `avoids` the nodes that store outdated data under the name of one
+    of their volumes.
     """
 
     service: Service
@@ -53,7 +55,9 @@ class PlacementFailure:
 
 @dataclass(slots=True)
 class Placements:
-    """The result of placing a group. Each task is in `assigned` or `unplaced`; `given` holds the assigned generic resources."""
+    """The result of scheduling a group of tasks. Each task is in `assigned` or `unplaced`; `given` holds the generic resources,
+    such as GPUs, assigned to each.
+    """
 
     assigned: dict[TaskId, NodeId] = field(default_factory=dict)
     unplaced: dict[TaskId, PlacementFailure] = field(default_factory=dict)
@@ -61,10 +65,10 @@ class Placements:
 
 
 def place(group: TaskGroup, nodes: NodeProvider, discounts: Mapping[TaskId, ReusableResources]) -> Placements:
-    """Choose a node for each task of a group and reserve its resources there.
+    """Choose a node for each task in a group of identical tasks, and reserve the task's resources there.
 
-    `discounts` holds the reusable resources of each task's predecessor. A replacement stays on that node unless another is
-    better.
+    For a task that replaces another, `discounts` holds the resources that it can reuse from the old task. It stays on the old
+    task's node unless another node is better.
     """
     placer = _GroupPlacer(group, nodes)
     # Place replacements first, in slot order, because they need no more than their predecessors had.
@@ -76,7 +80,7 @@ def place(group: TaskGroup, nodes: NodeProvider, discounts: Mapping[TaskId, Reus
 
 
 class _GroupPlacer:
-    """State of the placement of one task group."""
+    """Assigns a group of identical tasks to nodes, one task at a time, and collects the results."""
 
     def __init__(self, group: TaskGroup, nodes: NodeProvider) -> None:
         self.result = Placements()
@@ -88,7 +92,9 @@ class _GroupPlacer:
         self._exhausted: PlacementFailure | None = None
 
     def exclude_replaced(self, discounts: Sequence[ReusableResources]) -> None:
-        """Exclude the replaced tasks from the node ranking. Otherwise a rolling update would shift tasks from node to node."""
+        """Leave the tasks that are being replaced out of their nodes' task counts, which the scheduler uses to rank nodes.
+        Otherwise a rolling update would shift tasks from node to node.
+        """
         for reusable in discounts:
             info = self._nodes.get(reusable.node_id)
             if info is not None and reusable.counted:
@@ -129,7 +135,9 @@ class _GroupPlacer:
             self._tree.record_placement(info)
 
     def _predecessor_node(self, reusable: ReusableResources | None) -> NodeInfo | None:
-        """Return the node of the replaced task if the replacement passes the filters there, otherwise None."""
+        """Return the node of the task being replaced if the new task passes the scheduler filters there once it reuses the old
+        task's resources. Otherwise return None.
+        """
         info = self._nodes.get(reusable.node_id) if reusable else None
         if info is None or reusable is None or self._failed_filter(info.freed(reusable)) is not None:
             return None

@@ -36,7 +36,9 @@ Guard = Callable[[ServiceId, Callable[[], None]], None]
 
 
 def rebalance(draft: Draft, dirty: Dirty, guard: Guard) -> None:
-    """Start as many task moves as the cluster's rebalance limit allows."""
+    """Start moving tasks from the most loaded nodes to less loaded ones, up to the cluster's limit on concurrent rebalancing
+    moves.
+    """
     most = draft.cluster.rebalance_tasks if draft.cluster is not None else 0
     if not most:
         return
@@ -52,13 +54,19 @@ def rebalance(draft: Draft, dirty: Dirty, guard: Guard) -> None:
 
 
 def _candidates(draft: Draft, dirty: Dirty) -> Iterator[Service]:
-    """Yield the services that may be rebalanced: the dirty ones, or all of them if a node has changed."""
+    """Yield the services whose tasks may be rebalanced across nodes: among those being reconciled, or among all services if
+    cluster capacity has changed.
+    """
     services = list(draft.services.values()) if dirty.capacity_changed else map(draft.services.get, list(dirty.services))
     yield from (service for service in services if service is not None and _can_rebalance(draft, service))
 
 
 def _can_rebalance(draft: Draft, service: Service) -> bool:
-    """Return True if the service's tasks may be moved and the service is not frozen, being updated or being removed."""
+    """Return True if a replicated service's tasks may be moved to other nodes to even out the load.
+
+    They may not if it has persistent volumes or spread preferences, must never run two copies of a task, is being updated or
+    removed, or was halted by an internal error.
+    """
     row = draft.specs.get(service.spec)
     return (
         row is not None
@@ -108,8 +116,8 @@ class _ServiceRebalancer:
         return [task.node_id for task in old if task is not None and is_live(task)]
 
     def _accepts_task(self, info: NodeInfo) -> bool:
-        """Return True if the node can accept another task now. For a node that has just become ready, schedule a later
-        check.
+        """Return True if a task may be moved to this node now: it passes the scheduler filters and has been ready for
+        NODE_READY_DELAY. If only the delay is missing, schedule another check.
         """
         if first_failed_filter(self._filters, self._requirements, info) is not None:
             return False
@@ -118,8 +126,8 @@ class _ServiceRebalancer:
         return settled <= self._draft.now
 
     def _movable(self, node_id: NodeId) -> tuple[Slot, Task] | None:
-        """Return an up-to-date running task on the node that is alone in its slot and has had no earlier move attempt, or
-        None.
+        """Return a task of the service that rebalancing may move off the node, with its replica slot, or None. It must be
+        running, up to date, not being replaced, and without an earlier attempt to move it.
         """
         for slot in reversed(slots_of(self._draft, self._service).values()):
             live = slot.live

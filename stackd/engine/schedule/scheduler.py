@@ -36,7 +36,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
 BATCH_SIZE = 200
-"""Number of tasks that are placed between checks of the log entry's size."""
+"""Number of tasks that the scheduler assigns before it checks again whether the Raft log entry being built is full."""
 
 Guard = Callable[[ServiceId, Callable[[], None]], None]
 """Type of a function that runs work for one service and isolates its failure from the other services."""

@@ -19,15 +19,19 @@ from stackd.base.ids import NodeId
 from stackd.engine.schedule.node_info import NodeInfo
 
 FAILURE_THRESHOLD = 5
-"""Number of recent failures of a spec at which a node is chosen only if all others are failing too (semantics 12.6)."""
+"""Number of recent failures of a task spec on a node from which the scheduler chooses that node only if the spec keeps failing
+on all others too (semantics 12.6).
+"""
 
 Rank = tuple[int, int, int]
 
 SpreadScore = tuple[tuple[int, ...], Rank]
-"""Score of a node in the spread tree, lower is better: the task counts of its branches from the root, then its rank."""
+"""Score of a node under spread placement preferences; lower is better. It holds the service's task count in each label group
+(such as zone, then rack) that contains the node, then the node's own rank.
+"""
 
 Candidate = tuple[Rank, NodeId]
-"""A node's rank and ID, which together determine the order in which nodes are considered."""
+"""A node's scheduling rank and ID, which together determine the order in which the scheduler considers nodes."""
 
 _NODE_LABEL = "node.labels."
 _ENGINE_LABEL = "engine.labels."
@@ -47,7 +51,7 @@ def candidate(info: NodeInfo) -> Candidate:
 
 
 class NodeProvider(Protocol):
-    """Interface to the nodes on which a task group is placed."""
+    """Interface through which the scheduler looks up and ranks the nodes for a group of identical tasks."""
 
     def get(self, node_id: NodeId) -> NodeInfo | None:
         """Return the NodeInfo of a node, or None if the node is unknown."""
@@ -58,7 +62,8 @@ class NodeProvider(Protocol):
         ...
 
     def ranked(self) -> Iterator[Candidate]:
-        """Yield the candidate nodes, best first, as ranked at the time of the call. Later placements do not affect the order.
+        """Yield the scheduling rank and ID of each candidate node, best first, as of the time of the call. Tasks placed later
+        do not affect the order.
 
         A node's actual rank may be worse than the yielded rank, but never better.
         """
@@ -66,10 +71,11 @@ class NodeProvider(Protocol):
 
 
 class Leaf:
-    """The nodes of one branch of the spread tree, best first. Ties go to the smallest ID, so input order does not matter.
+    """A priority queue, best first, of the nodes that have the same label values for all spread placement preferences. Ties go
+    to the smallest ID, so input order does not matter.
 
-    A node's NodeInfo is built and filtered only when the node is considered, which most never are. Ranks can only get worse
-    than in `ranked`, so a node is considered early enough, and its position is corrected then.
+    A node's data is loaded and filtered only when the node is considered, which most never are. A node's actual rank can only
+    be worse than its estimate in `ranked`, so it is considered early enough, and its position is corrected then.
     """
 
     def __init__(
@@ -98,7 +104,9 @@ class Leaf:
         return None
 
     def _fill_heap(self) -> bool:
-        """Push all candidates that may beat the top of the heap onto it. Return True if the heap is not empty."""
+        """Load every node whose estimated rank may beat the best node loaded so far, and push it onto the heap. Return True if
+        the heap is not empty.
+        """
         while self._next is not None and (not self._heap or self._next < self._heap[0]):
             info = self._account(self._next[1])
             if info is not None:
@@ -109,7 +117,9 @@ class Leaf:
 
 @dataclass(slots=True)
 class _Branch:
-    """A subtree of the spread tree. `tasks` counts the service's tasks on all its nodes, including ineligible ones."""
+    """A group of nodes that share a label value in the tree of spread placement preferences, such as one zone. `tasks` counts
+    the service's tasks on all its nodes, including ineligible ones.
+    """
 
     tasks: int = 0
     children: dict[str, _Branch] = field(default_factory=dict)
@@ -118,7 +128,9 @@ class _Branch:
     heap: list[tuple[int, str]] | None = None
 
     def best(self, accepts: Callable[[NodeInfo], bool]) -> NodeInfo | None:
-        """Return the best node of the child branch with the fewest tasks, or None. Full branches are dropped."""
+        """Return the best node in the subgroup (such as a zone) that has the fewest tasks of the service, or None. Subgroups in
+        which no node accepts a task are dropped.
+        """
         if not self.children:
             if self.leaf is None:
                 self.leaf = Leaf(iter(sorted(map(candidate, self.nodes.values()))), self.nodes.get, accepts)
@@ -165,7 +177,7 @@ class SpreadTree:
         return self._root.best(self._accepts)
 
     def record_placement(self, info: NodeInfo) -> None:
-        """Count a newly placed task in each branch that contains the node."""
+        """Count a newly scheduled task in each label group, such as a zone or rack, that contains its node."""
         for branch in self._path(info):
             branch.tasks += 1
 

@@ -26,7 +26,9 @@ from stackd.spec.stack import UpdateOrder
 
 
 def fall_back_to_stop_first(draft: Draft, group: TaskGroup, nodes: NodeProvider, placements: Placements) -> None:
-    """Retry the unplaced start-first tasks as stop-first, using their predecessors' resources, and update `placements`."""
+    """Try again to schedule the tasks of a start-first update that found no node, this time stop-first, so that they can reuse
+    the resources of the tasks that they replace. The results are added to `placements`.
+    """
     if _capacity_will_be_freed(draft, group, nodes, placements):
         return
     tasks = [_stop_first(task) for task in group.tasks if _may_fall_back(draft, group, task)]
@@ -42,7 +44,9 @@ def fall_back_to_stop_first(draft: Draft, group: TaskGroup, nodes: NodeProvider,
 
 
 def _capacity_will_be_freed(view: View, group: TaskGroup, nodes: NodeProvider, placements: Placements) -> bool:
-    """Return True if a task is stopping, or a scheduled start-first task of the service will soon stop its predecessor."""
+    """Return True if resources will soon be freed without intervention: a task is stopping, or a start-first replacement of
+    this service has a node and will stop the old task once it runs.
+    """
     if any(info.stopping and info.status.state is NodeState.READY for info in nodes.all()):
         return True
     placed = [task for task in view.transitioning_tasks(group.service.id) if task.node_id or task.id in placements.assigned]

@@ -28,7 +28,9 @@ Other failures can clear by themselves, when capacity is freed or a node or its 
 
 
 RETRY_WAIT_MAX = Duration(10 * SECOND)
-"""Longest restart delay that is worth waiting for after a rejection. A registry may recover, or another node have the image."""
+"""Longest restart delay that a client keeps waiting through after a node rejected a task, before it reports the task as stuck.
+A retry can succeed if a registry recovers or another node has the image.
+"""
 
 
 class StuckTask(NamedTuple):
@@ -60,7 +62,9 @@ def find_stuck_task(view: View, service: Service) -> StuckTask | None:
 
 
 def _consecutive_rejections(view: View, wanted: DesiredSpec, iteration: int, slot: Slot) -> list[TaskStatus]:
-    """Return the slot's latest consecutive rejected attempts of the desired spec, newest first. Empty if a task is running."""
+    """Return the statuses of a replica's latest tasks, newest first, for as long as they have the current spec and their node
+    could not start them. Empty if a task is running.
+    """
     refused: list[TaskStatus] = []
     for task in reversed(slot.tasks):
         status = view.status_of(task.id)

@@ -27,15 +27,18 @@ from stackd.spec.stack import WhenLost
 VOLUME_ELSEWHERE = "schedule.volume_elsewhere"
 
 VOLUMES_SPLIT = PlacementFailure(VOLUME_ELSEWHERE, "", lacks_room=False)
-"""Result for a task whose volumes are on different nodes. `explain_affinity` adds the message."""
+"""Scheduling failure of a task whose volumes are stored on different nodes. The message, which names the nodes, is added
+later.
+"""
 
 IN_USE = PlacementFailure(VOLUME_ELSEWHERE, "the previous task is still stopping on that node", lacks_room=False)
 
 
 def release_lost_volumes(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks: list[Task]) -> None:
-    """Release the tasks' volumes on lost nodes, if the service is configured to start without its data.
+    """Unpin the given tasks from nodes that store their volumes but are down or removed, if the service is configured to start
+    without its data in that case.
 
-    This runs before any placement, because a released volume may also have pinned other services.
+    This runs before any task is scheduled, because the same volume may also have pinned other services.
     """
     service = draft.services.get(service_id)
     if service is None or service.settings.when_lost is not WhenLost.EMPTY or service.settings.mode in GLOBAL_MODES:
@@ -48,7 +51,9 @@ def release_lost_volumes(draft: Draft, service_id: ServiceId, digest: SpecDigest
 def volume_affinities(
     view: View, service: Service, tasks: list[Task], volumes: tuple[str, ...]
 ) -> dict[TaskId, VolumeAffinity]:
-    """Return the volume affinity of each task that has one. Tasks of global services are already bound to a node."""
+    """Return, for each task whose volume data already exists on a node, where that data is. Tasks of global services are
+    skipped, as they are already bound to a node.
+    """
     if not volumes or service.settings.mode in GLOBAL_MODES:
         return {}
     return {task.id: affinity for task in tasks if (affinity := volume_affinity_of(view, service, task, volumes)) is not None}
@@ -57,10 +62,10 @@ def volume_affinities(
 def blocked_by_volumes(
     view: View, tasks: list[Task], affinities: dict[TaskId, VolumeAffinity]
 ) -> dict[TaskId, PlacementFailure]:
-    """Return the tasks that cannot be placed on their volumes' node, regardless of capacity.
+    """Return the tasks that cannot run on the node that stores their volumes, regardless of its capacity, each with the reason.
 
-    This includes a task that was allowed to start because its predecessor's node was lost, if the predecessor turns out to be
-    running.
+    Either the volumes are on different nodes, or the replica's previous task is still stopping there. The latter happens if a
+    node that was presumed lost comes back.
     """
     blocked = {}
     for task in tasks:
@@ -83,7 +88,9 @@ def pinned_to_volume_node(task: Task, affinity: VolumeAffinity | None) -> Task:
 
 
 def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: PlacementFailure) -> PlacementFailure:
-    """Extend a placement failure with the location of the task's volumes and the commands that resolve it."""
+    """Extend a scheduling failure's message with the node that stores the task's volumes, and with the commands that would let
+    the task start.
+    """
     if affinity is None:
         return failure
     name, where = affinity.copy.name, affinity.copy.hostname or affinity.copy.node_id
@@ -100,8 +107,8 @@ def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: Pla
 
 
 def _recovery_hint(view: View, affinity: VolumeAffinity) -> str:
-    """Return a hint for keeping the data: move the volume if its node is reachable, otherwise restore a backup if there is
-    one.
+    """Return the part of a scheduling error that tells the user how to keep a volume's data: move the volume if its node is
+    reachable, otherwise restore a backup if there is one.
     """
     copy, status = affinity.copy, view.node_statuses.get(affinity.copy.node_id)
     if status is not None and status.state is NodeState.READY:

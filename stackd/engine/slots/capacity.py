@@ -15,7 +15,8 @@ from stackd.spec.stack import Resources
 
 
 def still_fits(view: View, task: Task) -> bool:
-    """Return True if the task's reservation still fits on its node next to the older tasks that stay.
+    """Return True if a task may stay on a node whose resources may have shrunk: its reservation still fits next to those of the
+    older tasks that stay.
 
     For a task that is already stopping, return whether it could have stayed.
     """
@@ -39,7 +40,7 @@ def still_fits(view: View, task: Task) -> bool:
 
 
 def _waits_for_predecessor(view: View, task: Task) -> bool:
-    """Return True if the task has not started and its predecessor still holds resources on the same node."""
+    """Return True if the task has not started and the task that it replaces still holds resources on the same node."""
     if view.status_of(task.id).state >= TaskState.STARTING:
         return False
     followed = view.tasks.get(task.gate.after if task.gate is not None and task.gate.after else task.replaces)

@@ -21,8 +21,8 @@ from stackd.spec.stack import Dependency, DependencyCondition, ServiceMode
 
 
 def waits_for_dependencies(draft: Draft, service: Service) -> bool:
-    """Return True if a service without tasks must wait for its dependencies. Schedule a wake-up if a deadline could unblock
-    it.
+    """Return True if a service without tasks must wait for its `depends_on` conditions. If a dependency will count as healthy
+    at a known time, schedule another check for then.
     """
     for dependency in service.settings.depends_on:
         draft.wake(_next_healthy_at(draft, service, dependency), service.id)
@@ -48,7 +48,7 @@ def dependencies_of(view: View, service: Service) -> Iterator[Service]:
 
 
 def has_started(view: View, service: Service) -> bool:
-    """Return True if the service has a live task or, for a job, any task of its current iteration."""
+    """Return True if the service has a task that should be running or, for a job, any task of its current iteration."""
     if service.iteration:
         return any(task.iteration == service.iteration for task in view.each_task_of_service(service.id))
     return any(is_live(task) for task in view.each_task_of_service(service.id))
@@ -99,9 +99,10 @@ def _completed(view: View, service: Service) -> int:
 
 
 def _healthy_at(view: View, service: Service) -> Iterator[Instant]:
-    """Yield the time from which each running task of the service counts as healthy.
+    """Yield the time from which each running task of the service counts as healthy for `depends_on`.
 
-    A task with a health check is healthy once it is running. Without one, it must survive the monitor period.
+    A task with a health check is healthy once it is running. Without one, it must keep running for the `update_config.monitor`
+    period.
     """
     for task in view.each_task_of_service(service.id):
         status = view.status_of(task.id)
@@ -111,8 +112,8 @@ def _healthy_at(view: View, service: Service) -> Iterator[Instant]:
 
 
 def _next_healthy_at(view: View, service: Service, dependency: Dependency) -> Instant:
-    """Return the time at which the dependency's next task becomes healthy, or 0 if time alone will not satisfy the
-    condition.
+    """Return the next time at which a running task of a `service_healthy` dependency will have run long enough to count as
+    healthy. Return 0 if waiting alone cannot satisfy the dependency.
     """
     other = view.service_named(_full_name(service, dependency))
     if other is None or dependency.condition is not DependencyCondition.HEALTHY:

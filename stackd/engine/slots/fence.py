@@ -1,9 +1,9 @@
 """Fencing: the time by which a task on an unreachable node is guaranteed to have stopped.
 
-A service can require that its tasks never run twice (`TaskSpec.fence`). An agent that loses contact with the managers stops
-those tasks when its lease expires. A replacement may therefore start after the lease and the stop grace period; until then the
-lost task counts as running. The lease expires at most `lease_ns` after the node was marked down, because its last heartbeat was
-earlier.
+A service can require that its tasks never run twice (`TaskSpec.fence`). An agent stops those tasks once it has had no contact
+with the managers for a set time, its lease. A replacement may therefore start after the lease and the stop grace period; until
+then the lost task counts as running. The lease expires at most `lease_ns` after the node was marked down, because its last
+heartbeat was earlier.
 """
 
 from __future__ import annotations
@@ -15,21 +15,22 @@ from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 
 MARGIN = Duration(5 * SECOND)
-"""Safety margin added to a node's lease and the stop grace period before an unreachable task is presumed stopped.
+"""Extra time to wait before presuming that a node cut off from the managers has stopped its tasks that must never run twice. It
+is added to the node's own timeout for stopping them and the stop grace period.
 
-It covers a slow node clock (a tenth of a 15 s lease, far more than real drift), the final SIGKILL and the agent's reaction
+It covers a slow node clock (a tenth of the 15 s timeout, far more than real drift), the final SIGKILL and the agent's reaction
 time.
 """
 
 DEFAULT_LEASE = Duration(15 * SECOND)
-"""Default time without manager contact after which a node stops its at-most-once tasks. Used until the cluster record
-exists.
+"""Default time without manager contact after which a node stops the tasks that must never run twice at once. Used until the
+cluster record exists.
 """
 
 
 def fence_end(view: View, task: Task) -> Instant:
-    """Return the time by which an at-most-once (fenced) task on an unreachable node has surely stopped, or 0 for other or ended
-    tasks.
+    """Return the time by which an unreachable node has surely stopped a task that must never run twice at once, so that a
+    replacement may start. Return 0 for other tasks and for tasks known to have ended.
     """
     row = view.specs.get(task.spec)
     if row is None or not row.spec.fence or not task.node_id:

@@ -14,24 +14,24 @@ from stackd.engine.state.task_state import SELF_TERMINATED
 UNPLACED_MAX = 1_000
 """Maximum number of unscheduled tasks per service.
 
-More tasks would only wait as well, and every decision that frees capacity scans all pending tasks. The limit exceeds what one
-log entry can create, so tasks that can be scheduled immediately are never delayed.
+More tasks would only wait as well, and all pending tasks are scanned whenever capacity is freed. The limit exceeds what one
+Raft log entry can create, so tasks that can be scheduled immediately are never delayed.
 """
 
 
 def pending_task_budget(slots: SlotSet) -> int:
     """Return how many more tasks the service may create before it reaches the limit of unscheduled tasks.
 
-    `assign` triggers the creation of the rest once pending tasks are scheduled.
+    The scheduler triggers the creation of the rest once pending tasks have found a node.
     """
     return max(0, UNPLACED_MAX - slots.draft.number_unplaced(slots.service.id))
 
 
 def fill_slot(slots: SlotSet, key: SlotKey) -> None:
-    """Create a task in a replica slot that has no live task.
+    """Create a task in a replica slot that has none that should be running.
 
     The task inherits the slot's restart count if the spec is unchanged, and waits for any task that is still stopping there. If
-    the previous task had an outdated spec, the slot becomes part of the active rollout.
+    the previous task had an outdated spec, the new one counts as part of the rolling update in progress.
     """
     draft, service = slots.draft, slots.service
     slot = slots.get(key) or slots.open(key)
@@ -64,6 +64,6 @@ def _attempts(slots: SlotSet, before: Task) -> tuple[Instant, ...]:
 
 
 def empty_slot(slots: SlotSet, slot: Slot, reason: str) -> None:
-    """Stop all tasks of a surplus slot and mark their records for removal."""
+    """Stop all tasks of a replica slot that the service no longer needs, and mark their records for removal."""
     for task in list(slot.tasks):
         slots.remove(task, reason)

@@ -50,8 +50,8 @@ FAILED = "failed"
 
 
 class ServiceHealth(NamedTuple):
-    """A service's health. `converged` is True if all slots run or completed the desired spec, with no surplus or open
-    rollout.
+    """A service's health and a message that explains it. `converged` is True if every replica runs or has completed the desired
+    spec, with no surplus replicas and no unfinished update.
     """
 
     health: str
@@ -86,9 +86,9 @@ class ServiceCondition(NamedTuple):
 
 
 class _LazyCondition(NamedTuple):
-    """A ServiceCondition whose text is built lazily, because only one of thousands may be shown.
+    """A reason why a service has not converged, whose text is built only on demand, because only one of thousands may be shown.
 
-    `is_stop` is True if the condition is that old tasks are still stopping.
+    `is_stop` is True if the reason is that old tasks are still stopping.
     """
 
     health: str
@@ -162,7 +162,9 @@ def _dependency_condition(view: View, service: Service) -> ServiceCondition | No
 
 
 def _job_conditions(view: View, service: Service, scope: Scope) -> list[_LazyCondition]:
-    """Return the conditions that keep a job from completing, followed by its overall progress."""
+    """Return the reasons why a job has not completed, such as failed runs or unmet dependencies, followed by its overall
+    progress.
+    """
     runs = runs_of(view, service, scope)
     done, wanted = (len(runs.completed), wanted_completions(view, service)) if scope is None else (0, 0)
     conditions = [_not_restarted_condition(view, service, slot.latest) for slot in runs.given_up.values()]
@@ -270,7 +272,9 @@ def _slot_condition(view: View, service: Service, wanted: DesiredSpec, slot: Slo
 
 
 def _unstable_condition(view: View, service: Service, slot: Slot, task: Task) -> _LazyCondition | None:
-    """Return a condition if a running task has not yet run long enough to count as stable, otherwise None."""
+    """Return a "not converged yet" reason if a running task has not yet run for the service's `update_config.monitor` period,
+    which grows after failures. Otherwise return None.
+    """
     at = stable_at(view, service, slot, task)
     if at <= view.now:
         return None

@@ -19,10 +19,10 @@ from stackd.spec.stack import ServiceMode
 
 @dataclass(frozen=True, slots=True)
 class OutOfScopeRuns:
-    """Summary, by slot name, of the slots of a job that are not being reconciled.
+    """Summary of a job's replica slots that are not being reconciled, taken from an index so that their tasks need not be read.
 
-    `done` slots have a completed run, `open` ones an active run. Both sets may also contain slots that are being reconciled
-    (`looked_at`), for which the tasks themselves are authoritative.
+    `done` names the slots with a completed run, and `open` those with an active run. Both sets may also contain slots that are
+    being reconciled (`looked_at`), for which the tasks themselves are authoritative.
     """
 
     done: Set[str] = frozenset()
@@ -38,8 +38,8 @@ class OutOfScopeRuns:
 
     @property
     def number_open(self) -> int:
-        """Return the number of the job's slots with an active run, excluding those in which a run presumed lost has completed
-        after all.
+        """Return the number of the job's summarized slots that have an active run. A slot that also has a completed run,
+        because a task presumed lost finished after all, does not count.
         """
         counted_as_done = (self.done & self.open) - self.looked_at
         return len(self.open) - len(self.looked_at & self.open) - len(counted_as_done)
@@ -47,7 +47,9 @@ class OutOfScopeRuns:
 
 @dataclass(slots=True)
 class JobRuns:
-    """The slots of a job's current iteration, grouped into completed, active and abandoned."""
+    """The replica slots of a job's current iteration, grouped into completed, active, and given up because the restart policy
+    allows no retry.
+    """
 
     completed: dict[SlotKey, Slot] = field(default_factory=dict)
     active: dict[SlotKey, Slot] = field(default_factory=dict)
@@ -55,7 +57,9 @@ class JobRuns:
     out_of_scope: OutOfScopeRuns = field(default_factory=OutOfScopeRuns)
 
     def has_run(self, key: SlotKey) -> bool:
-        """Return True if the slot already has a run and needs no new one."""
+        """Return True if this replica slot of the job has a completed, active or permanently failed task, and so needs no new
+        one.
+        """
         return key in self.completed or key in self.active or key in self.given_up or _name(key) in self.out_of_scope
 
     def __len__(self) -> int:
@@ -71,9 +75,9 @@ class JobRuns:
 
 
 def runs_of(view: View, service: Service, scope: Scope = None) -> JobRuns:
-    """Return the progress of a job's current iteration.
+    """Return the replica slots of a job's current iteration, grouped into completed, active and given up.
 
-    With `scope`, tasks are read only for those slots and for slots whose outcome the ledger cannot determine.
+    With `scope`, tasks are read only for those slots and for slots whose outcome the in-memory index cannot determine.
     """
     runs = JobRuns()
     if scope is not None:
@@ -104,19 +108,25 @@ def _undetermined_slots(view: View, service: Service) -> set[SlotKey]:
 
 
 def _name(key: SlotKey) -> str:
-    """Return the key under which a job's slot is stored in the index of run outcomes."""
+    """Return a job's slot number, or the node ID for a global job, as the string that keys the in-memory index of run
+    outcomes.
+    """
     return str(key[0] or key[1])
 
 
 def _is_given_up(view: View, slot: Slot) -> bool:
-    """Return True if the slot's last run ended or was stopped and will not be retried. Removed runs do not count."""
+    """Return True if the last task in a job's replica slot ended or was stopped and will not be retried. Tasks marked for
+    removal do not count.
+    """
     latest = slot.latest
     over = is_terminal(view.status_of(latest.id).state) or not is_live(latest)
     return over and latest.desired is not TaskState.REMOVE and not (may_restart(view, latest) or never_started(view, latest))
 
 
 def wanted_slots(view: View, service: Service, scope: Scope = None) -> list[SlotKey]:
-    """Return the slots in `scope` for the nodes that can run a global job now."""
+    """Return the slot keys (one per node) of a global job for the nodes that can run it now, limited to the slots being
+    reconciled (`scope`).
+    """
     spec = spec_of(view, service.spec)
     keys: list[SlotKey] = [(0, node.id) for node in nodes_in(view, scope)]
     return [key for key in keys if accepts_tasks(view, service, spec, key) and _is_ready(view, key[1])]

@@ -1,16 +1,17 @@
-"""The task lifecycle within a slot (semantics 4, 5, 6, 9 and 14).
+"""The task lifecycle within a replica slot (semantics 4, 5, 6, 9 and 14).
 
-These rules run in order, and each sees the results of the earlier ones:
+A task is "prepared" while it waits on its node in the READY state. A "move" replaces a task start-first on another node. These
+rules run in order, and each sees the results of the earlier ones:
 
-- A task prepared for an update on a node that it must leave is removed. The updater creates another one later.
-- When the new task of a move is running or times out, the old task is stopped.
-- A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
-- A task that has ended is replaced if its restart policy allows.
-- A prepared task is started when its start gate opens.
+  - A task prepared for an update on a node that it must leave is removed. The updater creates another one later.
+  - When the new task of a move is running or times out, the old task is stopped.
+  - A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
+  - A task that has ended is replaced if its restart policy allows.
+  - A prepared task is started once its delay has passed and the task that it replaces has stopped.
 
 A replacement is created immediately with the service's current spec and is prepared during the restart delay. Delays, attempts
-and start gates are stored, so a new leader continues where the old one stopped. Rolling updates belong to `updater`, and the
-set of slots to the orchestrators.
+and start conditions are stored, so a new leader continues where the old one stopped. Rolling updates belong to `updater`, and
+the set of slots to the orchestrators.
 """
 
 from __future__ import annotations
@@ -41,10 +42,11 @@ def advance_slot(slots: SlotSet, slot: Slot) -> None:
 
 
 def _drop_prepared(slots: SlotSet, slot: Slot) -> None:
-    """Remove the tasks prepared for an update on a node that they must now leave.
+    """Remove the replacement tasks that were created ahead of a rolling update, but whose node can no longer run them, for
+    example because it is drained.
 
-    Failed ones are kept, because they count as attempts. This runs first, so that such a task is not taken for the replacement
-    of a task that must also leave.
+    Failed ones are kept, because they count as restart attempts. This runs before evictions, so that such a task is not
+    mistaken for the replacement of a running task that must also leave its node.
     """
     for task in slot.live:
         if is_terminal(slots.draft.status_of(task.id).state):
@@ -69,9 +71,11 @@ def _finish_moves(slots: SlotSet, slot: Slot) -> None:
 
 
 def _evict(slots: SlotSet, slot: Slot) -> None:
-    """Move or replace the slot's tasks that must leave their node. Tasks of global services are only stopped.
+    """Replace the tasks of a replica slot that must leave their node, start-first if the service asks for that. Tasks of global
+    services are only stopped.
 
-    The new task of a move is handled first, so that the old task is evaluated against the slot's final contents.
+    If a start-first replacement already exists, it is handled first, so that the old task is judged by whether that replacement
+    stays.
     """
     draft, service = slots.draft, slots.service
     for task in sorted(slot.live, key=lambda task: not is_move_replacement(task)):
@@ -106,8 +110,8 @@ def _restart_ended(slots: SlotSet, slot: Slot) -> None:
 
 
 def _start_due(slots: SlotSet, slot: Slot) -> None:
-    """Start each prepared task whose delay and wait for its predecessor are over, or whose predecessor ended without the
-    updater stopping it.
+    """Start each task that is waiting in the READY state once its restart delay has passed and the task that it replaces has
+    stopped. A task waiting for its turn in a rolling update starts early if the old task has ended by itself.
     """
     draft = slots.draft
     for task in slot.live:
@@ -170,9 +174,9 @@ def _is_paused(slots: SlotSet) -> bool:
 
 
 def _prepare_again(slots: SlotSet, slot: Slot, failed: Task, reason: str) -> None:
-    """Recreate a failed replacement after the restart delay, while the old task keeps running.
+    """Recreate a replacement task that failed, to start after the restart delay, while the old task keeps running.
 
-    The updater or the move that created the failed task decides when the new one starts.
+    The rolling update or the move to another node that created the failed task decides when the new one starts.
     """
     due = after(slots.draft.now, restart_policy_of(slots.draft, failed).delay_ns)
     slots.create_task(
@@ -191,7 +195,7 @@ def _prepare_again(slots: SlotSet, slot: Slot, failed: Task, reason: str) -> Non
 
 
 def _update_early(slots: SlotSet, slot: Slot, task: Task, reason: str) -> None:
-    """Update a slot immediately, as part of the rollout, because its old task was lost during the update.
+    """Give a replica the new spec out of turn, because its old task ended or was evicted during a rolling update.
 
     The restart delay is skipped, since it protects against crash loops and the new task has a different spec.
     """
@@ -209,8 +213,8 @@ def _update_early(slots: SlotSet, slot: Slot, task: Task, reason: str) -> None:
 
 
 def _make_successor(slots: SlotSet, slot: Slot, task: Task, reason: str) -> None:
-    """Create a task's replacement after the restart delay. It stays part of the task's rollout unless the failure was
-    counted.
+    """Create the replacement of a task that ended or was evicted, to start after the restart delay. If the task belonged to a
+    rolling update that has not counted it as failed, the update now waits for the replacement.
     """
     draft, service = slots.draft, slots.service
     node = draft.nodes.get(task.node_id)

@@ -1,6 +1,6 @@
-"""Retention of the manifests, specs and content of recent revisions, for diffs and reverts.
+"""Retention of the stack definitions, task specs, configs and secrets of recent deployments, for diffs and reverts.
 
-This includes sealed secrets. A replaced secret is deleted for good once no retained revision references it.
+Secrets stay encrypted. A replaced secret is deleted for good once no retained deployment references it.
 """
 
 from __future__ import annotations
@@ -16,20 +16,26 @@ from stackd.engine.state.manifest import Manifest, StackManifest
 from stackd.engine.state.view import View
 
 REVISIONS_KEPT_WHOLE = 50
-"""Number of revisions whose manifests are retained, across all sources."""
+"""Number of recent deployments, across all GitOps sources, whose full stack definitions are retained for diffs and reverts."""
 
 KEPT_BYTES = 16 * 1024 * 1024
-"""Maximum size of the data retained only for old revisions, in bytes. Every manager holds it in memory and in snapshots."""
+"""Maximum size of the specs, configs and secrets retained only for reverting to past deployments, in bytes. Every manager holds
+them in memory and in snapshots.
+"""
 
 KEPT_FILES_BYTES = 1024**3
-"""Maximum size of the files mounted from git that are retained only for old revisions. Every manager stores them on disk."""
+"""Maximum size of the files mounted from git that are retained only for reverting to past deployments, in bytes. Every manager
+stores them on disk.
+"""
 
 SPEC_BYTES = 1024
-"""Estimated size of one spec or manifest, in bytes."""
+"""Estimated size of one task spec or stack definition, in bytes. Used to limit the data retained for past deployments."""
 
 
 def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]) -> None:
-    """Add the specs and blobs of recent revisions to the sets in use, and delete the manifests of older revisions."""
+    """Protect the task specs and config or secret data of recent deployments from garbage collection by adding their digests to
+    `specs` and `blobs`. Delete the stack definitions of older deployments.
+    """
     kept: set[ManifestDigest] = set()
     left, left_on_disk = KEPT_BYTES, KEPT_FILES_BYTES
     files = _files_of(draft, specs)
@@ -73,7 +79,9 @@ def contents_of(view: View, stack: StackManifest) -> Iterator[BlobDigest]:
 
 
 def _files_of(view: View, specs: Iterable[SpecDigest]) -> dict[str, int]:
-    """Return the size of each file tree that the specs mount from git, by content ID."""
+    """Return the size in bytes of each file or directory that the task specs mount from a git repository, keyed by the ID of
+    its content.
+    """
     rows = (view.specs.get(digest) for digest in specs)
     mounts = (mount for row in rows if row is not None for mount in row.spec.container.mounts)
     return {mount.content: mount.size_bytes for mount in mounts if mount.content}

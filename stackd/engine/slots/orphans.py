@@ -38,8 +38,8 @@ def orphan_lost(slots: SlotSet) -> None:
 
 
 def _lost_tasks(slots: SlotSet) -> Iterator[tuple[Task, NodeStatus]]:
-    """Yield the service's tasks on down nodes: those in the slots being reconciled, or all of them if a deadline has
-    expired.
+    """Yield the service's unfinished tasks on down nodes, each with the node's status. Only the replica slots being reconciled
+    are searched, unless one of the service's timers has expired.
     """
     view = slots.draft
     if slots.scope is not None and DEADLINE not in slots.scope:

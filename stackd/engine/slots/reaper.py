@@ -1,6 +1,7 @@
-"""The task reaper: deletes removed tasks, excess task history, removed services and unreferenced content (semantics 11).
+"""The task reaper: deletes removed tasks, excess task history, removed services, and unreferenced task specs and config or
+secret data (semantics 11).
 
-The newest task of a slot is always kept, so that a permanently failed slot is not filled again.
+The newest task of a replica slot is always kept, so that a permanently failed replica is not started again.
 """
 
 from __future__ import annotations
@@ -30,9 +31,11 @@ STAGED_CONTENT_TTL = Duration(10 * MINUTE)
 
 
 def with_removed_slots(draft: Draft, service: Service, scope: Scope) -> Scope:
-    """Return the slots to reconcile (`scope`), adding those with tasks marked for removal if a deadline has expired.
+    """Return the replica slots to reconcile (`scope`), adding those with tasks marked for removal if one of the service's
+    timers has expired.
 
-    A removed at-most-once task on a lost node may now be known to have stopped, which no node would report.
+    The record of a task that must never run twice is kept until its unreachable node has surely stopped it. Only a timer
+    signals that moment, not a report.
     """
     if scope is None or DEADLINE not in scope:
         return scope
@@ -40,8 +43,8 @@ def with_removed_slots(draft: Draft, service: Service, scope: Scope) -> Scope:
 
 
 def remove_all(slots: SlotSet) -> None:
-    """Mark all tasks of a removed service for removal. This is skipped when only some slots are reconciled, as it was done
-    before.
+    """Mark all tasks of a removed service for removal. Do nothing if only some replica slots are being reconciled, because an
+    earlier full reconciliation has marked the tasks.
     """
     if slots.scope is not None:
         return
@@ -79,7 +82,9 @@ def _end_unplaced(draft: Draft, task: Task) -> None:
 
 
 def _may_delete(view: View, task: Task) -> bool:
-    """Return True if a task's record can be deleted: the task will never run again and, if at-most-once, has surely stopped."""
+    """Return True if a task's record can be deleted because the task will never run again. If it must never run twice at once
+    and its node is unreachable, the node must also have had time to stop it.
+    """
     state = view.status_of(task.id).state
     return (is_terminal(state) or state < TaskState.ASSIGNED) and fence_end(view, task) <= view.now
 
@@ -112,10 +117,11 @@ def _history_limit(view: View, service: Service) -> int:
 
 
 def collect_content(draft: Draft) -> None:
-    """Delete the specs and blobs that are no longer referenced, except those staged recently.
+    """Garbage-collect the task specs and the config or secret data (blobs) that are no longer referenced, except those uploaded
+    recently for a deployment.
 
-    Specs are referenced by tasks, retained revisions and current, previous or pending service versions. Blobs are referenced by
-    specs, configs, secrets and retained revisions.
+    Specs are referenced by tasks, retained past deployments and current, previous or queued service versions. Blobs are
+    referenced by specs, configs, secrets and retained past deployments.
     """
     specs: set[SpecDigest] = {task.spec for task in draft.tasks.values()}
     for service in draft.services.values():

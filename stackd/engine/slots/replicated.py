@@ -21,10 +21,11 @@ _NO_NODE = NodeId("")
 
 
 def reconcile(slots: SlotSet) -> None:
-    """Fill or empty slots to match the replica count. Dead slots that are not refilled lose their history.
+    """Create or remove tasks so that a replicated service has as many filled slots as replicas. A slot that is no longer needed
+    also loses its task history.
 
-    The replica count changes only with the service. A partial pass therefore has work only if a slot lost its task, or if an
-    earlier log entry was too full to fill all slots.
+    The replica count changes only with the service. So if only some slots are being reconciled, there is work only if one lost
+    its task, or if an earlier Raft log entry had no room for all new tasks.
     """
     draft, service = slots.draft, slots.service
     if slots.scope is not None and UNFILLED not in slots.scope and not _has_lost_any(slots):
@@ -47,7 +48,9 @@ def reconcile(slots: SlotSet) -> None:
 
 
 def _has_lost_any(slots: SlotSet) -> bool:
-    """Return True if a replica slot being reconciled lost its last live task. Slots that are being removed do not count."""
+    """Return True if a replica slot being reconciled no longer has a task that should run, and needs a new one. Slots that are
+    being removed do not count.
+    """
     return any(
         not slot.live and not is_finished(slots.draft, slot) and slot.latest.desired is not TaskState.REMOVE
         for slot in slots.in_scope()
@@ -55,7 +58,7 @@ def _has_lost_any(slots: SlotSet) -> bool:
 
 
 def free_numbers(filled: Container[SlotKey]) -> Iterator[SlotKey]:
-    """Yield the keys of the unfilled slots, lowest number first."""
+    """Yield the keys of the replica slots that are not in `filled`, without end, starting from the lowest slot number."""
     return (key for number in count(1) if (key := (number, _NO_NODE)) not in filled)
 
 

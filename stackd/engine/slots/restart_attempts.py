@@ -26,13 +26,15 @@ def attempts_after(view: View, service: Service, task: Task) -> tuple[Instant, .
 
 
 def attempts_so_far(view: View, service: Service, slot: Slot) -> tuple[Instant, ...]:
-    """Return the restart times that a new task of the current rollout inherits from the rollout's last attempt in the slot."""
+    """Return the restart times that count toward `max_attempts` for a rolling update's next task in a replica slot. They carry
+    over from the update's last task that ended there.
+    """
     last = last_attempt(view, service, slot)
     return attempts_after(view, service, last) if last is not None else ()
 
 
 def last_attempt(view: View, service: Service, slot: Slot) -> Task | None:
-    """Return the current rollout's last task in the slot that ended without being stopped, or None."""
+    """Return the last task that the current rolling update created in a replica slot and that ended by itself, or None."""
     rollout = view.rollouts.get(service.id)
     if rollout is None or rollout.spec_version != service.spec_version:
         return None

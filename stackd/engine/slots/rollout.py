@@ -76,10 +76,10 @@ def start_rollout(draft: Draft, service: Service, state: RolloutState, message: 
 
 
 def open_rollout(draft: Draft, service: Service, todo: int, moving: int) -> Rollout | None:
-    """Return the rollout for the service's current spec version, starting one if slots need updating, or None.
+    """Return the record of the rolling update to the service's current spec, starting an update if replicas need one, or None.
 
-    `todo` is the number of slots to update, and `moving` the number already in transition. A paused rollout stays paused until
-    the service changes again. A superseded rollout is completed here.
+    `todo` is the number of replicas to update, and `moving` the number already being replaced. A paused update stays paused
+    until the service changes again. An unfinished update to an older spec is marked as completed if no replica needs updating.
     """
     rollout = draft.rollouts.get(service.id)
     current = rollout is not None and rollout.spec_version == service.spec_version
@@ -129,8 +129,8 @@ def count_failures(slots: SlotSet) -> None:
 
 
 def progress_deadline(rollout: Rollout, config: UpdateConfig) -> Instant:
-    """Return the deadline for updating the next slot, or 0 if there is none. Update delays and final monitoring do not
-    count.
+    """Return the time by which a rolling update must have replaced another task before it counts as stalled, or 0 if there is
+    no deadline. The `delay` between batches and the final `monitor` period do not count.
     """
     if not config.progress_deadline_ns or rollout.monitor_until:
         return Instant(0)
@@ -239,7 +239,9 @@ def next_iteration(service: Service, spec: SpecDigest) -> int:
 
 
 def present_as_previous(service: Service) -> PreviousSpec:
-    """Return the service's current spec and settings as the rollback target for its next change."""
+    """Return a record of the service's current spec and settings, which is stored with its next change so that the change can
+    be rolled back.
+    """
     return PreviousSpec(
         spec=service.spec, settings=service.settings, spec_version=service.spec_version, allowed=service.allowed
     )

@@ -1,9 +1,9 @@
-"""The mutable slots of one service during an engine step, with the operations to create, start, stop and remove tasks.
+"""The mutable replica slots of one service while it is reconciled, with the operations to create, start, stop and remove tasks.
 
 All task changes by the orchestrators go through this module and are immediately visible to later stages. A task's desired state
-only increases. A task that must not start yet gets the desired state READY, so its node prepares it and waits. It is released
-by its start gate (a stored time and a task to wait for) or, without one, by the updater. The final desired state is COMPLETE
-for jobs and RUNNING for other tasks.
+only increases. A task that must not start yet gets the desired state READY, so its node prepares it and waits. It starts when
+its stored start condition is met (a time and a task to wait for) or, without one, when the rolling updater allows it. The final
+desired state is COMPLETE for jobs and RUNNING for other tasks.
 """
 
 from __future__ import annotations
@@ -27,12 +27,16 @@ from stackd.engine.state.values import StartGate
 from stackd.spec.stack import UpdateOrder
 
 REASON_LENGTH = 120
-"""Maximum length of the reason stored with a task. The full error is in the status of the task that failed."""
+"""Maximum length of the text stored with a task that says why it was created or stopped. The full error is in the status of the
+task that failed.
+"""
 
 
 class SlotSet:
-    """The replica slots of `service` that need reconciling (`scope`) or have a pending replacement or start. Others are loaded
-    on demand.
+    """The replica slots of a service during reconciliation, with operations to create, start and stop their tasks.
+
+    It loads the slots that need reconciling (`scope`) and those in which a task is replacing another or waiting to start.
+    Others are loaded on demand.
     """
 
     def __init__(self, draft: Draft, service: Service, scope: Scope) -> None:
@@ -52,7 +56,9 @@ class SlotSet:
         return iter([self._slots[key] for key in sorted(self._slots)])
 
     def in_scope(self) -> list[Slot]:
-        """Return the replica slots marked for reconciliation, without those loaded only for a pending replacement or start."""
+        """Return the replica slots marked for reconciliation. Slots that were loaded only because a task in them is replacing
+        another or waiting to start are left out.
+        """
         scope = self.scope
         return [slot for slot in self if scope is None or slot.key in scope]
 
@@ -66,7 +72,9 @@ class SlotSet:
             self.scope = None
 
     def group_by_slot(self, tasks: list[Task]) -> dict[SlotKey, Slot]:
-        """Group tasks by slot, reusing loaded slots. `tasks` must include all tasks of those slots."""
+        """Group tasks by replica slot, reusing the Slot objects that are already loaded. `tasks` must include all tasks of
+        those slots.
+        """
         return {key: self.get(key) or self._others.setdefault(key, slot) for key, slot in group_by_slot(tasks).items()}
 
     def load(self, keys: Iterable[SlotKey]) -> None:
@@ -74,7 +82,7 @@ class SlotSet:
         self.group_by_slot(self.draft.tasks_in_slots(self.service.id, {key for key in keys if self.get(key) is None}))
 
     def open(self, key: SlotKey) -> Slot:
-        """Create an empty slot for a key that has never had a task."""
+        """Create the in-memory object for a replica slot that has no tasks yet, and return it."""
         return self._others.setdefault(key, Slot(key))
 
     # Task operations.
@@ -93,7 +101,9 @@ class SlotSet:
         failures: int = 0,
         gate: StartGate | None = None,
     ) -> Task:
-        """Create an unscheduled task with the service's current spec. A `held` task is prepared but not started."""
+        """Create an unscheduled task with the service's current spec. A `held` task gets the desired state READY, so its node
+        prepares it but does not start it.
+        """
         draft, service = self.draft, self.service
         number, node_id = key
         task = Task(
@@ -122,8 +132,8 @@ class SlotSet:
         return self._put(task, reason)
 
     def _first_failure(self, key: SlotKey) -> Instant:
-        """Return the time of the first failure in the slot's current series of failures, whose records may already be
-        deleted.
+        """Return the time at which a replica's current series of task failures began. Each task passes it on to the next,
+        because the records of the first tasks may already be deleted.
         """
         slot = self.get(key)
         before = next((task for task in reversed(slot.tasks) if task.spec == self.service.spec), None) if slot else None
@@ -142,11 +152,14 @@ class SlotSet:
         self._end(task, TaskState.REMOVE, reason)
 
     def release(self, task: Task, reason: str) -> Task:
-        """Allow a prepared task to start."""
+        """Allow a task that is waiting in the READY state to start, by raising its desired state to RUNNING (COMPLETE for a
+        job).
+        """
         return self.change(task, reason, desired=_final_desired_state(task.iteration), gate=None)
 
     def start(self, task: Task, reason: str, not_before: Instant | None = None) -> Task:
-        """Start a prepared task at `not_before`, once any task that is still stopping in its slot has stopped.
+        """Start a task that is waiting in the READY state at `not_before`, once any earlier task of the same replica has
+        stopped.
 
         That wait has no timeout, because two databases on one volume are worse than a short outage. If nothing blocks the task,
         it starts immediately.

@@ -43,14 +43,15 @@ class Slot:
 
     @property
     def latest(self) -> Task:
-        """Return the newest task that is not marked for removal, or the newest task if all are.
+        """Return the replica slot's newest task that is not marked for removal, or the newest task if all are.
 
-        A task that was only prepared and then dropped says nothing about the slot's state.
+        A replacement that was removed before it started says nothing about the replica's state.
         """
         return next((task for task in reversed(self.tasks) if task.desired is not TaskState.REMOVE), self.tasks[-1])
 
     def is_held(self, task: Task) -> bool:
-        """Return True if the task is prepared and waits for the rolling updater to start it.
+        """Return True if the task was created ahead of its turn in a rolling update and waits in the READY state for the
+        updater to start it.
 
         The replacement of a task that is moving to another node never waits for the updater.
         """
@@ -67,14 +68,16 @@ def is_live(task: Task) -> bool:
 
 
 def slots_of(view: View, service: Service, scope: Scope = None) -> dict[SlotKey, Slot]:
-    """Return the service's slots in `scope` that have at least one stored task, in key order."""
+    """Return the service's replica slots that have at least one stored task, sorted by slot number or node ID. `scope` limits
+    the result to the given slots; None means all.
+    """
     if scope is None:
         return group_by_slot(view.tasks_of_service(service.id))
     return group_by_slot(view.tasks_in_slots(service.id, scope))
 
 
 def group_by_slot(tasks: list[Task]) -> dict[SlotKey, Slot]:
-    """Group the tasks of one service by slot, in key order."""
+    """Group the tasks of one service by replica slot, sorted by slot number or, for a global service, by node ID."""
     by_slot: dict[SlotKey, list[Task]] = {}
     for task in tasks:
         by_slot.setdefault(slot_key(task), []).append(task)
@@ -82,7 +85,9 @@ def group_by_slot(tasks: list[Task]) -> dict[SlotKey, Slot]:
 
 
 def nodes_in(view: View, scope: Scope) -> list[Node]:
-    """Return the sorted IDs of the nodes whose global service slots are among those to reconcile (`scope`)."""
+    """Return the nodes, sorted by ID, on which a global service needs reconciling: those named by the slot keys in `scope`, or
+    all nodes if it is None.
+    """
     if scope is None:
         return sorted(view.nodes.values(), key=lambda node: node.id)
     return [node for _, node_id in sorted(scope) if (node := view.nodes.get(node_id)) is not None]
@@ -114,15 +119,18 @@ def never_started(view: View, task: Task) -> bool:
 
 
 def still_stopping(view: View, slot: Slot) -> Task | None:
-    """Return the stopping task that a new task in the slot must wait for, or None. Prefer started tasks, then the newest."""
+    """Return the stopping task that a new task of the same replica must wait for, or None. If there are several, prefer those
+    that had started, then the newest.
+    """
     stopping = [task for task in slot.tasks if not is_live(task) and not is_down(view, task)]
     return max(reversed(stopping), key=lambda task: view.status_of(task.id).state >= TaskState.STARTING, default=None)
 
 
 def is_down(view: View, task: Task) -> bool:
-    """Return True if the task has ended, was stopped before assignment, or is on a lost node.
+    """Return True if the task can be treated as stopped: it has ended, was stopped before it was assigned, or is on a node that
+    is down or removed.
 
-    A lost at-most-once (fenced) task counts as down only once its node must have stopped it.
+    If the task must never run twice at once, an unreachable node must also have had time to stop it.
     """
     state = view.status_of(task.id).state
     if state < TaskState.ASSIGNED and not is_live(task):
@@ -150,9 +158,11 @@ def is_lost(view: View, task: Task) -> bool:
 
 
 def _may_still_run(view: View, status: NodeStatus, task: Task) -> bool:
-    """Return True if an at-most-once (fenced) task may still be running on an unhealthy node that is marked down.
+    """Return True if a task that must never run twice at once may still be running on a node that was marked down for a fault,
+    such as an unresponsive dockerd.
 
-    The agent there still has a lease but cannot stop tasks, so only the node can confirm that the task has ended.
+    The agent there is still connected but cannot stop tasks, so no timeout helps: only the node can confirm that the task has
+    ended.
     """
     return status.state is NodeState.DOWN and bool(status.trouble) and spec_of(view, task.spec).fence
 

@@ -16,11 +16,15 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 
 MIN_MONITOR_AFTER_FAILURE = Duration(SECOND)
-"""Minimum base time that a task must run after a failure to count as stable, even if the monitor period is zero."""
+"""Minimum time that a task must run after a failure to count as stable, even if `update_config.monitor` is zero. It is doubled
+for each consecutive failure.
+"""
 
 
 def stable_at(view: View, service: Service, slot: Slot, task: Task) -> Instant:
-    """Return the time at which a running task counts as stable."""
+    """Return the time at which a running task counts as stable: after the service's `update_config.monitor` period, doubled for
+    each consecutive failure of the replica before it.
+    """
     failures = len(consecutive_failures(view, slot, task))
     monitor_ns = service.settings.update.monitor_ns
     if monitor_ns < MILLISECOND:
@@ -43,7 +47,9 @@ def consecutive_failures(view: View, slot: Slot, task: Task) -> list[Task]:
 
 
 def schedule_stability_check(slots: SlotSet) -> None:
-    """Schedule a wake-up for the time at which all running tasks of the service count as stable."""
+    """Set a timer for when all running tasks of the service will have run long enough to count as stable, so that the service
+    is then reported as converged.
+    """
     draft, service = slots.draft, slots.service
     if service.iteration:
         return

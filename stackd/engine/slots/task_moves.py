@@ -29,7 +29,8 @@ def is_move_replacement(task: Task) -> bool:
 def may_move(slots: SlotSet, slot: Slot, task: Task) -> bool:
     """Return True if the task should be moved off its drained node start-first, rather than stopped and replaced.
 
-    The task must be running, up to date and alone in its slot. It must not be fenced or pinned to the node by a volume.
+    The task must be running, up to date and the replica's only active task. Tasks that must never run twice at once, or that a
+    volume pins to the node, cannot move this way.
     """
     view, settings = slots.draft, slots.service.settings
     node = view.nodes.get(task.node_id)
@@ -65,14 +66,16 @@ def failed_move_replacement(view: View, slot: Slot, task: Task) -> Task | None:
 
 
 def last_move_attempt(slot: Slot, task: Task) -> Task | None:
-    """Return the last stopped replacement from an earlier attempt to move `task`, or None."""
+    """Return the most recent task that was created to replace `task` on another node but has been stopped since, or None."""
     return next(
         (one for one in reversed(slot.tasks) if is_move_replacement(one) and one.replaces == task.id and not is_live(one)), None
     )
 
 
 def move_task(slots: SlotSet, slot: Slot, task: Task, restarts: tuple[Instant, ...], reason: str) -> None:
-    """Create the start-first replacement of `task`. All attempts of one move share the service's progress deadline."""
+    """Start moving a task to another node by creating a replacement that starts before the old task stops. All attempts of one
+    move share one deadline, the service's progress deadline.
+    """
     draft, service = slots.draft, slots.service
     deadline = update_config_of(service, draft.rollouts.get(service.id)).progress_deadline_ns
     before = last_move_attempt(slot, task)

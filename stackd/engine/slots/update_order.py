@@ -1,7 +1,8 @@
-"""Update order within a stack: the dependencies that block a service's pending version.
+"""Update order within a stack: the services in `depends_on` that block a service's queued update.
 
-`dependencies` covers services without tasks. Here a running service keeps its current version until its dependencies are
-healthy or completed with their new versions. A dependency that got there and fails later does not block the update.
+A running service keeps its current version until its dependencies are healthy or completed with their new versions. A
+dependency that got there and fails later does not block the update. The `dependencies` module covers services that have no
+tasks yet.
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ from stackd.spec.stack import Dependency, DependencyCondition, ServiceSettings
 
 
 class UpdateBlocker(NamedTuple):
-    """A service that blocks an update, with a message that describes the unmet condition.
+    """A service that another service's update must wait for, with a message that describes the unmet condition.
 
-    `at` is the time at which the block may expire, or 0. `is_lost` is True if it will never clear without user action.
+    `at` is the time at which the wait may end by itself, or 0. `is_lost` is True if it will never end without user action.
     """
 
     service: Service
@@ -54,7 +55,9 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
 
 
 def is_update_blocked(draft: Draft, service: Service) -> bool:
-    """Return True if a dependency blocks the service, and schedule a wake-up for each blocker that expires with time."""
+    """Return True if the service's update or first start must wait for another service. Set a timer for each wait that can end
+    by time alone.
+    """
     found = update_blockers(draft, service)
     for blocker in found:
         draft.wake(blocker.at, service.id)
@@ -67,7 +70,9 @@ def still_waits(view: View, service: Service) -> bool:
 
 
 def _dependency_blockers(view: View, service: Service) -> Iterator[UpdateBlocker]:
-    """Yield the blockers among the service's transitive dependencies, since a direct dependency may itself be unchanged."""
+    """Yield the direct and indirect `depends_on` dependencies that a service's update must wait for. Indirect ones count
+    because a direct dependency may be unchanged while its own dependency is being updated.
+    """
     submitted = service.next.at if service.next is not None else service.updated_at
     left, seen = [service], {service.id}
     while left:
@@ -137,7 +142,7 @@ def _completed(view: View, service: Service) -> int:
 
 
 def _healthy_times(view: View, service: Service) -> list[Instant]:
-    """Return, for each slot that has run the current version, the time at which it first counted as healthy."""
+    """Return, for each replica that has run the service's current spec, the time at which it first counted as healthy."""
     wanted = DesiredSpec(view, service)
     first: dict[SlotKey, Instant] = {}
     for task in view.each_task_of_service(service.id):
@@ -151,7 +156,8 @@ def _healthy_times(view: View, service: Service) -> list[Instant]:
 def _healthy_since(view: View, service: Service, task: Task) -> Instant | None:
     """Return the time from which a task counted as healthy, or None if it never did.
 
-    A task with a health check is healthy once it is running. Without one, it must survive the monitor period.
+    A task with a health check is healthy once it is running. Without one, it must keep running for the `update_config.monitor`
+    period.
     """
     status = view.status_of(task.id)
     if not status.running_at:

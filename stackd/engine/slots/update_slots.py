@@ -1,7 +1,8 @@
-"""The updater's read-only view of slots: the new task, the old tasks, and whether the slot needs updating (semantics 8.2).
+"""The rolling updater's read-only view of each replica slot: the new task, the old tasks, and whether the slot needs updating
+(semantics 8.2).
 
-A rolling update of thousands of slots cannot scan them all in every step, so `upcoming_slots` continues from the rollout's
-cursor.
+A rolling update of thousands of slots cannot scan them all on every status report, so it saves its position and continues from
+there.
 """
 
 from __future__ import annotations
@@ -21,16 +22,16 @@ from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.view import SLOTS_PER_BLOCK, View
 
 END_OF_SLOTS: SlotKey = (2**31, NodeId(""))
-"""Slot key that sorts after all real slot keys."""
+"""Saved position of a rolling update that has passed all replica slots. It sorts after every real slot number."""
 
 
 @dataclass(slots=True)
 class UpdateSlot:
-    """The update state of a slot.
+    """The progress of one replica slot in a rolling update.
 
-    `new` is the live task with the desired spec, if any, and `old` the other live tasks. `up` is True if an old task is
+    `new` is the active task with the desired spec, if any, and `old` the other active tasks. `up` is True if an old task is
     starting or running. `clean_end` is True if the last task had the desired spec and needs no restart. `moving` is True if the
-    slot is in transition.
+    new task was allowed to start but is not running yet.
     """
 
     slot: Slot
@@ -46,12 +47,16 @@ class UpdateSlot:
 
     @property
     def held(self) -> bool:
-        """Return True if the slot's new task is prepared and waiting for the updater to start it."""
+        """Return True if the replica's new task was created ahead of its turn and is waiting for the rolling updater to start
+        it.
+        """
         return self.new is not None and self.slot.is_held(self.new)
 
 
 def update_slot_of(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
-    """Return the update state of a slot, or None if the slot is empty or its node accepts no tasks of the global service."""
+    """Return a replica slot's progress in a rolling update: its old and new tasks. Return None if the slot is empty, or if its
+    node accepts no tasks of this global service.
+    """
     view, wanted, live = slots.draft, slots.wanted, slot.live
     if not (live or is_finished(view, slot)) or not accepts_tasks(view, slots.service, wanted.spec, slot.key):
         return None
@@ -65,9 +70,9 @@ def update_slot_of(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
 
 
 def needs_update(slots: SlotSet, update_slot: UpdateSlot) -> bool:
-    """Return True if the slot still needs updating.
+    """Return True if a rolling update still has to replace the task of this replica.
 
-    A slot keeps its old task if the new task failed and the restart policy allows no further attempt.
+    A replica keeps its old task if the new task failed and the restart policy allows no further attempt.
     """
     return update_slot.dirty and not _is_given_up(slots, update_slot)
 
@@ -85,9 +90,10 @@ def _is_given_up(slots: SlotSet, update_slot: UpdateSlot) -> bool:
 
 
 def _is_in_transition(view: View, wanted: DesiredSpec, slot: Slot) -> bool:
-    """Return True if the slot's new task has been allowed to start but is not running yet.
+    """Return True if a replica's replacement task has been allowed to start but is not running yet, so that it counts against
+    the update's parallelism.
 
-    A task of a superseded update counts only once it is starting.
+    A task of an update that a newer one has superseded counts only once it is starting.
     """
     for task in slot.live:
         state = view.status_of(task.id).state

@@ -46,16 +46,21 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import REPLICAS_MAX, UpdateConfig, UpdateOrder
 
 PREEMPTION_DELAY_NS = Duration(10 * SECOND)
-"""Time that a slot without a running task waits for a node before it preempts the tasks prepared for other slots.
+"""Time that a replica with no running task waits for a node during a rolling update. After that, replacement tasks created in
+advance for other replicas are cancelled to free their resources.
 
 It is longer than a task takes to stop, so that capacity which is about to be freed is used first.
 """
 
 EARLY_FAILURE_WINDOW = Duration(500 * MILLISECOND)
-"""Time within which a broken program usually exits, for example on a missing file, a bad setting or a refused connection."""
+"""Time within which a broken program usually exits, for example on a missing file, a bad setting or a refused connection. A
+rolling update waits this long after each new task starts, unless its `monitor` period is shorter.
+"""
 
 LOOKAHEAD_MAX = 4
-"""Maximum number of slots prepared ahead: enough to hide an image pull, yet few enough that a bad image costs little."""
+"""Maximum number of replacement tasks that a rolling update creates ahead of their turn: enough to hide an image pull, yet few
+enough that a bad image costs little.
+"""
 
 
 def update(slots: SlotSet) -> None:
@@ -71,8 +76,8 @@ def update(slots: SlotSet) -> None:
 
 
 def _update(slots: SlotSet) -> bool:
-    """Advance a rolling update using only the slots already read. Return False if all slots are needed, to start or finish the
-    update.
+    """Advance a service's rolling update, looking only at the replica slots loaded so far. Return False if the caller must load
+    all slots and call again, which is needed to start or finish an update.
     """
     draft, service = slots.draft, slots.service
     update_slots = [update_slot for slot in slots if (update_slot := _prune_slot(slots, slot)) is not None]
@@ -101,10 +106,10 @@ def _is_open(view: View, service: Service) -> bool:
 
 
 def _prune_slot(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
-    """Stop the slot's redundant tasks and return its update state.
+    """Stop the tasks of a replica that a rolling update has made redundant, and return the replica's progress in the update.
 
-    All old tasks are redundant once the new one is running. Before that, only the newest running old task and its move
-    replacement are kept. Prepared tasks with an outdated spec are removed.
+    All old tasks are redundant once the new one is running. Before that, only the newest running old task is kept, with its
+    replacement if it is moving to another node. Replacements created in advance for an outdated spec are removed.
     """
     update_slot = update_slot_of(slots, slot)
     if update_slot is None or not update_slot.old:
@@ -131,7 +136,9 @@ def _runs(view: View, task: Task) -> bool:
 
 
 def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateSlot]) -> Rollout:
-    """Count each slot once when its new task is running or has failed, and start its update delay."""
+    """Add the replicas whose new task is now running or has failed to a rolling update's progress, each only once, and start
+    the update's `delay` for each.
+    """
     draft, config = slots.draft, update_config_of(slots.service, rollout)
     done = 0
     for update_slot in update_slots:
@@ -150,17 +157,18 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
 
 
 def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> None:
-    """Remove the new tasks of slots that still have their old task, because the update is paused."""
+    """Remove the replacement tasks of replicas that still have their old task, because the rolling update is paused."""
     for update_slot in update_slots:
         if update_slot.old and update_slot.new is not None:
             slots.remove(update_slot.new, "the update is paused")
 
 
 class _UpdatePass:
-    """One pass of the updater over an active rollout, which decides the slots to continue, start and prepare.
+    """One run of the rolling updater for a service. It decides which replicas switch to their new task now, and which get one
+    created in advance.
 
-    In a partial pass, slots outside the scope are loaded lazily from the rollout's cursor. Full and partial passes reach the
-    same decision.
+    If only some replica slots are being reconciled, the others are loaded on demand from the update's saved position. The
+    result is the same as with all slots loaded.
     """
 
     def __init__(self, slots: SlotSet, rollout: Rollout) -> None:
@@ -173,8 +181,8 @@ class _UpdatePass:
         self._keeps_data = bool(persistent_volumes(slots.wanted.spec))
 
     def run(self, update_slots: list[UpdateSlot], todo: list[UpdateSlot], unseen: Iterator[UpdateSlot]) -> bool:
-        """Start, stop and prepare tasks as the update config allows. Return False if all of the service's slots must be read
-        first.
+        """Advance the rolling update as far as its parallelism and delay allow: stop old tasks, start new ones, and create the
+        next ones in advance. Return False if the update may be complete, but all replica slots must be loaded to confirm it.
         """
         draft, config = self._draft, self._config
         self._adopt_prepared(update_slots)
@@ -211,10 +219,11 @@ class _UpdatePass:
         return True
 
     def _adopt_prepared(self, update_slots: Iterable[UpdateSlot]) -> None:
-        """Adopt tasks prepared by an earlier update into this rollout, so that their failures count here.
+        """Take over the replacement tasks that an earlier rolling update created in advance, so that their failures count
+        toward the current update.
 
-        A task prepared for stop-first may rely on the old task's reservation. For start-first it is removed and scheduled
-        again.
+        A task created for a stop-first update may rely on the old task's reserved resources. If the update is now start-first,
+        that task is removed and a new one is scheduled.
         """
         for update_slot in update_slots:
             new = update_slot.new
@@ -228,7 +237,9 @@ class _UpdatePass:
                 update_slot.new = self._slots.change(new, "adopted by a newer update", rollout=self._rollout.generation)
 
     def _start_slots(self, waiting: list[UpdateSlot], free: int) -> list[UpdateSlot]:
-        """Start updating up to `free` slots, and return the remaining ones."""
+        """Start replacing the tasks of up to `free` of the replicas that wait for their turn in a rolling update. Return the
+        replicas that must keep waiting.
+        """
         later: list[UpdateSlot] = []
         for update_slot in self._draft.budgeted(self._service.id, waiting):
             if free > 0 and _may_start_slot(self._draft, self._config, update_slot):
@@ -254,14 +265,18 @@ class _UpdatePass:
         slots.start(new, "started by the update")
 
     def _adopt_task(self, new: Task, old: Sequence[Task]) -> Task:
-        """Return the slot's new task. If it predates the old tasks and never ran, first mark it as their replacement."""
+        """Return the replica's task that has the desired spec, after marking it as the replacement of the `old` tasks if it was
+        not created as one. This happens when an existing task that never ran matches the spec again.
+        """
         if new.replaces or not old:
             return new
         generation = self._rollout.generation
         return self._slots.change(new, "adopted by the update", replaces=old[-1].id, rollout=generation)
 
     def _preempt_prepared(self, unscheduled: Sequence[Task], later: Iterable[UpdateSlot]) -> None:
-        """Preempt prepared tasks once another task has waited PREEMPTION_DELAY_NS for a node, to avoid a deadlock."""
+        """Cancel replacement tasks that were created ahead of their turn in a rolling update, to free their reserved resources
+        for a task that has found no node for PREEMPTION_DELAY_NS. Otherwise each would wait for the other.
+        """
         if not unscheduled:
             return
         due = after(min(task.created_at for task in unscheduled), PREEMPTION_DELAY_NS)
@@ -279,9 +294,10 @@ class _UpdatePass:
                 update_slot.new = None
 
     def _prepare_ahead(self, later: list[UpdateSlot], unseen: Iterator[UpdateSlot], limit: int) -> None:
-        """Prepare the new tasks of the next slots, and move the rollout's cursor to the first slot that has none.
+        """Create replacement tasks in advance for the next replicas of a rolling update, until `limit` are waiting, so that
+        their nodes can pull the image early. Save the first replica that has none as the update's position.
 
-        A slot without a running task has priority, so while one remains, the next pass scans all slots.
+        A replica without a running task has priority, so while one remains, the next run scans all replicas.
         """
         generation = self._rollout.generation
         prepared = sum(
@@ -331,14 +347,14 @@ def _order_of(config: UpdateConfig, new: Task) -> UpdateOrder:
 
 
 def _waits_for_its_node(view: View, update_slot: UpdateSlot, new: Task) -> bool:
-    """Return True if the slot has no running task, and its new task may start but has not been accepted by a node yet."""
+    """Return True if a replica is down during a rolling update, and its new task may start but no node has accepted it yet."""
     return update_slot.moving and not update_slot.up and view.status_of(new.id).state <= TaskState.ASSIGNED
 
 
 def _may_start_slot(view: View, config: UpdateConfig, update_slot: UpdateSlot) -> bool:
-    """Return True if the slot's update may start.
+    """Return True if a rolling update may now switch this replica from its old task to the new one.
 
-    The new task must be READY for stop-first, or accepted by its node for start-first. A slot without a running old task has
+    The new task must be READY for stop-first, or accepted by its node for start-first. A replica without a running old task has
     nothing to lose and need not wait.
     """
     new = update_slot.new
@@ -355,7 +371,9 @@ def _may_start_slot(view: View, config: UpdateConfig, update_slot: UpdateSlot) -
 
 
 def _complete(draft: Draft, rollout: Rollout, config: UpdateConfig) -> None:
-    """Complete a rollout whose slots are all done, after the monitor period. A period below one millisecond is skipped."""
+    """Mark a rolling update that has replaced all tasks as completed, once its `monitor` period has passed. A period below one
+    millisecond is skipped.
+    """
     until = rollout.monitor_until
     if config.monitor_ns >= MILLISECOND and not until:
         until = after(draft.now, config.monitor_ns)

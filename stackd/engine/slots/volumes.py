@@ -30,7 +30,9 @@ _PER_TASK_FIELDS = (".Task.ID", ".Task.Name")
 
 
 def persistent_volumes(spec: TaskSpec) -> tuple[str, ...]:
-    """Return the names of the spec's persistent node-local volumes, with templates unexpanded."""
+    """Return the names of the volumes in which a task spec keeps data on its node across restarts, with name templates
+    unexpanded. Anonymous, per-task and network volumes are left out.
+    """
     return tuple(dict.fromkeys(mount.source for mount in spec.container.mounts if _is_persistent(mount)))
 
 
@@ -44,8 +46,8 @@ def _is_persistent(mount: Mount) -> bool:
 
 
 class VolumeAffinity(NamedTuple):
-    """The volume copy that pins a task to a node. If `other` is set, it is on a different node and the task cannot be
-    placed.
+    """The location of a task's volume data (`copy`), which pins the task to that node. If `other` is set, another of its
+    volumes is on a different node, so the task cannot be scheduled.
     """
 
     copy: Volume
@@ -53,7 +55,9 @@ class VolumeAffinity(NamedTuple):
 
 
 def volume_affinity_of(view: View, service: Service, task: Task, volumes: tuple[str, ...]) -> VolumeAffinity | None:
-    """Return the volume affinity of the task's slot, or None if the task may run on any node."""
+    """Return where the data of the task's `volumes` is stored, which pins the task to that node. Return None if the task may
+    run on any node.
+    """
     copies = [copy for name in volumes if (copy := _copy_for(view, _holder(service, task), name)) is not None]
     if not copies:
         return None
@@ -61,7 +65,8 @@ def volume_affinity_of(view: View, service: Service, task: Task, volumes: tuple[
 
 
 def _copy_for(view: View, holder: Holder, name: str) -> Volume | None:
-    """Return the copy of a volume that pins a slot: its own, or else one used by another service.
+    """Return the node-local copy of a volume that decides where a replica (`holder`) must run: the replica's own, or else one
+    used by another service.
 
     Services that share a volume run on the same node, pairing equal slot numbers if there are several copies. Global services
     have a copy on every node and pin no other service.
@@ -102,7 +107,9 @@ def unavailable_reason(view: View, affinity: VolumeAffinity) -> str:
 
 
 def hold_volumes(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:
-    """Pin the task's slot to the copies of its volumes on the task's node."""
+    """Record that the task's node stores the data of `volumes` for the task's replica, so that later tasks of the replica are
+    scheduled on that node too.
+    """
     status = draft.node_statuses.get(task.node_id)
     hostname = status.description.hostname if status is not None else ""
     for name in volumes:
@@ -113,9 +120,10 @@ def hold_volumes(draft: Draft, service: Service, task: Task, volumes: tuple[str,
 
 
 def track_existing_volumes(draft: Draft) -> None:
-    """Pin each slot whose unfinished tasks are all on one reachable node, once all managers support volume tracking.
+    """Record the node that stores each existing replica's volumes, when an upgrade enables volume tracking. Replicas with tasks
+    on several nodes or on a down node are skipped.
 
-    `reconcile_volumes` alone would miss a task that is stopping, or whose node is removed later in the same decision.
+    Regular reconciliation alone would miss a task that is stopping, or whose node is removed later in the same transaction.
     """
     by_holder: dict[Holder, list[tuple[Service, Task]]] = {}
     for task in draft.tasks.values():
@@ -131,9 +139,10 @@ def track_existing_volumes(draft: Draft) -> None:
 
 
 def reconcile_volumes(slots: SlotSet) -> None:
-    """Record which volume copies now contain data, and drop those that were never written to.
+    """Update the records of which nodes store a service's volume data: pin each replica to the node where its task started, and
+    unpin it from nodes where no task ever wrote to the volume.
 
-    This includes tasks scheduled before volumes were tracked. Copies on unreachable nodes are left alone, as their state is
+    This includes tasks scheduled before volumes were tracked. Records for unreachable nodes are left alone, as their state is
     unknown.
     """
     draft, service = slots.draft, slots.service
@@ -165,7 +174,9 @@ def _is_node_lost(view: View, node_id: NodeId) -> bool:
 
 
 def _release_old_copies(draft: Draft, service: Service, task: Task, volumes: list[str]) -> None:
-    """Release the task's volume copies, because a newer task of its slot started with these volumes on another node."""
+    """Unpin a replica from the copies of `volumes` on the node of its old `task`, because a newer task of the replica has
+    started with these volumes on another node.
+    """
     holder = _holder(service, task)
     for name in volumes:
         if (copy := draft.volumes.get(f"{name}@{task.node_id}")) is not None and holder in copy.holders:
@@ -184,9 +195,10 @@ def _may_have_written(view: View, task: Task) -> bool:
 
 
 def _reconcile_ended(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...], *, has_data: bool) -> None:
-    """Mark the volume copies of an ended task as containing data, or release them if no task of the slot ran on that node.
+    """Record that the volumes on an ended task's node contain data or, if no task of the replica ever ran there, unpin the
+    replica from that node.
 
-    Data is recorded immediately, because the task's record may be deleted before the slot's other tasks end.
+    Data is recorded immediately, because the task's record may be deleted before the replica's other tasks end.
     """
     holder = _holder(service, task)
     for name in volumes:
@@ -200,7 +212,9 @@ def _reconcile_ended(draft: Draft, service: Service, task: Task, volumes: tuple[
 
 
 def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:
-    """Release the slot's volume copies on down or removed nodes, so that it can start without its data."""
+    """Unpin the task's replica from the down or removed nodes that store its volumes, so that it can start elsewhere without
+    its data.
+    """
     holder = _holder(service, task)
     for copy in [copy for name in volumes for copy in draft.copies_of(name) if holder in copy.holders]:
         if _is_node_lost(draft, copy.node_id):
@@ -212,7 +226,9 @@ def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tup
 
 
 def release_copy(draft: Draft, copy: Volume, *holders: Holder) -> None:
-    """Unpin replica slots from a node's copy of a volume. The copy's record is deleted if it has no slots and no data."""
+    """Unpin the given replicas (`holders`) from one node's copy of a volume. The copy's record is deleted if no replica uses it
+    and it has no data.
+    """
     left = _sorted(set(copy.holders) - set(holders))
     if left or copy.since:
         draft.put(msgspec.structs.replace(copy, holders=left))

@@ -1,1 +1,3 @@
-"""The cluster state: stored records, their tables and indexes, and the uncommitted draft that an engine step writes to."""
+"""The cluster state: stored records, their tables and indexes, and the uncommitted changes (the draft) that the engine makes
+before they are proposed to Raft.
+"""

@@ -27,7 +27,7 @@ def attachments_held(task: Task | None, status: TaskStatus | None) -> Attachment
 
 
 def proxy_attachments(status: NetworkStatus) -> Attachments:
-    """Return the attachments of the ingress nodes' proxy endpoints on a network."""
+    """Return the IP addresses that the HTTP ingress proxies have on a network, one attachment per node that runs a proxy."""
     return tuple(endpoint.attachment for endpoint in status.doorways)
 
 
@@ -51,7 +51,9 @@ class AddressIndex:
         return other
 
     def uses(self, network: NetworkId, text: str) -> int:
-        """Return the number of holders of an address. More than one indicates a bug."""
+        """Return the number of tasks, services, containers and proxies that have the IP address `text` on a network. More than
+        one indicates a bug.
+        """
         return self._uses.get(f"{network} {text}") or 0
 
     def is_free(self, network: NetworkId, text: str) -> bool:

@@ -1,7 +1,8 @@
-"""The audit log: the events of users, sources and nodes, kept after they leave the event ring buffer.
+"""The audit log: events caused by users, GitOps sources and nodes, kept after they drop out of the fixed-size buffer of recent
+events.
 
-Each principal has its own queue, oldest first, so expiry and eviction read the heads of the queues and never the whole log.
-See `docs/design/021-audit-log.md`.
+Each of these actors has its own queue, oldest first, so expiry and eviction read the heads of the queues and never the whole
+log. See `docs/design/021-audit-log.md`.
 """
 
 from __future__ import annotations
@@ -21,14 +22,18 @@ ENTRIES_MAX = 50_000
 DAYS_MAX = 3650
 
 EXPIRED_MAX = 200
-"""Maximum number of expired audit log entries that one engine step deletes. Readers skip the rest."""
+"""Maximum number of expired audit log entries deleted in one transaction. Queries hide those that remain."""
 
 MESSAGE_BYTES, SUBJECT_BYTES = 400, 160
-"""Maximum sizes of an audit entry's texts. They bound the log, and keep a full event ring buffer within one Raft log entry."""
+"""Maximum sizes of an audit entry's message and subject. They bound the size of the audit log, and let all recent events be
+moved to it in one Raft log entry.
+"""
 
 
 class RowWriter(Protocol):
-    """Interface for writing rows to the uncommitted cluster state. The view that is passed with it must show these writes."""
+    """Interface for writing records to the uncommitted cluster state. Functions that take it also take a read-only view of the
+    state, which must show these writes.
+    """
 
     def put(self, row: Row, /) -> None: ...
 
@@ -41,7 +46,9 @@ def is_audited(event: Event) -> bool:
 
 
 def audit_events_after(view: View, seq: int) -> list[Event]:
-    """Return the audit events after sequence number `seq`, from the audit log and the ring buffer, oldest first."""
+    """Return the audit events after sequence number `seq`, oldest first, from both the long-term audit log and the buffer of
+    recent events.
+    """
     recent = [event for event in view.events_after(seq) if is_audited(event)]
     if seq >= view.event_seq - len(view.events):
         return recent
@@ -51,9 +58,10 @@ def audit_events_after(view: View, seq: int) -> list[Event]:
 
 
 def archive(view: View, writer: RowWriter, event: Event) -> None:
-    """Add an event that leaves the ring buffer to the audit log, if it is an audit event within the retention.
+    """Move an event that drops out of the buffer of recent events to the long-term audit log, if a user, git source or node
+    caused it and it has not expired.
 
-    If the log is full, the principal with the most entries loses its oldest one.
+    If the log is full, the actor with the most entries loses its oldest one.
     """
     if not is_audited(event) or event.at < _cutoff(view):
         return

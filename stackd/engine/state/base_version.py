@@ -8,7 +8,9 @@ from stackd.base.records import encode
 from stackd.engine.state.view import View
 
 _BYTES = 6
-"""Number of digest bytes in the fingerprint, few enough for every JSON parser to represent the number exactly."""
+"""Number of SHA-256 bytes in the numeric fingerprint of the desired state, few enough for every JSON parser to represent the
+number exactly.
+"""
 
 
 def base_version(view: View) -> int:

@@ -1,4 +1,4 @@
-"""The dirty set: the services and slots that an engine step must reconcile.
+"""The dirty set: the services and replica slots that the engine must reconcile after a batch of commands and reports.
 
 Commands and reports only mark them; what to do is read from the state. Every stage is level-triggered, so marking too much
 costs time but never correctness. Single slots can be marked instead of a whole service, so that a report on one of thousands of
@@ -19,26 +19,34 @@ SlotKey = tuple[int, NodeId]
 """Key of a slot within its service: (number, "") for a replicated service, or (0, node ID) for a global one."""
 
 Scope = set[SlotKey] | None
-"""The slots of a service to reconcile, in addition to those with a pending replacement or start. None means all slots."""
+"""The replica slots of a service to reconcile, or None for all. Slots in which a task is replacing another or waiting to start
+are reconciled in any case.
+"""
 
 _NO_NODE = NodeId("")
 
 UNFILLED: SlotKey = (0, _NO_NODE)
-"""Pseudo slot key that stands for the slots that have no task yet."""
+"""Marker among a service's replica slots to reconcile that stands for the replicas whose first task has not been created
+yet.
+"""
 
 GLOBAL_MODES = frozenset({ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB})
 """The service modes that have one slot per node."""
 
 
 DEADLINE: SlotKey = (-1, _NO_NODE)
-"""Pseudo slot key that marks an expired deadline of the service. Most deadlines belong to slots that are reconciled anyway."""
+"""Marker among a service's replica slots to reconcile that says that one of the service's timers has expired. It names no slot,
+because most timers belong to slots that are reconciled anyway.
+"""
 
 JOB_MODES = frozenset({ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB})
 """The service modes whose tasks run to completion."""
 
 
 CONTENT = ServiceId("")
-"""Pseudo service ID whose wake-up triggers garbage collection of unreferenced specs and blobs."""
+"""Pseudo service ID for garbage collection: scheduling it for reconciliation deletes unreferenced task specs and config or
+secret data.
+"""
 
 
 def slot_key(task: Task) -> SlotKey:
@@ -47,27 +55,30 @@ def slot_key(task: Task) -> SlotKey:
 
 
 REVERTING = ServiceId("<")
-"""Pseudo service ID whose wake-up triggers the automatic revert of failed revisions."""
+"""Pseudo service ID for automatic reverts: scheduling it for reconciliation reverts the failed deployments that have this
+enabled.
+"""
 
 _STABILITY_SUFFIX = "~"
 
 
 def stability_wakeup_key(service: ServiceId) -> ServiceId:
-    """Return the wake-up key for checking whether a service's running tasks have become stable.
+    """Return the key of the timer that fires when a service's running tasks have run long enough to count as stable.
 
-    It differs from the service's own key, which fires at the earliest deadline and reconciles only the waiting slots.
+    It is separate from the service's regular timer, which keeps only the earliest deadline and reconciles only the replicas
+    that are waiting.
     """
     return ServiceId(service + _STABILITY_SUFFIX)
 
 
 @dataclass(slots=True)
 class Dirty:
-    """The reconciliation work that one engine step must do.
+    """The reconciliation work that a batch of commands, reports and timers has made necessary.
 
-    - `services`: the dirty services with their scopes, in the order they were marked.
+    - `services`: the services to reconcile, each with its affected replica slots, in the order they were marked.
     - `capacity_changed`: pending tasks may fit on a node now.
-    - `garbage`: content may have lost its last reference.
-    - `stability_due`: services whose running tasks may have become stable.
+    - `garbage`: a spec, network, config or secret may have lost its last reference.
+    - `stability_due`: services whose running tasks may have run long enough to count as stable.
     - `waiting`: services found waiting for dependencies, which may have progressed since.
     """
 
@@ -80,18 +91,22 @@ class Dirty:
     waiting: set[ServiceId] = field(default_factory=set)
 
     def mark(self, services: Iterable[ServiceId]) -> None:
-        """Mark all slots of the given services as dirty."""
+        """Mark all replica slots of the given services for reconciliation."""
         for service in services:
             self.services[service] = None
 
     def mark_slot(self, service: ServiceId, key: SlotKey) -> None:
-        """Mark one slot of a service as dirty. The service's waiting slots are reconciled too."""
+        """Mark one replica slot of a service for reconciliation. Slots in which a task is replacing another or waiting to start
+        are reconciled with it.
+        """
         scope = self.services.setdefault(service, set())
         if scope is not None:
             scope.add(key)
 
     def mark_waiting(self, services: Iterable[ServiceId]) -> None:
-        """Mark for reconciliation only those slots of the given services that have a pending replacement or start."""
+        """Mark the given services for reconciliation, but only their replica slots in which a task is replacing another or
+        waiting to start.
+        """
         for service in services:
             self.services.setdefault(service, set())
 
@@ -104,7 +119,8 @@ class Dirty:
             self.mark_slot(service, DEADLINE)
 
     def mark_dependents(self, view: View, service: ServiceId) -> list[ServiceId]:
-        """Mark the services that depend on a service and, if it is being removed, those that may replace it.
+        """Mark for reconciliation the services that may be waiting for `service`: those with it in their `depends_on` and, if
+        it is being removed, those in its stack that have no running task.
 
         Return the services that were not marked before.
         """

@@ -1,8 +1,9 @@
-"""The draft: the cluster state with the uncommitted writes of the engine step in progress.
+"""The draft: the cluster state with the uncommitted writes that the engine makes while it handles one batch of commands and
+reports.
 
 A draft writes directly into the state, so that all tables and indexes show its writes to later stages, and undoes them at the
-end. The difference from the original state is the transaction. Putting an unchanged record writes nothing, so stages need not
-check first. A savepoint undoes the writes of a failed stage.
+end. The difference from the original state is the transaction that is proposed to Raft. Putting an unchanged record writes
+nothing, so stages need not check first. A savepoint undoes the writes of a failed stage.
 """
 
 from __future__ import annotations
@@ -27,13 +28,15 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 CHANGES_MAX = 2_000
-"""Maximum number of records changed by one log entry: about 10 ms of work, which keeps the event loop responsive."""
+"""Maximum number of records changed by one Raft log entry: about 10 ms of work, which keeps the event loop responsive."""
 
 BYTES_MAX = 700 * 1024
 """Maximum estimated size of one log entry. It is well below Raft's limit of 1 MiB, because sizes are only estimated."""
 
 FILLED_SHARE = 0.9
-"""Fraction of a log entry that new tasks may use. The rest is reserved for the engine step's other changes."""
+"""Fraction of a Raft log entry's size limit that newly created tasks may use. The rest is reserved for the other changes in the
+same transaction.
+"""
 
 ROW_BYTES = 250
 """Estimated size in bytes of a record without a payload, such as a task with its status or an event."""
@@ -41,7 +44,7 @@ ROW_BYTES = 250
 _NONE = RevisionId("")
 
 EVENTS_MAX = 1_000
-"""Number of events kept in the ring buffer."""
+"""Number of recent cluster events kept in the replicated state for `stackd events`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,16 +71,16 @@ def drafting(state: Tables, now: Instant, entropy: Entropy) -> Iterator[Draft]:
 
 
 class Draft(Tables):
-    """The cluster state plus the uncommitted writes of one engine step.
+    """The cluster state plus the uncommitted writes that will form the next Raft log entry.
 
-    - `now`: the cluster time of the decision.
-    - `next_version`: the version for client-visible records written in this decision.
+    - `now`: the cluster time of these writes.
+    - `next_version`: the version for the client-visible records that are written.
     - `wakeups`, `reasons`: the requested timers by service, and the reasons for changes by record key.
-    - `more`, `unfilled`: services that did not fit into the log entry. The former need another pass; the latter only lack tasks
-      or addresses.
-    - `opened`: the slots that got their first task.
+    - `more`, `unfilled`: services whose changes did not fit into the log entry. The former must be reconciled again; the
+      latter only lack tasks or addresses.
+    - `opened`: the replica slots that got their first task.
     - `level`: the feature level that all managers support (`base.levels`).
-    - `actor`: the principal whose command is being admitted, or SYSTEM.
+    - `actor`: the sender of the command being applied, or SYSTEM.
     """
 
     def __init__(self, state: Tables, now: Instant, entropy: Entropy) -> None:
@@ -105,9 +108,10 @@ class Draft(Tables):
     # Writes.
 
     def put(self, row: Row, reason: str = "") -> None:
-        """Store `row` unless it is unchanged, leaving out anything above the cluster's feature level.
+        """Write a record to the uncommitted state unless it is unchanged. Fields and record types that some manager's version
+        does not support yet are left out.
 
-        `reason` explains the change in plans.
+        `reason` explains the change in the output of `stackd plan`.
         """
         if self.level < FEATURE_LEVEL:
             if row.needs_level > self.level:
@@ -140,9 +144,10 @@ class Draft(Tables):
         principal: Principal | None = None,
         revision: RevisionId = _NONE,
     ) -> None:
-        """Append an event to the ring buffer. `principal` defaults to `actor`, and `revision` is the revision that caused it.
+        """Record a cluster event. `principal` is who caused it, by default the sender of the current command, and `revision` is
+        the deployment that caused it.
 
-        An audit event that leaves the ring buffer moves to the audit log.
+        Once EVENTS_MAX events are stored, the oldest is dropped, or moved to the audit log if it is an audit event.
         """
         self.event_seq += 1
         self.put(
@@ -198,7 +203,7 @@ class Draft(Tables):
             yield slot
 
     def grow(self, size: int) -> bool:
-        """Add `size` bytes to the log entry's estimated size. Return False and add nothing if they do not fit."""
+        """Reserve `size` more bytes in the Raft log entry being built. Return False and reserve nothing if they do not fit."""
         if self._size + size > BYTES_MAX:
             return False
         self._size += size
@@ -207,18 +212,18 @@ class Draft(Tables):
     # Changes made so far.
 
     def changed(self, kind: type[Row]) -> Set[str]:
-        """Return the keys of the rows of one type that the current engine step has written."""
+        """Return the keys of the records of one type that have uncommitted changes."""
         return self._former[TABLE_OF[kind]].keys()
 
     def former(self, kind: type[R], key: str) -> R | None:
-        """Return a row as it was before the current engine step, or None."""
+        """Return a record as it was before the uncommitted changes, or None if it did not exist."""
         name = TABLE_OF[kind]  # type: ignore[index]  # Row is a union type
         former: dict[str, Any] = self._former[name]
         row: R | None = former[key] if key in former else self.tables[name].get(key)
         return row
 
     def changed_tasks(self) -> Set[str]:
-        """Return the IDs of the tasks whose record or status the current engine step has written."""
+        """Return the IDs of the tasks whose record or status has uncommitted changes."""
         return self.changed(Task) | self.changed(TaskStatus)
 
     def overwritten_since(self, savepoint: Savepoint) -> Iterator[Row]:
@@ -231,7 +236,9 @@ class Draft(Tables):
         return Savepoint(len(self._undo), self.event_seq, self._changed, self._size)
 
     def rollback(self, to: Savepoint) -> None:
-        """Undo all writes since the savepoint `to`. Wake-ups are kept, because an extra pass is harmless."""
+        """Undo all uncommitted writes since the savepoint `to`. Requested timers are kept, because an extra reconciliation is
+        harmless.
+        """
         while len(self._undo) > to.writes:
             name, key, before, is_first = self._undo.pop()
             if is_first:
@@ -241,7 +248,7 @@ class Draft(Tables):
         self._changed, self._size = to.changed, to.size
 
     def undo_all(self) -> None:
-        """Undo all uncommitted writes, restoring the state to what it was before the engine step."""
+        """Undo all uncommitted writes, restoring the last committed cluster state."""
         for name, former in self._former.items():
             for key, before in former.items():
                 self.write(name, key, before)
@@ -274,7 +281,9 @@ class Draft(Tables):
 
 
 def _estimated_size(row: Row) -> int:
-    """Estimate how many bytes a blob, spec or audit entry adds to the log entry."""
+    """Estimate how many bytes a large record (config or secret data, a task spec or an audit entry) adds to a Raft log
+    entry.
+    """
     return len(row.data) + ROW_BYTES if isinstance(row, Blob) else len(encode(row))
 
 

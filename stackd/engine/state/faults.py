@@ -1,4 +1,6 @@
-"""Containment of unexpected exceptions in pure code, which returns them as text because it cannot log."""
+"""Containment of unexpected exceptions in the engine. The engine does no I/O and cannot log, so it stores or returns them as
+text.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,9 @@ def describe_fault(error: BaseException) -> str:
 
 
 def allocate_contained(draft: Draft, status: NetworkStatus, allocate: Callable[[], bool]) -> bool:
-    """Return the result of allocating one network. If that raises, undo its writes and store the error in its status."""
+    """Run `allocate`, which assigns subnets to one network, and return its result. If it raises, undo its writes, store the
+    error in the network's status and return False, so that other networks are unaffected.
+    """
     savepoint = draft.savepoint()
     try:
         return allocate()
@@ -39,7 +43,9 @@ def allocate_contained(draft: Draft, status: NetworkStatus, allocate: Callable[[
 
 
 def parse_contained(parse: Callable[[dict[str, str]], LabelRoutes], labels: Pairs) -> LabelRoutes:
-    """Parse stored routing labels. If that raises, or the routes cannot be sent to a node, return no routes and the error."""
+    """Parse a service's reverse proxy labels, such as Traefik's, into HTTP routes. If `parse` raises, or the routes cannot be
+    encoded for sending to nodes, return no routes and the error.
+    """
     try:
         found = parse(dict(labels))
         encode(found.routes)
@@ -49,5 +55,5 @@ def parse_contained(parse: Callable[[dict[str, str]], LabelRoutes], labels: Pair
 
 
 def label_fault(found: LabelRoutes) -> str:
-    """Return the internal error that was caught while parsing a service's routing labels, or ""."""
+    """Return the internal error that was caught while parsing a service's reverse proxy labels into HTTP routes, or ""."""
     return next((text.removeprefix(_FAILED) for text in found.unread if text.startswith(_FAILED)), "")

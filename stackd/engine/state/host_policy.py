@@ -1,7 +1,8 @@
-"""Host access policy: the access that a task requests beyond an ordinary container's, and matching against an allowlist.
+"""Host access policy: the host resources and privileges that a task requests beyond an ordinary container's, and matching them
+against an allowlist.
 
-An allowlist entry is a host path, which includes everything below it; `env:NAME`, which lets git sources read a variable of the
-daemon's environment; or `HOST`, which allows everything, since control of a host exposes all its secrets.
+An allowlist entry is a host path, which includes everything below it; `env:NAME`, which lets stack files from git read a
+variable of the daemon's environment; or `HOST`, which allows everything, since control of a host exposes all its secrets.
 
 Admission decides which allowlist applies (`admit.host_policy`). The agent checks again, because templates and symlinks can only
 be resolved on the node.
@@ -21,10 +22,14 @@ HOST = "host"
 EVERYTHING = (HOST,)
 
 DATA_FOLDERS = ("/data", "/media", "/mnt", "/srv")
-"""Default host path allowlist of a new cluster: directories that conventionally hold service data and no system files."""
+"""Host directories that stacks in a new cluster may bind-mount by default. They conventionally hold service data and no system
+files.
+"""
 
 VARIABLE = "env:"
-"""Prefix of an allowlist entry that lets git sources read a variable of the daemon's environment."""
+"""Prefix of an allowlist entry, as in `env:NAME`, that lets stack files from git read a variable of the stackd daemon's
+environment.
+"""
 
 _VARIABLE = re.compile(r"env:[A-Za-z_][A-Za-z0-9_]*")
 
@@ -35,7 +40,9 @@ _DEFAULT_CAPABILITY_NAMES = (
     "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT"
 )
 _DEFAULT_CAPABILITIES = frozenset(f"CAP_{name}" for name in _DEFAULT_CAPABILITY_NAMES.split())
-"""Docker's default capabilities except MKNOD, because no cgroup stops process tasks from using devices that they create."""
+"""Capabilities that any task may add: Docker's defaults except MKNOD, because no cgroup stops a task run without Docker from
+using a device node that it creates.
+"""
 
 _CONFINED = ("no-new-privileges", "seccomp=builtin", "apparmor=docker-default", "systempaths=confined")
 """Prefixes of the security options that do not increase a container's privileges."""
@@ -46,17 +53,18 @@ _PROTECTIVE = re.compile(
 """The exact security options that really keep a container confined, unlike lookalikes such as `no-new-privileges=false`."""
 
 _REMOTE = frozenset({"nfs", "nfs4", "cifs", "smb3", "tmpfs"})
-"""File system types that expose no host data."""
+"""File system types that a `local` volume may mount without special permission, because they expose no host data."""
 
 _ON_DEVICES = frozenset({"btrfs", "ext2", "ext3", "ext4", "f2fs", "xfs"})
-"""File system types that expose the contents of a host device."""
+"""File system types with which a `local` volume mounts a block device of the host, so that the device needs permission."""
 
 
 class HostAccess(NamedTuple):
-    """One kind of host access that a task requests.
+    """One host resource or privilege that a task requests, such as a bind mount, a device or a capability.
 
-    `what` describes it in a phrase that follows the service name, and `key` is the stack file key under the service. `path` is
-    the host path, or "" if there is none. `secret` names a secret that belongs to another source's stack.
+    `what` describes it in a phrase that follows the service name in messages, and `key` is the stack file key under the
+    service. `path` is the host path, or "" if there is none. `secret` is set instead for a secret that belongs to a stack from
+    another GitOps source.
     """
 
     what: str
@@ -66,9 +74,10 @@ class HostAccess(NamedTuple):
 
 
 def host_access_of(spec: TaskSpec) -> Iterator[HostAccess]:
-    """Yield all host access that a task spec requests.
+    """Yield each host resource or privilege that a task spec requests, such as a bind mount, a device, a capability or the
+    host's network.
 
-    Settings of the task's own namespaces do not count. Neither do runtimes, which the host's administrator installs.
+    Settings of the task's own namespaces do not count. Neither do container runtimes, which the host's administrator installs.
     """
     container = spec.container
     for mount in container.mounts:
@@ -91,7 +100,9 @@ def weakened_protection(container: ContainerSpec) -> Iterator[HostAccess]:
 
 
 def denied_access(requests: Iterable[HostAccess], allowed: Iterable[str]) -> list[HostAccess]:
-    """Return the host access requests that the allowlist does not cover."""
+    """Return the requested host resources and privileges that the allowlist does not permit. A path is permitted by an entry at
+    or above it, and everything by the entry `host`.
+    """
     entries = tuple(allowed)
     return (
         []
@@ -101,7 +112,9 @@ def denied_access(requests: Iterable[HostAccess], allowed: Iterable[str]) -> lis
 
 
 def normalize_entry(text: str) -> str:
-    """Return the normalized form of an allowlist entry. Raises ValueError if it is invalid."""
+    """Normalize an entry of the allowlist of host resources: an absolute path, `env:NAME` or `host`. Raises ValueError if it is
+    none of these.
+    """
     if _VARIABLE.fullmatch(text):
         return text
     if text != HOST and not (text.startswith("/") and text.isprintable()):
@@ -110,7 +123,9 @@ def normalize_entry(text: str) -> str:
 
 
 def variables_of(allowed: Iterable[str], environment: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the environment variables that the allowlist exposes to git sources."""
+    """Return the daemon's environment variables that stack files from git may read: those listed as `env:NAME` in `allowed`, or
+    all if it contains `host`.
+    """
     entries = tuple(allowed)
     if HOST in entries:
         return environment
@@ -119,7 +134,7 @@ def variables_of(allowed: Iterable[str], environment: Mapping[str, str]) -> Mapp
 
 
 def format_allowlist(allowed: tuple[str, ...]) -> str:
-    """Format an allowlist for display."""
+    """Format an allowlist of host paths for display, as "everything", "nothing" or a comma-separated list."""
     return "everything" if HOST in allowed else ", ".join(allowed) or "nothing"
 
 
@@ -141,7 +156,7 @@ def _mount_access(mount: Mount) -> Iterator[HostAccess]:
 
 
 def _volume_access(mount: Mount, key: str) -> Iterator[HostAccess]:
-    """Yield the host access of a local volume whose mount(8) options expose a host path or device."""
+    """Yield the host path or device that a volume with the `local` driver exposes through its mount(8) options, if any."""
     options = dict(mount.driver_options)
     kind, device, flags = options.get("type", ""), options.get("device", ""), options.get("o", "").split(",")
     if "bind" in flags or "rbind" in flags or kind in _ON_DEVICES:

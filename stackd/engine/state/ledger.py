@@ -1,13 +1,13 @@
-"""Per-node resource accounting, updated with every applied row so that scheduling a task needs no scan.
+"""Per-node resource accounting (the ledger), updated with every changed record so that scheduling a task needs no scan.
 
-The ledger is derived and never stored; a restored state rebuilds the same one. It remembers each task's charge, so exactly that
-amount is released later. A task is charged from assignment until it has actually stopped, regardless of its desired state
-(semantics 13).
+The ledger is derived and never stored; a restored state rebuilds the same one. It remembers what each task reserved, so exactly
+that amount is released later. A task holds its reservation from assignment until it has actually stopped, regardless of its
+desired state (semantics 13).
 
-`by_load` orders the schedulable nodes (`is_schedulable`) by their number of live tasks, which is the order in which the
-scheduler considers them. `by_id` has all nodes, in the order in which a global service is updated.
+`by_load` orders the schedulable nodes by their number of tasks that should run, which is the order in which the scheduler
+considers them. `by_id` has all nodes, in the order in which a global service is updated.
 
-The ledger also tracks the IP addresses in use. An address is free if no task or endpoint references it, so addresses cannot
+The ledger also tracks the IP addresses in use. An address is free if no task or service references it, so addresses cannot
 leak.
 """
 
@@ -47,7 +47,9 @@ def listeners(spec: TaskSpec) -> frozenset[Listener]:
 
 
 def is_schedulable(node: Node | None, status: NodeStatus | None) -> bool:
-    """Return True if the node passes the filters common to all tasks: it is ready, active and has an executor."""
+    """Return True if the node could receive tasks at all: it is ready, its availability is active, and it has a way to run
+    them, with or without Docker.
+    """
     if node is None or status is None:
         return False
     ready = status.state is NodeState.READY and node.availability is Availability.ACTIVE
@@ -55,7 +57,9 @@ def is_schedulable(node: Node | None, status: NodeStatus | None) -> bool:
 
 
 class Charge(NamedTuple):
-    """The resources and ports that one task holds on its node. `live` tasks should run, and count when tasks are spread."""
+    """The resources and ports that one task holds on its node. `live` is False once the task was told to stop; it then no
+    longer counts when the scheduler spreads tasks.
+    """
 
     service_id: ServiceId
     node_id: NodeId
@@ -146,10 +150,10 @@ def account_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow
 
 
 class Ledger:
-    """Incrementally maintained totals over all tasks, such as resource usage per node.
+    """In-memory totals over all tasks, updated incrementally so that the scheduler and allocator need no scans.
 
-    The ledger holds each node's usage, the schedulable nodes `by_load`, the `addresses` in use, the task `failures`, the
-    `underway` and `running` counts by service, and the `run_outcomes` of jobs.
+    It holds each node's resource usage, the schedulable nodes ordered `by_load`, the IP `addresses` in use, the task
+    `failures`, each service's numbers of `running` and not yet started (`underway`) tasks, and the `run_outcomes` of jobs.
     """
 
     def __init__(self) -> None:
@@ -163,7 +167,9 @@ class Ledger:
         self._members = Counts()
         self._by_load = SortedKeys()
         self._moved: dict[str, int] = {}
-        """Nodes whose position in `by_load` is outdated, with the load under which they are still listed."""
+        """Nodes whose task count has changed since the list of nodes by load was last sorted, each with the count under which
+        it is still listed.
+        """
         self.by_id = SortedKeys()
 
     def fork(self) -> Ledger:
@@ -195,15 +201,15 @@ class Ledger:
         return self._usage.get(node_id) or UNUSED
 
     def live_tasks(self, service_id: ServiceId, node_id: NodeId) -> int:
-        """Return the number of live tasks of a service on a node."""
+        """Return the number of a service's tasks on a node that have neither ended nor been told to stop."""
         return self._members.of(service_id).get(node_id, 0)
 
     def live_tasks_by_node(self, service_id: ServiceId) -> Mapping[str, int]:
-        """Return the number of live tasks of a service on each node that has any."""
+        """Return, for each node that has any, the number of a service's tasks that have neither ended nor been told to stop."""
         return self._members.of(service_id)
 
     def charge(self, task_id: TaskId) -> Charge | None:
-        """Return the resources and ports currently charged for a task, or None."""
+        """Return the resources and ports that a task currently holds on its node, or None."""
         return (self._accounts.get(task_id) or EMPTY_ACCOUNT).charge
 
     def update_task(self, task_id: str, account: TaskAccount) -> None:

@@ -1,6 +1,7 @@
-"""Manifests: the desired contents of each stack in a deployment. They are small, as they reference content by digest.
+"""Manifests: the definition of each stack in a deployment, as the engine receives it. They are small, as they reference task
+specs, configs and secrets by digest.
 
-The state keeps the manifests of recent revisions for diffs and reverts.
+The state keeps the manifests of recent deployments for diffs and reverts.
 """
 
 from __future__ import annotations
@@ -15,7 +16,9 @@ from stackd.spec.stack import External, NetworkSpec, ServiceSettings
 
 
 class ServiceManifest(Record):
-    """One service in a stack manifest. `name` is the short name, and `spec` the digest of a staged spec."""
+    """One service of a stack to deploy. `name` has no stack prefix, and `spec` is the digest of a task spec uploaded
+    beforehand.
+    """
 
     name: str
     spec: SpecDigest
@@ -23,7 +26,9 @@ class ServiceManifest(Record):
 
 
 class FileManifest(Record):
-    """A config or secret in a stack manifest. `digest` identifies its staged content, and is "" if a driver provides it."""
+    """A config or secret of a stack to deploy. `digest` identifies its data, which is uploaded beforehand, and is "" if a
+    driver provides the data.
+    """
 
     name: str
     digest: BlobDigest
@@ -34,10 +39,10 @@ class FileManifest(Record):
 
 
 class StackManifest(Record):
-    """One stack to deploy.
+    """One stack to deploy, with its services, networks, configs and secrets.
 
-    `externals` lists the objects that it uses but does not define. Its specs reference external configs and secrets without a
-    digest.
+    `externals` lists the networks, configs and secrets that it uses but does not define. Its task specs reference external
+    configs and secrets by name only, without a content digest.
     """
 
     name: str
@@ -50,7 +55,9 @@ class StackManifest(Record):
 
 
 class Manifest(Record, tag="manifest"):
-    """A stored stack manifest. Revisions reference it by digest, so an unchanged stack is stored only once."""
+    """The stored definition of a stack as it was deployed. Records of deployments reference it by digest, so an unchanged stack
+    is stored only once.
+    """
 
     needs_level: ClassVar[int] = 2
 

@@ -61,10 +61,14 @@ from stackd.engine.state.values import (
 from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, GenericResource, NetworkSpec, ServiceSettings, TaskSpec, UpdateOrder
 
 UPDATE_ORDER_LEVEL = 4
-"""Feature level from which a service update can wait for its dependencies. Below it, every change is applied at once."""
+"""Cluster feature level (the set of features that all managers support) from which a service update can wait for its
+`depends_on`. Below it, every change is applied at once.
+"""
 
 AUDIT_LEVEL = 6
-"""Feature level from which the audit log outlives the event ring buffer."""
+"""Cluster feature level (the set of features that all managers support) from which audit events are kept after they drop out of
+the buffer of recent events.
+"""
 
 
 class Cluster(Record, tag="cluster"):
@@ -72,10 +76,10 @@ class Cluster(Record, tag="cluster"):
 
     - `address_pools`, `subnet_bits`: the ranges and prefix length for networks without an explicit subnet.
     - `rebalance_tasks`: the number of tasks moved at once to a new or recovered node; 0 disables rebalancing.
-    - `lease_ns`: the time without manager contact after which a node stops its fenced tasks.
-    - `sealed_unlock_key`: the autolock key, sealed with the cluster key; b"" if autolock is off.
-    - `allowed`: the host access allowlist for deployers and git sources (`state.host_policy`).
-    - `file_keys`: the age keys that decrypt files in sources; new files are encrypted for the last one.
+    - `lease_ns`: the time without manager contact after which a node stops the tasks that must never run twice at once.
+    - `sealed_unlock_key`: the autolock key, encrypted with the cluster key; b"" if autolock is off.
+    - `allowed`: the host paths and privileges that non-admin users and git sources may give to services.
+    - `file_keys`: the age keys that decrypt files in GitOps sources; new files are encrypted for the last one.
     - `logins`, `images`: credentials by registry, and the images pushed to the cluster.
     - `backup_targets`: the destinations for volume backups.
     - `acme`: the ACME server that issues certificates for public host names.
@@ -109,7 +113,9 @@ class Cluster(Record, tag="cluster"):
 
 
 ENTRY_LABEL = "stackd.entry"
-"""Node label that makes a node an ingress node. Its value is `on`, or the HTTP and HTTPS ports, such as `8080:8443`."""
+"""Node label that makes a node run the HTTP ingress proxy. Its value is `on`, or the HTTP and HTTPS ports, such as
+`8080:8443`.
+"""
 
 
 class Node(Record, tag="node"):
@@ -144,11 +150,11 @@ class Stack(Record, tag="stack"):
 
 
 class Service(Record, tag="service"):
-    """The desired state of a service. `name` includes the stack prefix (`shop_web`), and `spec` is the digest of a `SpecRow`.
+    """The desired state of a service. `name` includes the stack prefix (`shop_web`), and `spec` is the digest of its task spec.
 
     `version` changes with every write, and `spec_version` is the version at which the current spec was submitted. `iteration`
-    starts at 1 for a job and increases with each new spec; it is 0 for other services. `allowed` is the host access allowlist
-    that applied to the spec's submitter. `next` is a newer version that waits for the service's dependencies.
+    starts at 1 for a job and increases with each new spec; it is 0 for other services. `allowed` lists the host paths and
+    privileges that the spec's submitter was permitted. `next` is a newer version that waits for the service's dependencies.
     """
 
     id: ServiceId
@@ -175,7 +181,9 @@ class Service(Record, tag="service"):
 
     @property
     def submitted(self) -> Service:
-        """Return the service with its pending version applied, if it has one."""
+        """Return the service as it was last submitted: with its queued update applied, if one is waiting for the service's
+        dependencies.
+        """
         version = self.next
         if version is None:
             return self
@@ -187,7 +195,7 @@ class Service(Record, tag="service"):
 class SpecRow(Record, tag="spec"):
     """A content-addressed task spec, which services and tasks reference by digest.
 
-    As for blobs, `staged_at` protects it from garbage collection until its service is deployed.
+    `staged_at` is the upload time. It protects a new spec from garbage collection until its service is deployed.
     """
 
     digest: SpecDigest
@@ -266,7 +274,7 @@ class Source(Record, tag="source"):
 
     - `node`: the node that has the directory, since the same path may hold other files on another node.
     - `moved`: the location has changed, so stacks missing there are pruned only after approval.
-    - `allowed`: the source's host access allowlist, or None to use the cluster's.
+    - `allowed`: the host paths and privileges that its stacks may use, or None to use the cluster's allowlist.
     - `credentials`: the repository credentials, or None to use those of the polling host.
     - `signers`: the keys of which one must have signed each commit, or "" if no signature is required.
     - `reverts`: a failed commit is reverted to the last converged one.
@@ -353,7 +361,9 @@ class Event(Record, tag="event"):
 
 
 class AuditEntry(Record, tag="audit-entry"):
-    """An audit event that has left the ring buffer. `number` is its position in its principal's `AuditQueue`."""
+    """An event that was moved to the long-term audit log when it dropped out of the buffer of recent events. `number` is its
+    position among the entries of the same user, GitOps source or node.
+    """
 
     needs_level: ClassVar[int] = AUDIT_LEVEL
 
@@ -366,7 +376,9 @@ class AuditEntry(Record, tag="audit-entry"):
 
 
 class AuditQueue(Record, tag="audit-queue"):
-    """The audit entries of one principal, which have the numbers from `first` up to, but not including, `end`."""
+    """The range of audit log entries of one user, GitOps source or node. They have the numbers from `first` up to, but not
+    including, `end`.
+    """
 
     needs_level: ClassVar[int] = AUDIT_LEVEL
 
@@ -409,9 +421,10 @@ class Network(Record, tag="network"):
 
 
 class Config(Record, tag="config"):
-    """A named config whose content is the blob `digest`. Tasks reference the blob, not the config.
+    """A named config. `digest` identifies its data, which is stored separately; tasks reference the data by digest, not the
+    config.
 
-    As for secrets, `stack` is its owner, or "" if it was created manually.
+    `stack` is the stack that defines it, or "" if it was created manually.
     """
 
     name: str
@@ -431,7 +444,9 @@ class Config(Record, tag="config"):
 
 
 class Secret(Record, tag="secret"):
-    """A named secret whose content is the sealed blob `digest`. With a `driver`, a plugin provides the content instead."""
+    """A named secret. `digest` identifies its encrypted data, which is stored separately. With a `driver`, a plugin provides
+    the data instead.
+    """
 
     name: str
     id: str
@@ -482,7 +497,9 @@ class User(Record, tag="user"):
     created_at: Instant
     version: int = 0
     generation: Annotated[int, since(6)] = 0
-    """A number that differs from that of every earlier user with this name. Certificates are valid for one generation."""
+    """A number that differs from that of every earlier user with this name. A client certificate is bound to it, so recreating
+    a removed user does not make old certificates valid again.
+    """
 
     @property
     def key(self) -> str:

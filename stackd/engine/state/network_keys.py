@@ -12,23 +12,31 @@ from collections.abc import Iterable
 from stackd.engine.state.status import NodeStatus
 
 KEY = "wireguard-key:"
-"""Prefix of the feature flag with the node's current WireGuard public key."""
+"""Prefix of the string in a node's advertised feature list that carries its current WireGuard public key."""
 
 NEXT = "wireguard-next:"
-"""Prefix of the feature flag with the node's next WireGuard public key."""
+"""Prefix of the string in a node's advertised feature list that announces its next WireGuard public key during a key
+rotation.
+"""
 
 READY = "wireguard-ready:"
-"""Prefix of the feature flag that lists the abbreviated next keys of the peers that the node is ready for."""
+"""Prefix of the string in a node's advertised feature list that names, abbreviated, the peers' next WireGuard keys that the
+node is ready to switch to.
+"""
 
 ROUND = "wireguard-round:"
-"""Prefix of the feature flag with the rotation round of the node's current key."""
+"""Prefix of the string in a node's advertised feature list that gives the number of the cluster-wide key rotation that its
+current WireGuard key belongs to.
+"""
 
 _KEY_PREFIX_LENGTH = 8
 """Number of leading characters that identify a WireGuard key."""
 
 
 def feature_value(status: NodeStatus | None, prefix: str) -> str:
-    """Return the value of the node's feature flag with the given prefix, or ""."""
+    """Return the rest of the string with the given prefix in a node's advertised feature list, such as the key after
+    `wireguard-key:`, or "".
+    """
     words = status.description.features if status is not None else ()
     return next((word.removeprefix(prefix) for word in words if word.startswith(prefix)), "")
 
@@ -46,7 +54,9 @@ def pending_key(status: NodeStatus | None) -> str:
 
 
 def ready_feature(keys: Iterable[str]) -> str:
-    """Return the feature flag that reports readiness for the given next keys, or "" if there are none."""
+    """Return the feature string by which a node advertises that it is ready for its peers to switch to the given WireGuard
+    keys, or "" if there are none.
+    """
     prefixes = sorted(key[:_KEY_PREFIX_LENGTH] for key in keys if key)
     return f"{READY}{','.join(prefixes)}" if prefixes else ""
 
@@ -56,6 +66,8 @@ def is_ready_for(status: NodeStatus, key: str) -> bool:
 
 
 def key_round_of(status: NodeStatus) -> int:
-    """Return the rotation round of the node's WireGuard key."""
+    """Return the number of the cluster-wide key rotation that the node's current WireGuard key belongs to, or 0 if it reports
+    none.
+    """
     text = feature_value(status, ROUND)
     return int(text) if text.isdecimal() else 0

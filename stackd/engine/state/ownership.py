@@ -31,7 +31,9 @@ _TASK_ID = re.compile(r"\{\{\s*\.Task\.ID\s*\}\}")
 
 
 class VolumeClaim(NamedTuple):
-    """The use of a named volume by a service. `name` may contain template actions that only a node can expand."""
+    """The use of a named volume by a service, for deciding which GitOps source owns the volume. `name` may contain template
+    expressions that only a node can expand.
+    """
 
     name: str
     target: str
@@ -40,7 +42,9 @@ class VolumeClaim(NamedTuple):
 
 
 class RouteClaim(NamedTuple):
-    """The use of a host name and path by a service, by `x-stackd.route` or by labels for another proxy."""
+    """The use of an HTTP host name and path by a service, declared with `x-stackd.route` or with labels for another proxy, such
+    as Traefik.
+    """
 
     route: Route
     by_label: bool
@@ -79,7 +83,9 @@ def namesake_stack(view: View, claim: VolumeClaim) -> str:
 
 
 def versions_of(view: View, service: Service) -> list[Service]:
-    """Return the versions that a service runs or may change to without a command: current, pending and rollback target."""
+    """Return the versions that a service runs or may switch to without a new command: the current one, a queued update and,
+    during a rolling update, the one that it would roll back to.
+    """
     versions = [service] if service.next is None else [service, service.submitted]
     rollout, previous = view.rollouts.get(service.id), service.previous
     if previous is not None and rollout is not None and rollout.state in ACTIVE:
@@ -88,7 +94,7 @@ def versions_of(view: View, service: Service) -> list[Service]:
 
 
 def route_claims(view: View, service: Service) -> list[RouteClaim]:
-    """Return the host names and paths that one version of a service claims."""
+    """Return the HTTP host names and paths that one version of a service is routed on."""
     return [RouteClaim(route, not service.settings.routes, service.name, service.stack) for route in routes_of(view, service)]
 
 
@@ -106,13 +112,13 @@ def volume_claims(view: View, service: Service) -> list[VolumeClaim]:
 
 
 class Claims:
-    """An index of the volumes and host names that the given service versions claim."""
+    """An index of the named volumes and HTTP host names that the given services use, for finding conflicts between stacks."""
 
     def __init__(self, view: View, services: Iterable[Service]) -> None:
         self._volumes: defaultdict[str, list[VolumeClaim]] = defaultdict(list)
         self._hosts: defaultdict[str, list[RouteClaim]] = defaultdict(list)
         self._below: defaultdict[str, list[RouteClaim]] = defaultdict(list)
-        """Claims by the wildcard that covers their host name."""
+        """The services' HTTP routes, keyed by the wildcard name (`*.example.com`) that covers their host name."""
         for service in services:
             for volume in volume_claims(view, service):
                 self._volumes[volume.name].append(volume)
@@ -158,7 +164,9 @@ def _is_below(path: str, prefix: str) -> bool:
 
 
 def _may_be_equal(one: str, other: str) -> bool:
-    """Return True unless the fixed beginnings or ends of two volume names or templates tell them apart."""
+    """Return True if two volume names may refer to the same volume. Either may be a template, in which case only its fixed
+    beginning and end are compared.
+    """
     if "{{" not in one:
         one, other = other, one
     if "{{" not in one:
@@ -174,5 +182,7 @@ def _may_be_equal(one: str, other: str) -> bool:
 
 
 def _fixed_ends(template: str) -> tuple[str, str]:
-    """Return the text before a template's first action and after its last one, without the blanks that actions can trim."""
+    """Return the fixed text before a Go template's first `{{` and after its last `}}`, without the whitespace that `{{-` and
+    `-}}` can trim.
+    """
     return template.partition("{{")[0].strip(), template.rpartition("}}")[2].strip()

@@ -32,7 +32,9 @@ def _enough(available: Generic, wanted: Generic) -> bool:
 
 
 def claim(available: Generic, wanted: Generic) -> Generic:
-    """Return the generic resources to assign for a request, taking named ones in order. `available` must be sufficient."""
+    """Return the generic resources, such as GPUs, to assign to a task that requests `wanted`. Named units are taken in order.
+    `available` must be sufficient.
+    """
     named = {one.kind: one.names for one in available if one.names}
     return _canonical(
         GenericResource(kind=one.kind, names=named[one.kind][: one.amount]) if one.kind in named else one for one in wanted
@@ -40,7 +42,9 @@ def claim(available: Generic, wanted: Generic) -> Generic:
 
 
 def plus(left: Resources, right: Resources) -> Resources:
-    """Return the sum of two sets of resources. A name that is in both is counted twice."""
+    """Return the sum of two amounts of CPU, memory and generic resources. A named generic resource that is in both is counted
+    twice.
+    """
     return Resources(
         nano_cpus=left.nano_cpus + right.nano_cpus,
         memory_bytes=left.memory_bytes + right.memory_bytes,
@@ -113,7 +117,9 @@ def still_offered(described: Resources, held: Resources) -> Resources:
 
 
 def beyond(wanted: Resources, held: Resources) -> Resources:
-    """Return the resources that `wanted` needs in addition to `held`. Never negative, so held resources are not reassigned."""
+    """Return the resources that a replacement task needs (`wanted`) beyond those that the old task already holds. The result is
+    never negative, so the old task's surplus is not given to other tasks.
+    """
     shared = overlap(wanted, held)
     return minus(wanted, shared)
 

@@ -19,7 +19,9 @@ _OFF = ("", "off", "false", "no")
 
 
 def ingress_ports(node: Node | None) -> tuple[int, int] | None:
-    """Return the HTTP and HTTPS ports of an ingress node, or None if the node is not one."""
+    """Return the HTTP and HTTPS ports on which a node runs the ingress proxy, according to its `stackd.entry` label, or None if
+    it runs none.
+    """
     value = next((value for name, value in node.labels if name == ENTRY_LABEL), "") if node is not None else ""
     if value.lower() in _OFF:
         return None
@@ -29,7 +31,9 @@ def ingress_ports(node: Node | None) -> tuple[int, int] | None:
 
 
 def has_ingress_node(view: View) -> bool:
-    """Return True if the cluster has an ingress node. Without one, routing labels meant for other proxies are ignored."""
+    """Return True if any node runs stackd's HTTP ingress proxy. If none does, services' labels for other proxies, such as
+    Traefik, are ignored.
+    """
     return any(ingress_ports(node) is not None for node in view.ingress_nodes())
 
 
@@ -39,7 +43,9 @@ def routes_of(view: View, service: Service) -> tuple[Route, ...]:
 
 
 def routes_from_labels(view: View, service: Service) -> LabelRoutes:
-    """Parse the routing labels for other proxies, from the service's labels or else from its container labels."""
+    """Return the HTTP routes declared by labels for other proxies, such as Traefik: from the service's labels, or else from its
+    container labels.
+    """
     found = _read(service.settings.labels)
     if found != _NOTHING:
         return found

@@ -51,7 +51,9 @@ def run_of(task: Task | None, status: TaskStatus | None) -> JobRun | None:
 
 
 class RunOutcomes:
-    """The slots of each job iteration, indexed by run outcome."""
+    """An index of the replica slots of each job iteration by the outcome of their tasks: completed, active or ended without
+    completing.
+    """
 
     def __init__(self) -> None:
         self._slots = Counts()

@@ -29,7 +29,9 @@ from stackd.engine.state.values import (
 from stackd.spec.stack import ROUTES_LEVEL, Pool, Port
 
 NODE_CONDITION_LEVEL = 2
-"""Feature level from which managers support `NodeStatus.trouble`. Below it, an unhealthy node keeps its tasks."""
+"""Cluster feature level from which all managers can store a problem that a connected node reports, such as an unresponsive
+dockerd. Below it, such a node keeps its tasks.
+"""
 
 
 class NodeStatus(Record, tag="node-status"):
@@ -135,7 +137,8 @@ class Holder(Record):
 
 
 class VolumeBackup(Record):
-    """The last successful backup of a volume, as `snapshot` in `target`. `at` is 0 if there is none.
+    """The last successful backup of a volume: the ID of its `snapshot` and the backup destination (`target`). `at` is 0 if
+    there is none.
 
     `held_ns` is how long writes were blocked. If a later backup failed, `error` gives the reason.
     """
@@ -206,7 +209,7 @@ class SourceStatus(Record, tag="source-status"):
 
 
 class ProxyEndpoint(Record):
-    """The address of an ingress node on a network, from which its proxy reaches the tasks there."""
+    """The IP address that one node's HTTP ingress proxy has on a network, from which it reaches the tasks there."""
 
     needs_level: ClassVar[int] = ROUTES_LEVEL
 

@@ -33,11 +33,13 @@ ROWS_PER_FRAME = 500
 
 
 UNINDEXED_MAX = 1_000
-"""Maximum number of rows with deferred index updates, about 20 ms of work. Followers rarely read, so they need this bound."""
+"""Maximum number of changed records whose index updates may be deferred until the next read, about 20 ms of work. Raft
+followers rarely read, so they need this bound.
+"""
 
 
 class Transaction(Record):
-    """The state changes of one engine step, which form one Raft log entry. `deletes` holds pairs of table name and key."""
+    """A set of changes to the cluster state that forms one Raft log entry. `deletes` holds pairs of table name and key."""
 
     now: Instant
     puts: tuple[Row, ...] = ()
@@ -77,8 +79,8 @@ _decode_rows = decoder(tuple[Row, ...]).decode
 class Tables(View):
     """The writable tables of the cluster state.
 
-    The index and the ledger are updated lazily on read, only for the rows that changed. A row that a decision writes, undoes
-    and writes again on commit is therefore indexed once.
+    Indexes and resource usage totals are updated lazily on read, only for the rows that changed. So a row is indexed once,
+    although the engine writes it, undoes the write, and writes it again when Raft commits it.
     """
 
     def __init__(self) -> None:
@@ -144,7 +146,9 @@ class Tables(View):
             self.event_seq = max(self.event_seq, row.seq)
 
     def _count_addresses(self, row: Row | None, by: int) -> None:
-        """Adjust the address counts for a service endpoint, an attached container or a network's proxy endpoints."""
+        """Add `by` to the use counts of the IP addresses in a record: a service's virtual IPs, a standalone container's
+        addresses, or the ingress proxies' addresses on a network.
+        """
         match row:
             case Endpoint(virtual=held) | AttachedContainer(attachments=held):
                 self._ledger.addresses.add(held, by)

@@ -14,7 +14,7 @@ R_co = TypeVar("R_co", covariant=True)
 V = TypeVar("V")
 
 Position = tuple[int, str]
-"""An element of `SortedKeys`, ordered by number and then by key."""
+"""An element of a sorted set: a (number, key) pair, such as a node's task count and ID."""
 
 
 class Rows(Protocol[R_co]):
@@ -30,7 +30,7 @@ class Rows(Protocol[R_co]):
 
 
 class _Bucket(Generic[V]):
-    """The keys of one index bucket, in insertion order."""
+    """The record keys that share one value in a secondary index, such as the tasks of one service, in insertion order."""
 
     __slots__ = ("keys", "token")
 
@@ -114,11 +114,13 @@ class SortedKeys:
     __slots__ = ("_blocks",)
 
     BLOCK = 64
-    """Target number of keys per block. Blocks split above twice this size, and neighbours merge when they fit into one."""
+    """Target number of keys per block of the sorted set. Blocks split above twice this size, and neighbours merge when they fit
+    into one.
+    """
 
     _SORTS_AT = 32
-    """Cost of moving one key, as the number of keys that could be sorted in that time. It decides when a full sort is
-    cheaper.
+    """Cost of repositioning one key in the sorted set, as the number of keys that could be sorted in that time. It decides when
+    re-sorting the whole set is cheaper.
     """
 
     def __init__(self) -> None:
@@ -184,6 +186,8 @@ class SortedKeys:
         self._blocks = [tuple(ordered[at : at + self.BLOCK]) for at in range(0, len(ordered), self.BLOCK)]
 
     def _block_of(self, one: Position) -> int:
-        """Return the index of the first block that does not end before the position, or of the last block."""
+        """Return the index of the block of the sorted set in which the element `one` belongs: the first that does not end
+        before it, or else the last.
+        """
         at = bisect_left(self._blocks, one, key=lambda block: block[-1])
         return min(at, max(len(self._blocks) - 1, 0))

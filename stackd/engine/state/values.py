@@ -17,7 +17,7 @@ from stackd.engine.state.host_policy import EVERYTHING
 from stackd.spec.stack import ROUTES_LEVEL, Resources, ServiceSettings
 
 BACKUPS_LEVEL = 5
-"""Feature level from which managers support volume backups."""
+"""Cluster feature level (the set of features that all managers support) from which volume backups are available."""
 
 
 class PrincipalKind(enum.StrEnum):
@@ -42,7 +42,7 @@ SYSTEM = Principal(kind=PrincipalKind.SYSTEM, name="stackd")
 
 
 class VolumeLocation(Record):
-    """The node that already had a slot's volume data before the service was deployed to the cluster."""
+    """The node that already stored a replica's volume data before the service was deployed to the cluster."""
 
     volume: str
     service: str
@@ -71,8 +71,8 @@ class NodeState(enum.StrEnum):
 class NodeDescription(Record):
     """An agent's description of its host.
 
-    `executors` lists the available executors, best first. `features` holds flags for the scheduler's filters, such as
-    "ports-map" (published ports may differ from target ports).
+    `executors` lists the ways in which it can run tasks, such as with Docker or as plain processes, best first. `features`
+    holds flags for the scheduler's filters, such as "ports-map" (published ports may differ from target ports).
     """
 
     hostname: str
@@ -134,7 +134,9 @@ class PreviousSpec(Record):
 
 
 class NextVersion(Record):
-    """A service version that waits for the service's dependencies (`slots.update_order`). `at` is its submission time."""
+    """A submitted service update that is queued until the services in its `depends_on` are ready. `at` is its submission
+    time.
+    """
 
     spec: SpecDigest
     settings: ServiceSettings
@@ -144,7 +146,7 @@ class NextVersion(Record):
 
 
 class Change(Record):
-    """One change made by a revision: to a whole service, or to the stack file `key`, from `before` to `after`.
+    """One change made by a deployment: to a whole service, or to the stack file `key`, from `before` to `after`.
 
     `file` and `line` locate the new value, if known. The values of lists are omitted, because the environment and command often
     contain secrets.
@@ -204,7 +206,7 @@ class SourceKind(enum.StrEnum):
 
 
 class SealedCredentials(Record):
-    """Git repository credentials, sealed with the cluster key. `parts` names the kinds of credentials included."""
+    """Git repository credentials, encrypted with the cluster key. `parts` names the kinds of credentials included."""
 
     sealed: bytes
     parts: tuple[str, ...] = ()
@@ -237,7 +239,8 @@ class WaitReason(enum.StrEnum):
 
 
 class Wait(Record):
-    """A deferred change to a stack of a GitOps source, or to all its stacks if `stack` is "".
+    """A change from a GitOps source that waits for an approval or a deployment window. It concerns one `stack`, or all if that
+    is "".
 
     `until` is when its deployment window opens, or 0 if unknown.
     """
@@ -282,7 +285,9 @@ class NotificationSettings(Record):
 
 
 class SentNotification(Record):
-    """A notification or commit status that was sent. `is_over` is True if its resolution was sent too."""
+    """A record of a notification or commit status that was sent for a GitOps source, kept so that it is not sent again.
+    `is_over` is True if a follow-up that the problem is resolved was sent too.
+    """
 
     needs_level: ClassVar[int] = 4
 
@@ -356,7 +361,7 @@ class FileKey(Record):
 
 
 class SealedLogin(Record):
-    """Image registry credentials, sealed with the cluster key. `parts` names the kinds of credentials included."""
+    """Image registry credentials, encrypted with the cluster key. `parts` names the kinds of credentials included."""
 
     needs_level: ClassVar[int] = 4
 
@@ -371,7 +376,9 @@ class SealedLogin(Record):
 
 
 class BackupTarget(Record):
-    """A destination for volume backups. `sealed` holds its credentials, sealed with the cluster key, and `parts` names them."""
+    """A destination for volume backups. `sealed` holds its credentials, encrypted with the cluster key, and `parts` names
+    them.
+    """
 
     needs_level: ClassVar[int] = BACKUPS_LEVEL
 
@@ -406,10 +413,10 @@ class Acme(Record):
 
 
 class PushedImage(Record):
-    """An image that was pushed to the cluster.
+    """An image that a user pushed directly to the cluster's managers instead of a registry.
 
-    `content` identifies its archive, and `ids` are its image IDs per platform. `renamed` is True if the archive lacks this
-    name.
+    `content` identifies the stored image archive, and `ids` are its image IDs per platform. `renamed` is True if the archive
+    does not contain this name.
     """
 
     needs_level: ClassVar[int] = 4

@@ -1,7 +1,7 @@
-"""The read-only view of the state that every engine step uses: the tables and their indexed lookups.
+"""The read-only interface to the cluster state: the tables and their indexed lookups.
 
-A `View` may be the store's live state, a fork of it, or a decision's draft; readers cannot tell which. The owner of the tables
-maintains the indexes, so no lookup scans a table.
+A `View` may be the live state, a copy of it, or the state with uncommitted changes; readers cannot tell which. The class that
+stores the tables maintains the indexes, so no lookup scans a table.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ TABLE_OF: dict[type[Row], str] = {
 _NAMED: dict[str, type[Row]] = {"network": Network, "config": Config, "secret": Secret}
 
 SLOTS_PER_BLOCK = 4
-"""Number of consecutive slots whose tasks share one index bucket."""
+"""Number of consecutive replica slots whose tasks are grouped together in the index of tasks by slot."""
 
 
 ADDRESSLESS = "allocate."
@@ -87,7 +87,9 @@ ADDRESSLESS = "allocate."
 
 
 def buckets_of(row: Row) -> tuple[str, ...]:
-    """Return the index buckets that a row belongs to."""
+    """Return the names of the secondary index groups (buckets) that list a record, such as `service:<ID>` and `node:<ID>` for a
+    task.
+    """
     match row:
         case Task():
             block = slot_block(row.service_id, row.slot, row.node_id)
@@ -130,7 +132,9 @@ def buckets_of(row: Row) -> tuple[str, ...]:
 
 
 def slot_block(service: ServiceId, number: int, node: NodeId) -> str:
-    """Return the index bucket for a slot's tasks. Neighbouring slots share one, as a bucket per slot would cost too much."""
+    """Return the name of the secondary index group that lists the tasks of a replica slot. Neighbouring slots share a group, as
+    one per slot would cost too much.
+    """
     return f"slots:{service}:{number // SLOTS_PER_BLOCK}" if number else f"slots:{service}:{node}"
 
 
@@ -175,12 +179,12 @@ class View:
     event_seq: int
 
     def keys(self, kind: type[Row], bucket: str) -> Iterable[str]:
-        """Return the keys of the rows of one type in an index bucket."""
+        """Return the keys of the records of one type that a secondary index lists under `bucket`, such as `service:<ID>`."""
         raise NotImplementedError
 
     @property
     def ledger(self) -> Ledger:
-        """Return the ledger of resource usage and task counts."""
+        """Return the in-memory totals over all tasks, such as resource usage per node and running tasks per service."""
         raise NotImplementedError
 
     @property
@@ -211,7 +215,7 @@ class View:
         return self._rows(Volume, f"copies:{volume}")
 
     def volumes_on(self, node: NodeId) -> list[Volume]:
-        """Return the volume copies on a node."""
+        """Return the records of the named volumes that are stored on a node."""
         return self._rows(Volume, f"volumes-on:{node}")
 
     def attached_containers_on(self, node: NodeId) -> list[AttachedContainer]:
@@ -233,7 +237,7 @@ class View:
         return [task for task in tasks if (task.slot, "" if task.slot else task.node_id) in slots]
 
     def tasks_in_block(self, service: ServiceId, block: int) -> list[Task]:
-        """Return all stored tasks in one index block of a service's numbered slots."""
+        """Return all stored tasks of a service in the `block`-th group of SLOTS_PER_BLOCK consecutive replica slots."""
         return self._tasks(slot_block(service, block * SLOTS_PER_BLOCK or 1, NodeId("")))
 
     def transitioning_tasks(self, service: ServiceId) -> list[Task]:
@@ -249,15 +253,19 @@ class View:
         return self._tasks("waiting", TaskStatus)
 
     def number_unplaced(self, service: ServiceId) -> int:
-        """Return the number of the service's live tasks that have no node."""
+        """Return the number of the service's tasks that should run but have no node yet."""
         return sum(1 for _ in self.keys(Task, f"unplaced:{service}"))
 
     def replacement_tasks(self) -> list[Task]:
-        """Return all tasks that are replacing another task or have a start gate."""
+        """Return all tasks that are replacing another task, or that wait for a delay or for another task to stop before they
+        start.
+        """
         return self._tasks("succeeding")
 
     def replacement_tasks_on(self, node: NodeId) -> list[Task]:
-        """Return the node's tasks that are replacing another task or have a start gate."""
+        """Return the node's tasks that are replacing another task, or that wait for a delay or for another task to stop before
+        they start.
+        """
         return self._tasks(f"succeeding:{node}")
 
     def addressless_tasks(self) -> list[Task]:
@@ -316,11 +324,13 @@ class View:
         return service.name if service is not None else f"{stack}_{key}"
 
     def revisions_in(self, state: RevisionState) -> list[Revision]:
-        """Return the revisions in the given state."""
+        """Return the deployment records (revisions) that are in the given state, such as rolling or failed."""
         return self._rows(Revision, f"revision:{state}")
 
     def ingress_nodes(self) -> list[Node]:
-        """Return the nodes that have the ingress node label, with any value."""
+        """Return the nodes that have the `stackd.entry` label, which enables the HTTP ingress proxy. Nodes on which its value
+        is `off` are included.
+        """
         return self._rows(Node, "entry-nodes")
 
     def nodes_in(self, state: NodeState) -> list[NodeStatus]:
@@ -341,7 +351,9 @@ class View:
         return [row for key in self.keys(kind, bucket) if (row := table.get(key)) is not None]  # type: ignore[arg-type]
 
     def _tasks(self, bucket: str, kind: type[Row] = Task) -> list[Task]:
-        """Return the tasks in an index bucket of tasks or of task statuses."""
+        """Return the tasks that a secondary index lists under `bucket`, such as `node:<ID>`. `kind` selects the index of tasks
+        or of task statuses.
+        """
         return [row for key in self.keys(kind, bucket) if (row := self.tasks.get(key))]
 
 
