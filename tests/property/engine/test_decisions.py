@@ -227,7 +227,7 @@ LIMITS = options(max_examples=60, deadline=None, suppress_health_check=[HealthCh
 
 @LIMITS
 @given(st.lists(actions, max_size=25))
-def test_engine_keeps_invariants_and_is_idempotent_in_any_history(history: list[object]) -> None:
+def test_engine_keeps_invariants_and_is_idempotent_for_random_commands_and_faults(history: list[object]) -> None:
     run = History()
     for action in history:
         run.do(action)
@@ -235,7 +235,7 @@ def test_engine_keeps_invariants_and_is_idempotent_in_any_history(history: list[
 
 @LIMITS
 @given(st.lists(actions, max_size=15), task_specs(st.sampled_from(["v1", "v4"])), st.integers(0, 3), update_configs)
-def test_valid_spec_converges_after_any_history_once_faults_stop(
+def test_valid_service_converges_after_random_commands_and_faults_once_faults_stop(
     history: list[object], spec: TaskSpec, replicas: int, update: UpdateConfig
 ) -> None:
     run = History()
@@ -251,7 +251,7 @@ def test_valid_spec_converges_after_any_history_once_faults_stop(
 
 @LIMITS
 @given(st.lists(actions, max_size=12))
-def test_removing_a_stack_leaves_no_records_after_any_history(history: list[object]) -> None:
+def test_removing_a_stack_leaves_no_records_after_random_commands_and_faults(history: list[object]) -> None:
     run = History()
     for action in history:
         run.do(action)

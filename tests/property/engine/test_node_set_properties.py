@@ -224,7 +224,7 @@ def decide(store: Store, changes: Sequence[tuple[Row, bool]], accounts: Callable
 
 @given(st.integers(0, 2**32))
 @options(max_examples=150, deadline=None)
-def test_scheduler_with_lazy_node_set_matches_a_full_scan(seed: int) -> None:
+def test_scheduler_picks_the_same_nodes_whether_it_loads_them_lazily_or_scans_all(seed: int) -> None:
     drawn = RandomState(random.Random(seed))
     store, changes = a_store(drawn.rows()), drawn.changes()
     assert decide(store, changes, NodeSet) == decide(store, changes, FullScanNodeSet)

@@ -16,7 +16,7 @@ moves = st.lists(st.tuples(st.sampled_from(["add", "add", "add", "discard", "for
 
 @given(moves)
 @options(max_examples=60, deadline=None)
-def test_sorted_keys_match_a_sorted_list_and_forks_are_isolated(steps: list[tuple[str, int, str]]) -> None:
+def test_sorted_key_set_matches_a_sorted_list_and_its_copies_are_independent(steps: list[tuple[str, int, str]]) -> None:
     ordered, model = SortedKeys(), set()
     forks = []
     for what, number, key in steps:
@@ -36,7 +36,7 @@ def test_sorted_keys_match_a_sorted_list_and_forks_are_isolated(steps: list[tupl
             assert list(one.since(first)) == [each for each in expected if each >= first]
 
 
-def test_sorted_keys_merge_blocks_after_most_keys_are_removed() -> None:
+def test_sorted_key_set_merges_its_storage_blocks_after_most_keys_are_removed() -> None:
     ordered = SortedKeys()
     for number in range(5_000):
         ordered.add(number, "n")
@@ -49,7 +49,9 @@ def test_sorted_keys_merge_blocks_after_most_keys_are_removed() -> None:
 
 @given(st.lists(st.tuples(st.sampled_from(["s1", "s2"]), keys, st.integers(1, 3)), max_size=80), st.data())
 @options(max_examples=40, deadline=None)
-def test_counts_match_a_counter_and_forks_are_isolated(steps: list[tuple[str, str, int]], data: st.DataObject) -> None:
+def test_grouped_counts_match_a_plain_counter_and_their_copies_are_independent(
+    steps: list[tuple[str, str, int]], data: st.DataObject
+) -> None:
     counts, model = Counts(), Counter[tuple[str, str]]()
     fork, at_fork = counts.fork(), Counter(model)
     for number, (bucket, key, by) in enumerate(steps):

@@ -26,7 +26,7 @@ def submit(cluster: ToyCluster, order: UpdateOrder, action: FailureAction) -> No
     cluster.run(a_spec(BAD), settings(3, update=UpdateConfig(order=order, failure_action=action, monitor_ns=1)))
 
 
-def test_rollback_to_a_starting_task_completes_when_that_task_runs() -> None:
+def test_rollback_to_the_spec_of_a_still_starting_task_completes_when_that_task_runs() -> None:
     cluster = ToyCluster(nodes=1)
     update = UpdateConfig(order=UpdateOrder.START_FIRST, monitor_ns=1)
     cluster.run(a_spec("v1"), settings(1, update=update))
@@ -51,7 +51,9 @@ def rollout(cluster: ToyCluster) -> Rollout:
 
 @pytest.mark.parametrize("order", list(UpdateOrder))
 @pytest.mark.parametrize("before", list(UpdateOrder))
-def test_failure_of_a_task_adopted_from_an_earlier_rollout_pauses_the_update(before: UpdateOrder, order: UpdateOrder) -> None:
+def test_update_pauses_when_a_task_that_it_took_over_from_an_earlier_update_fails(
+    before: UpdateOrder, order: UpdateOrder
+) -> None:
     cluster = begun(before)
     first = rollout(cluster).generation
     submit(cluster, order, FailureAction.PAUSE)

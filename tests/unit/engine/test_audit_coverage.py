@@ -111,7 +111,7 @@ def _volume_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.ReleaseVolume, {"name": "shop_data"}
 
 
-def test_every_input_with_a_principal_leaves_an_audit_event_that_names_it() -> None:
+def test_every_command_with_a_sender_leaves_an_audit_event_that_names_the_sender() -> None:
     cluster, covered = ToyCluster(nodes=3), set()
     for kind, fields in commands(cluster):
         seq = cluster.view.event_seq
@@ -123,7 +123,7 @@ def test_every_input_with_a_principal_leaves_an_audit_event_that_names_it() -> N
     assert not missing, "add an example of each to `commands`"
 
 
-def test_only_reports_and_internal_inputs_have_no_principal() -> None:
+def test_only_status_reports_and_internal_commands_carry_no_sender_identity() -> None:
     internal = {inputs.StageContent, inputs.AdmitNode, inputs.FinishRootRotation, inputs.PutCertificates}
     anonymous = {kind for kind in get_args(inputs.Input) if "principal" not in kind.__struct_fields__}
     assert anonymous - set(inputs.OBSERVATIONS) == internal
@@ -137,7 +137,7 @@ def test_only_reports_and_internal_inputs_have_no_principal() -> None:
         (lambda cluster: cluster.submit(inputs.RemoveStack(name="shop", principal=TEST_USER)), "config.removing"),
     ],
 )
-def test_change_to_a_config_of_a_stack_names_the_user(change: Any, kind: str) -> None:
+def test_audit_event_for_a_changed_config_of_a_stack_names_the_user(change: Any, kind: str) -> None:
     cluster = ToyCluster()
     with_config(cluster, "one")
     cluster.settle()

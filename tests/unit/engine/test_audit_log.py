@@ -29,7 +29,7 @@ def subjects(cluster: ToyCluster, principal: Principal, after: int = 0) -> list[
     return [event.subject for event in audit.audit_events_after(cluster.view, after) if event.principal == principal]
 
 
-def test_audit_events_survive_ordinary_events_and_a_snapshot_in_order() -> None:
+def test_audit_events_keep_their_order_through_many_other_events_and_a_snapshot() -> None:
     cluster = ToyCluster()
     for principal in (ANN, BOB, ANN):
         act(cluster, principal)
@@ -97,7 +97,7 @@ def test_audit_log_stores_nothing_until_all_managers_support_it() -> None:
     assert subjects(cluster, ANN) == ["0"]
 
 
-def test_engine_step_does_not_scan_a_full_audit_log(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recording_an_event_does_not_scan_a_full_audit_log(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "ENTRIES_MAX", 500)
     lookups, cluster = Lookups(monkeypatch), ToyCluster(checked=False)
     act(cluster, ANN, 2 * EVENTS_MAX)

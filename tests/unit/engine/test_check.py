@@ -34,7 +34,7 @@ def changed(record: Any, **fields: Any) -> Any:
     return msgspec.structs.replace(record, **fields)
 
 
-def test_checker_accepts_a_healthy_state() -> None:
+def test_invariant_checker_accepts_a_healthy_state() -> None:
     assert check_state(a_cluster().view) == []
 
 
@@ -53,7 +53,7 @@ def test_checker_detects_a_task_without_a_service_and_a_status_without_a_task() 
     assert any(f"status exists for the missing task {task.id}" in finding for finding in found)
 
 
-def test_checker_detects_two_live_tasks_in_one_slot() -> None:
+def test_invariant_checker_detects_two_active_tasks_for_one_replica() -> None:
     cluster = a_cluster()
     twin = changed(cluster.tasks()[0], id=TaskId("twin"))
     assert any("2 tasks that should run" in finding for finding in check_state(with_rows(cluster, twin).view))
@@ -110,7 +110,7 @@ def test_checker_detects_an_update_exceeding_its_parallelism() -> None:
     assert found == ["2 slots of shop_web are being updated at once, but the parallelism is 1"]
 
 
-def test_checker_does_not_count_evictions_from_a_shrunken_node_against_parallelism() -> None:
+def test_invariant_checker_does_not_count_evictions_against_update_parallelism() -> None:
     wanted = settings(3, update=UpdateConfig(order=UpdateOrder.START_FIRST))
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(reservations=Resources(nano_cpus=10**9)), wanted)

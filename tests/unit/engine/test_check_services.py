@@ -60,7 +60,7 @@ def test_checker_detects_a_moved_task_stopped_before_its_replacement_runs() -> N
     assert any(f"task {old.id} was stopped before its replacement" in finding for finding in found)
 
 
-def test_checker_detects_a_task_started_while_a_fenced_task_may_run() -> None:
+def test_invariant_checker_detects_a_possible_second_copy_of_an_at_most_once_task() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(fence=True), settings(1))
     cluster.settle()

@@ -113,7 +113,7 @@ def test_deploy_recreates_a_service_whose_mode_changes() -> None:
     assert len(cluster.running()) == 1
 
 
-def test_revision_with_several_stacks_is_deployed_atomically() -> None:
+def test_deployment_of_several_stacks_is_atomic() -> None:
     cluster = ToyCluster()
     good = a_spec("v1")
     cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(good), spec=good),)))
@@ -130,7 +130,7 @@ def test_revision_with_several_stacks_is_deployed_atomically() -> None:
     assert len(cluster.view.stacks) == 0
 
 
-def test_deploy_with_unstaged_config_content_is_rejected() -> None:
+def test_deploy_is_rejected_if_the_data_of_a_config_was_not_uploaded_first() -> None:
     ref = FileRef(source="conf", target="/conf", digest=blob_digest(b"hello"))
     spec = TaskSpec(container=ContainerSpec(image="v1", configs=(ref,)))
     cluster = ToyCluster()
@@ -139,13 +139,13 @@ def test_deploy_with_unstaged_config_content_is_rejected() -> None:
     assert isinstance(cluster.deploy(("web", spec, settings(1))), Applied)
 
 
-def test_staging_content_with_a_wrong_digest_is_rejected() -> None:
+def test_uploading_deployment_data_that_does_not_match_its_digest_is_rejected() -> None:
     cluster = ToyCluster()
     rejected(cluster.submit(StageContent(specs=(SpecRow(digest=SpecDigest("x"), spec=a_spec()),))), "deploy.content.digest")
     rejected(cluster.submit(StageContent(blobs=(Blob(digest=BlobDigest("x"), data=b"y"),))), "deploy.content.digest")
 
 
-def test_staging_known_content_writes_nothing() -> None:
+def test_uploading_deployment_data_that_is_already_stored_writes_nothing() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB)
     before = cluster.entries
@@ -154,7 +154,7 @@ def test_staging_known_content_writes_nothing() -> None:
     assert cluster.entries == before
 
 
-def test_deploy_to_a_stack_of_another_owner_requires_adopt() -> None:
+def test_deploying_over_a_stack_from_another_git_source_requires_the_adopt_flag() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE)
     reply = rejected(cluster.deploy(("web", a_spec("v2"), settings(2))), "deploy.owner")
@@ -166,7 +166,7 @@ def test_deploy_to_a_stack_of_another_owner_requires_adopt() -> None:
     assert stack.owner.source == ""
 
 
-def test_revision_with_duplicate_stack_names_is_rejected() -> None:
+def test_deployment_with_duplicate_stack_names_is_rejected() -> None:
     cluster = ToyCluster()
     stack = StackManifest(name="shop", owner=Owner(), services=())
     reply = cluster.submit(DeployRevision(label="x", source="", stacks=(stack, stack), principal=TEST_USER))
@@ -199,7 +199,7 @@ def test_deploy_rejects_a_duplicate_published_port_unless_both_are_host_mode(
         assert isinstance(reply, Applied)
 
 
-def test_published_port_can_move_between_services_in_one_revision() -> None:
+def test_published_port_can_move_between_services_in_one_deployment() -> None:
     cluster = ToyCluster()
     cluster.deploy(("a", published(8080), settings(1)), ("b", a_spec("v1"), settings(1)))
     cluster.settle()
@@ -229,7 +229,7 @@ def test_prune_removes_only_stacks_owned_by_the_syncing_git_source() -> None:
 
 
 @pytest.mark.parametrize("override", [False, True])
-def test_manual_changes_to_a_source_owned_stack_require_override(override: bool) -> None:
+def test_manual_changes_to_a_stack_synced_from_git_require_the_override_flag(override: bool) -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE)
     cluster.settle()
@@ -279,7 +279,7 @@ def test_override_flag_is_cleared_when_git_matches_the_manual_change() -> None:
     assert (cluster.service().settings.replicas, cluster.service().override) == (5, False)
 
 
-def test_new_commit_without_changes_records_a_converged_revision() -> None:
+def test_new_commit_without_changes_is_recorded_as_a_converged_deployment() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE, label="c1")
     cluster.settle()
@@ -339,7 +339,7 @@ def test_invalid_service_and_stack_commands_are_rejected() -> None:
 # Revisions.
 
 
-def test_revision_is_rolling_until_its_services_converge() -> None:
+def test_deployment_is_in_progress_until_its_services_converge() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, DB, label="c1")
     assert revision(cluster, "c1").state is RevisionState.ROLLING
@@ -348,7 +348,7 @@ def test_revision_is_rolling_until_its_services_converge() -> None:
     assert revision(cluster, "c1").finished_at == cluster.now
 
 
-def test_newer_revision_supersedes_a_rolling_one() -> None:
+def test_newer_deployment_supersedes_one_in_progress() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, label="c1", source="infra", principal=SOURCE)
     cluster.deploy(("web", a_spec("v2"), settings(2)), label="c2", source="infra", principal=SOURCE)
@@ -357,7 +357,7 @@ def test_newer_revision_supersedes_a_rolling_one() -> None:
     assert revision(cluster, "c2").state is RevisionState.CONVERGED
 
 
-def test_revision_is_superseded_if_its_services_are_removed_before_running() -> None:
+def test_deployment_is_superseded_if_its_services_are_removed_before_running() -> None:
     cluster = ToyCluster(nodes=0)
     cluster.deploy(WEB, DB, label="a")
     cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
@@ -394,7 +394,7 @@ def test_manual_deployments_of_different_stacks_do_not_supersede_each_other() ->
     assert revision(cluster, "a").state is RevisionState.ROLLING
 
 
-def test_revision_fails_with_the_cause_when_its_update_pauses() -> None:
+def test_deployment_fails_with_the_cause_when_its_rolling_update_pauses() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, label="c1")
     cluster.settle()
@@ -403,7 +403,7 @@ def test_revision_fails_with_the_cause_when_its_update_pauses() -> None:
     assert "no such image" in revision(cluster, "c2").message
 
 
-def test_rollback_of_an_earlier_revision_does_not_affect_the_next_one() -> None:
+def test_rollback_of_an_earlier_deployment_does_not_affect_the_next_one() -> None:
     """The next revision starts no rollout, so the latest stored rollout is still the one that was rolled back."""
     cluster = ToyCluster()
     rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1))
@@ -418,7 +418,7 @@ def test_rollback_of_an_earlier_revision_does_not_affect_the_next_one() -> None:
     assert revision(cluster, "c3").state is RevisionState.CONVERGED
 
 
-def test_revision_stays_rolling_during_a_rollback_with_a_failed_slot() -> None:
+def test_deployment_stays_in_progress_during_a_rollback_with_a_failed_replica() -> None:
     cluster = ToyCluster()
     rollback = UpdateConfig(max_failure_ratio=1.0, monitor_ns=Duration(5 * SECOND))
     rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1), rollback=rollback)
@@ -433,7 +433,7 @@ def test_revision_stays_rolling_during_a_rollback_with_a_failed_slot() -> None:
     assert revision(cluster, "c2").state is RevisionState.ROLLED_BACK
 
 
-def test_git_sync_does_not_retry_a_rolled_back_revision() -> None:
+def test_git_sync_does_not_retry_a_rolled_back_commit() -> None:
     cluster = ToyCluster()
     rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1))
     cluster.deploy(("web", a_spec("v1"), rolling), label="c1", source="infra", principal=SOURCE)
@@ -457,7 +457,7 @@ def test_git_sync_does_not_retry_a_rolled_back_revision() -> None:
     assert by_hand.changed
 
 
-def test_first_deploy_with_a_task_that_cannot_run_fails_the_revision() -> None:
+def test_first_deployment_with_a_task_that_cannot_run_is_marked_as_failed() -> None:
     cluster = ToyCluster()
     cluster.deploy(("web", a_spec(BAD, restart=once()), settings(1)), label="c1")
     cluster.until(lambda: revision(cluster, "c1").state is RevisionState.FAILED)
@@ -485,7 +485,7 @@ def test_unreferenced_specs_and_blobs_are_garbage_collected(monkeypatch: pytest.
     assert len(cluster.view.blobs) == 0
 
 
-def test_recently_staged_content_of_a_removed_stack_is_collected_after_its_ttl(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recent_uploads_of_a_removed_stack_are_garbage_collected_after_their_ttl(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 0)
     cluster = ToyCluster()
     cluster.run()
@@ -514,7 +514,7 @@ def test_previous_spec_is_kept_for_rollback_regardless_of_age(monkeypatch: pytes
     assert kept == {"v2", "v3"}
 
 
-def test_staged_content_that_is_never_deployed_is_collected() -> None:
+def test_uploaded_data_that_is_never_deployed_is_garbage_collected() -> None:
     cluster = ToyCluster()
     spec = a_spec("never")
     cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),)))
@@ -522,7 +522,7 @@ def test_staged_content_that_is_never_deployed_is_collected() -> None:
     assert len(cluster.view.specs) == 0
 
 
-def test_recently_staged_content_is_not_collected() -> None:
+def test_data_recently_uploaded_for_a_deployment_is_not_garbage_collected() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB)
     cluster.settle()
@@ -533,7 +533,7 @@ def test_recently_staged_content_is_not_collected() -> None:
     assert spec_digest(spec) in cluster.view.specs
 
 
-def test_revision_history_drops_the_oldest_but_keeps_those_in_use() -> None:
+def test_deployment_history_drops_the_oldest_records_but_keeps_those_in_use() -> None:
     cluster = ToyCluster()
     cluster.deploy(DB, stack="old", label="kept")
     for number in range(REVISIONS_KEPT + 20):
@@ -558,7 +558,7 @@ def test_deploy_and_task_restart_emit_one_event_each() -> None:
     assert (event.subject, event.message, event.stack) == ("shop_web.1", "killed", "shop")
 
 
-def test_revision_converges_despite_a_service_broken_by_an_earlier_one() -> None:
+def test_deployment_converges_despite_a_service_broken_by_an_earlier_one() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, DB, label="c1")
     cluster.settle()
@@ -571,7 +571,7 @@ def test_revision_converges_despite_a_service_broken_by_an_earlier_one() -> None
     assert revision(cluster, "c3").state is RevisionState.CONVERGED
 
 
-def test_revision_is_not_superseded_by_one_that_changes_other_services() -> None:
+def test_deployment_is_not_superseded_by_one_that_changes_other_services() -> None:
     cluster = ToyCluster(nodes=0)
     cluster.deploy(WEB, label="c1", source="infra", principal=SOURCE)
     cluster.deploy(WEB, DB, label="c2", source="infra", principal=SOURCE)
@@ -593,7 +593,7 @@ def test_concurrent_deploys_of_one_service_supersede_the_first_and_converge_the_
     assert revision(cluster, "ben").state is RevisionState.CONVERGED
 
 
-def test_revision_is_superseded_if_its_service_is_changed_manually_before_running() -> None:
+def test_deployment_is_superseded_if_its_service_is_changed_manually_before_running() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, label="c1", source="infra", principal=SOURCE)
     cluster.settle()

@@ -121,7 +121,7 @@ def test_event_ring_buffer_keeps_the_latest_events() -> None:
     assert draft.events_after(draft.event_seq - 1)[0].seq == first + draft_module.EVENTS_MAX + 5
 
 
-def test_earliest_future_wakeup_of_a_service_wins() -> None:
+def test_earliest_future_reconciliation_timer_of_a_service_wins() -> None:
     draft = a_draft(ToyCluster())
     service = ServiceId("s")
     draft.wake(Instant(START + 50), service)
@@ -131,7 +131,7 @@ def test_earliest_future_wakeup_of_a_service_wins() -> None:
     assert draft.wakeups == {service: START + 20}
 
 
-def test_work_exceeding_the_log_entry_limit_is_deferred() -> None:
+def test_changes_that_do_not_fit_into_one_raft_log_entry_are_deferred() -> None:
     draft = a_draft(ToyCluster())
     service = ServiceId("s")
     done = [number for number in draft.budgeted(service, range(draft_module.CHANGES_MAX + 7)) if _write(draft, number)]

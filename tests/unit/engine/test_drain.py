@@ -167,7 +167,7 @@ def lost_at(cluster: ToyCluster, task: Task) -> int:
 
 
 @pytest.mark.parametrize("fence", [True, False])
-def test_replacement_of_a_fenced_task_waits_for_lease_and_grace_period(fence: bool) -> None:
+def test_at_most_once_task_is_replaced_only_after_its_lost_node_must_have_stopped_it(fence: bool) -> None:
     cluster = a_cluster(1, 2, a_spec(fence=fence))
     (old,) = cluster.running()
     at = lost_at(cluster, old)
@@ -177,7 +177,7 @@ def test_replacement_of_a_fenced_task_waits_for_lease_and_grace_period(fence: bo
     assert waited >= lease + grace if fence else waited < SECOND
 
 
-def test_stopping_fenced_task_on_a_lost_node_delays_its_replacement() -> None:
+def test_at_most_once_task_that_is_stopping_on_a_lost_node_delays_its_replacement() -> None:
     cluster = a_cluster(1, 2, a_spec(fence=True))
     (old,) = cluster.running()
     cluster.alive.discard(old.node_id)
@@ -200,7 +200,7 @@ def test_wait_for_a_lost_at_most_once_task_survives_a_leader_change_and_node_rem
     assert cluster.now - at >= 25 * SECOND
 
 
-def test_scaling_down_and_up_still_waits_for_a_lost_fenced_task() -> None:
+def test_scaling_down_and_up_still_waits_for_an_at_most_once_task_on_a_lost_node() -> None:
     """The lost task is marked for removal, but it may still be running."""
     cluster = a_cluster(1, 2, a_spec(fence=True))
     (lost,) = cluster.running()
@@ -275,7 +275,7 @@ def test_nodes_are_unknown_to_a_new_leader_until_they_register() -> None:
     assert "node.unknown" not in cluster.event_kinds()
 
 
-def test_shrunken_node_evicts_its_newest_tasks_until_the_rest_fit() -> None:
+def test_node_that_loses_resources_evicts_its_newest_tasks_until_the_rest_fit() -> None:
     cluster = ToyCluster(nodes=1, cpus=4)
     cluster.run(a_spec(reservations=Resources(nano_cpus=10**9)), settings(4))
     cluster.settle()
@@ -291,7 +291,7 @@ def test_shrunken_node_evicts_its_newest_tasks_until_the_rest_fit() -> None:
     assert len(cluster.running()) == 4
 
 
-def test_paused_node_keeps_its_tasks_after_shrinking() -> None:
+def test_paused_node_keeps_its_tasks_after_losing_resources() -> None:
     cluster = ToyCluster(nodes=1, cpus=4)
     cluster.run(a_spec(reservations=Resources(nano_cpus=10**9)), settings(4))
     cluster.settle()
@@ -339,7 +339,7 @@ def test_update_to_a_bad_image_keeps_the_old_task_with_drain_start_first() -> No
     assert [task.id for task in cluster.running()] == [old.id]
 
 
-def test_removed_at_most_once_task_is_deleted_when_its_lease_expires_during_a_status_report() -> None:
+def test_removed_at_most_once_task_is_deleted_if_its_timeout_and_a_status_report_coincide() -> None:
     cluster = a_cluster(2, 2, a_spec(fence=True))
     (lost,), (other,) = on_node(cluster, 1), on_node(cluster, 2)
     cluster.alive.discard(lost.node_id)
@@ -354,7 +354,7 @@ def test_removed_at_most_once_task_is_deleted_when_its_lease_expires_during_a_st
     assert not cluster.view.services
 
 
-def test_removed_fenced_task_is_reaped_after_the_service_disables_fencing() -> None:
+def test_removed_at_most_once_task_is_deleted_after_the_service_drops_that_guarantee() -> None:
     cluster = a_cluster(2, 2, a_spec(fence=True))
     (lost,) = on_node(cluster, 1)
     cluster.alive.discard(lost.node_id)

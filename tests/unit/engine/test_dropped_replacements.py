@@ -30,7 +30,7 @@ def prepared(cluster: ToyCluster) -> list[Task]:
     return [task for task in cluster.live() if task.desired is TaskState.READY]
 
 
-def test_replica_with_no_restarts_left_gets_no_new_task_when_its_prepared_task_is_dropped() -> None:
+def test_replica_with_no_restarts_left_gets_no_new_task_when_its_replacement_is_cancelled() -> None:
     """The updater fills the slot later; the orchestrator must not treat it as empty. `ToyCluster` checks each log entry."""
     cluster, old, new = a_cluster_in_an_update()
     cluster.drain(int(old.node_id.removeprefix("node")))
@@ -41,7 +41,7 @@ def test_replica_with_no_restarts_left_gets_no_new_task_when_its_prepared_task_i
     assert cluster.images() == ["v2", "v2"]
 
 
-def test_prepared_task_is_evicted_from_a_shrunken_node_once_its_predecessor_stops() -> None:
+def test_waiting_replacement_is_evicted_from_an_overcommitted_node_once_the_old_task_stops() -> None:
     """The task counts against the node's capacity before it runs, whatever the same decision does with it."""
     cluster = ToyCluster()
     cluster.run(a_spec(reservations=NEARLY_ALL), settings(1))
@@ -55,7 +55,7 @@ def test_prepared_task_is_evicted_from_a_shrunken_node_once_its_predecessor_stop
     assert new.id not in [task.id for task in cluster.live()]
 
 
-def test_recreated_prepared_task_inherits_the_restart_count() -> None:
+def test_recreated_replacement_task_inherits_the_restart_count() -> None:
     """The limit of three attempts holds even if the second attempt is evicted before it ends."""
     cluster = ToyCluster()
     wanted = settings(1, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=1))
@@ -91,7 +91,7 @@ def test_eviction_during_an_update_does_not_reset_restart_attempts() -> None:
     assert cluster.images() == ["v1"]
 
 
-def test_retried_task_does_not_start_while_a_lost_fenced_task_may_run() -> None:
+def test_retried_task_does_not_start_while_an_at_most_once_task_may_run_on_a_lost_node() -> None:
     """The restart delay expires in the same decision in which the old task's node is marked down."""
     cluster = ToyCluster()
     wanted = settings(1, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=1))

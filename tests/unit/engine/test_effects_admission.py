@@ -133,14 +133,14 @@ def test_change_to_a_privileged_service_is_refused_for_a_deployer_but_not_for_an
 
 
 @pytest.mark.parametrize("name", CHANGES)
-def test_change_to_a_service_without_host_access_is_allowed_for_a_deployer(cluster: ToyCluster, name: str) -> None:
+def test_deployer_role_may_change_a_service_that_uses_no_host_paths_or_privileges(cluster: ToyCluster, name: str) -> None:
     deploy(cluster, ROOT, an_agent())
     assert isinstance(CHANGES[name](cluster, an_agent(), ANN), Applied)
 
 
 @pytest.mark.parametrize("name", ["hook", "config"])
 @pytest.mark.parametrize(("owner", "expected"), [(ROOT, Rejected), (ANN, Applied)])
-def test_changing_a_host_process_service_is_refused_only_if_it_can_read_all_node_files(
+def test_deployer_may_change_a_service_run_without_docker_unless_it_reads_all_node_files(
     cluster: ToyCluster, name: str, owner: Principal, expected: type
 ) -> None:
     cluster.describe_node(1, executors=("process",))
@@ -148,7 +148,7 @@ def test_changing_a_host_process_service_is_refused_only_if_it_can_read_all_node
     assert isinstance(CHANGES[name](cluster, spec, ANN), expected)
 
 
-def test_pushing_the_image_of_a_privileged_rollback_target_is_refused(cluster: ToyCluster) -> None:
+def test_deployer_cannot_push_an_image_that_a_privileged_service_would_roll_back_to(cluster: ToyCluster) -> None:
     deploy(cluster, ROOT, an_agent(privileged=True))
     deploy(cluster, ANN, plain())
     cluster.settle()
@@ -168,7 +168,7 @@ def test_restore_by_a_deployer_is_refused_only_for_the_volume_of_a_privileged_se
         check_restore(cluster.view, ANN, UserRole.DEPLOYER, "data")
 
 
-def test_revert_of_a_deployers_service_keeps_its_allowlist(cluster: ToyCluster) -> None:
+def test_reverting_a_service_of_a_deployer_keeps_its_restricted_host_path_allowlist(cluster: ToyCluster) -> None:
     deploy(cluster, ANN, plain("v1"))
     deploy(cluster, ANN, plain("v2"))
     cluster.deploy(("web", plain("v1"), settings()), principal=SYSTEM, back_from="v2")
@@ -183,7 +183,7 @@ def test_macvlan_network_creation_is_refused_for_a_deployer(cluster: ToyCluster)
 @pytest.mark.parametrize(
     "fields", [{"networks": (NetworkAttachment(network="lan"),)}, {"security_options": ("no-new-privileges:false",)}]
 )
-def test_host_access_that_nodes_do_not_check_is_refused_if_new_and_warned_about_if_existing(
+def test_privilege_checked_only_by_managers_is_refused_if_new_and_warned_about_if_existing(
     cluster: ToyCluster, fields: dict[str, Any]
 ) -> None:
     cluster.submit(CreateNetwork(spec=LAN, principal=ROOT))

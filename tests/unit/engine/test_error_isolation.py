@@ -72,7 +72,7 @@ def deploy(cluster: ToyCluster, bad: ServiceSettings) -> None:
 
 
 @pytest.mark.parametrize(("mode", "module", "name"), STAGES, ids=[f"{row[1].__name__}.{row[2]}" for row in STAGES])
-def test_error_in_any_stage_freezes_only_the_affected_service(
+def test_internal_error_in_any_engine_stage_halts_only_the_affected_service(
     mode: str, module: Any, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = ToyCluster(nodes=2, checked=False)
@@ -100,7 +100,7 @@ def test_error_in_any_stage_freezes_only_the_affected_service(
         (revisions, "_outcome", "revisions"),
     ],
 )
-def test_stage_that_fails_entirely_is_skipped_and_emits_one_event(
+def test_engine_stage_that_fails_for_all_services_is_skipped_and_emits_one_event(
     module: Any, name: str, stage: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = ToyCluster(checked=False)

@@ -13,13 +13,13 @@ def registered(version: str) -> RegisterNode:
     return RegisterNode(id=NodeId("node1"), description=a_description(1), version=version)
 
 
-def test_fields_above_the_feature_level_are_not_stored() -> None:
+def test_fields_that_not_all_managers_support_are_not_stored() -> None:
     cluster = ToyCluster(level=1)
     cluster.submit(registered("9.1"))
     assert cluster.view.node_statuses.get("node1").version == ""
 
 
-def test_fields_are_stored_after_the_feature_level_is_raised() -> None:
+def test_new_fields_are_stored_once_all_managers_support_them() -> None:
     cluster = ToyCluster(level=1)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     cluster.submit(registered("9.1"))

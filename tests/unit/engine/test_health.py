@@ -70,7 +70,7 @@ def test_health_of_a_removed_service_counts_the_remaining_tasks(replicas: int, l
     assert service_health(cluster.view, removing) == ("progressing", False, f"being removed, {left} left")
 
 
-def test_explain_task_has_a_message_for_every_state() -> None:
+def test_every_task_state_has_a_one_line_explanation() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), settings(2))
     seen = set()
@@ -88,7 +88,7 @@ def test_explain_task_has_a_message_for_every_state() -> None:
     assert "" not in seen
 
 
-def test_explain_task_reports_an_unreachable_node() -> None:
+def test_explanation_of_a_task_state_mentions_an_unreachable_node() -> None:
     cluster = ToyCluster()
     cluster.run()
     cluster.settle()

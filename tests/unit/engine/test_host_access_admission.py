@@ -67,7 +67,7 @@ def set_spec(cluster: ToyCluster, principal: Principal, spec: TaskSpec, replicas
     return cluster.submit(SetSpec(name="shop_web", spec=digest, settings=settings(replicas), principal=principal))
 
 
-def test_deployer_gets_all_host_access_violations_and_nothing_is_deployed(cluster: ToyCluster) -> None:
+def test_deployer_is_told_all_forbidden_host_paths_and_privileges_and_nothing_is_deployed(cluster: ToyCluster) -> None:
     reply = deploy(cluster, ANN, a_bind("/srv/a", SOCKET, privileged=True))
     assert isinstance(reply, Rejected)
     assert reply.message == f"shop_web bind-mounts {SOCKET}, which is not allowed for ann (deployer) (and 1 more)"
@@ -86,7 +86,7 @@ def test_deployer_can_bind_mount_an_allowed_path(cluster: ToyCluster) -> None:
 
 
 @pytest.mark.parametrize("principal", [TEST_USER, ROOT])
-def test_admins_and_local_socket_users_have_unrestricted_host_access(cluster: ToyCluster, principal: Principal) -> None:
+def test_admins_and_local_socket_users_may_use_all_host_paths_and_privileges(cluster: ToyCluster, principal: Principal) -> None:
     assert isinstance(deploy(cluster, principal, a_bind("/", privileged=True)), Applied)
     assert cluster.service().allowed == EVERYTHING
 
@@ -97,7 +97,7 @@ def test_admin_with_a_deployer_certificate_is_restricted_as_a_deployer(cluster: 
     assert "which is not allowed for root (deployer)" in reply.message
 
 
-def test_cluster_allowlist_restricts_git_sources_but_not_directory_sources(cluster: ToyCluster) -> None:
+def test_cluster_host_path_allowlist_restricts_stacks_from_git_but_not_from_a_directory(cluster: ToyCluster) -> None:
     reply = deploy(cluster, REPOSITORY, a_bind(SOCKET))
     assert isinstance(reply, Rejected)
     assert 'which is not allowed for source "main"' in reply.message
@@ -105,7 +105,7 @@ def test_cluster_allowlist_restricts_git_sources_but_not_directory_sources(clust
     assert isinstance(deploy(cluster, REPOSITORY, a_bind(SOCKET)), Applied)
 
 
-def test_source_allowlist_replaces_the_cluster_allowlist(cluster: ToyCluster) -> None:
+def test_host_path_allowlist_of_a_git_source_replaces_that_of_the_cluster(cluster: ToyCluster) -> None:
     follow(cluster, allowed=("/var/run//docker.sock",))
     assert isinstance(deploy(cluster, REPOSITORY, a_bind(SOCKET)), Applied)
     reply = deploy(cluster, REPOSITORY, a_bind("/srv/a"))
@@ -126,7 +126,7 @@ def test_deployer_can_scale_force_update_and_roll_back_an_admin_service(cluster:
     assert cluster.service().allowed == EVERYTHING
 
 
-def test_changing_a_spec_requires_permission_for_its_host_access(cluster: ToyCluster) -> None:
+def test_changing_a_spec_requires_permission_for_the_host_paths_and_privileges_it_uses(cluster: ToyCluster) -> None:
     deploy(cluster, ROOT, a_bind(SOCKET))
     for change in (deploy, set_spec):
         reply = change(cluster, ANN, a_bind(SOCKET, image="v2"))
@@ -137,7 +137,7 @@ def test_changing_a_spec_requires_permission_for_its_host_access(cluster: ToyClu
     assert cluster.service().allowed == EVERYTHING
 
 
-def test_rollback_restores_the_allowlist_of_the_previous_spec(cluster: ToyCluster) -> None:
+def test_rollback_restores_the_host_path_allowlist_of_the_previous_spec(cluster: ToyCluster) -> None:
     deploy(cluster, ANN, a_bind("/srv/a"))
     deploy(cluster, ROOT, a_bind(SOCKET))
     cluster.submit(RollbackService(name="shop_web", principal=ROOT))
@@ -164,7 +164,7 @@ def test_shrinking_the_allowlist_does_not_affect_running_services(cluster: ToyCl
     assert isinstance(deploy(cluster, REPOSITORY, a_bind("/srv/a", image="v2")), Rejected)
 
 
-def test_source_sync_applies_a_narrowed_allowlist_to_an_unchanged_service(cluster: ToyCluster) -> None:
+def test_git_sync_applies_a_narrowed_host_path_allowlist_to_an_unchanged_service(cluster: ToyCluster) -> None:
     cluster.submit(UpdateCluster(principal=TEST_USER, allow=EVERYTHING))
     deploy(cluster, REPOSITORY, a_bind("/srv/a"))
     assert "host" in cluster.service().allowed
@@ -173,13 +173,13 @@ def test_source_sync_applies_a_narrowed_allowlist_to_an_unchanged_service(cluste
     assert cluster.service().allowed == ("/srv",)
 
 
-def test_revision_planned_by_an_admin_uses_the_allowlist_of_its_source(cluster: ToyCluster) -> None:
+def test_git_commit_planned_by_an_admin_uses_the_host_path_allowlist_of_its_git_source(cluster: ToyCluster) -> None:
     reply = cluster.deploy(("web", a_bind(SOCKET), settings()), source="main", principal=ROOT)
     assert isinstance(reply, Rejected)
     assert 'source "main"' in reply.message
 
 
-def test_cluster_without_an_allowlist_allows_all_host_access() -> None:
+def test_cluster_without_an_allowlist_allows_all_host_paths_and_privileges() -> None:
     cluster = ToyCluster()
     cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=TEST_USER))
     assert isinstance(deploy(cluster, ANN, a_bind("/", privileged=True)), Applied)
@@ -207,7 +207,7 @@ def test_setting_an_allowlist_is_rejected_until_all_managers_are_upgraded() -> N
     assert msgspec.structs.replace(cluster.view.cluster, allowed=EVERYTHING) == cluster.view.cluster
 
 
-def test_repository_file_mounts_need_no_host_access_but_need_upgraded_managers(
+def test_mounting_files_from_git_needs_no_host_permission_but_needs_upgraded_managers(
     cluster: ToyCluster,
 ) -> None:
     mount = Mount(type=MountType.BIND, source="./html", target="/www", read_only=True, content="a1" * 32)
@@ -218,7 +218,7 @@ def test_repository_file_mounts_need_no_host_access_but_need_upgraded_managers(
     assert reply.code == "cluster.upgrading"
 
 
-def test_secret_of_another_source_is_denied_but_a_manual_secret_is_shared(cluster: ToyCluster) -> None:
+def test_stack_may_use_a_manually_created_secret_but_not_one_from_another_git_source(cluster: ToyCluster) -> None:
     def secret(name: str, stack: str) -> Secret:
         return Secret(name=name, id=name, digest=BlobDigest("d"), created_at=cluster.now, updated_at=cluster.now, stack=stack)
 
@@ -240,7 +240,7 @@ def test_secret_of_another_source_is_denied_but_a_manual_secret_is_shared(cluste
     assert warning.message == 'shop_web uses the secret "db_pw" of the stack "db"'
 
 
-def test_stack_can_use_a_secret_of_another_stack_from_the_same_source(cluster: ToyCluster) -> None:
+def test_stack_can_use_a_secret_of_another_stack_from_the_same_git_source(cluster: ToyCluster) -> None:
     owner = Stack(name="db", owner=Owner(source="main"), created_at=cluster.now, updated_at=cluster.now)
     secret = Secret(name="pw", id="pw", digest=BlobDigest("d"), created_at=cluster.now, updated_at=cluster.now, stack="db")
     cluster.put(owner, secret, Blob(digest=BlobDigest("d"), data=b"", sealed=True))

@@ -30,7 +30,7 @@ def volume(**options: str) -> Mount:
     return Mount(type=MountType.VOLUME, source="data", target="/there", driver_options=tuple(sorted(options.items())))
 
 
-def test_ordinary_container_requests_no_host_access() -> None:
+def test_ordinary_container_needs_no_permission_for_host_resources() -> None:
     mounts = (volume(), Mount(type=MountType.TMPFS, target="/run"), Mount(type=MountType.IMAGE, source="app", target="/app"))
     options = ("no-new-privileges:true", "seccomp=builtin")
     assert requested_access(mounts=mounts, cap_add=("CAP_NET_BIND_SERVICE",), security_options=options, runtime="nvidia") == []
@@ -47,7 +47,7 @@ def test_ordinary_container_requests_no_host_access() -> None:
         (volume(type="overlay", device="overlay", o="lowerdir=/etc:/usr"), ""),
     ],
 )
-def test_mount_that_exposes_the_host_requests_host_access(mount: Mount, path: str) -> None:
+def test_mount_that_exposes_host_files_needs_permission(mount: Mount, path: str) -> None:
     assert requested_access(mounts=(mount,)) == [("volumes./there", path)]
 
 
@@ -59,11 +59,11 @@ def test_mount_that_exposes_the_host_requests_host_access(mount: Mount, path: st
         {"type": "tmpfs", "device": "tmpfs", "o": "size=64m"},
     ],
 )
-def test_remote_and_tmpfs_volumes_request_no_host_access(options: dict[str, str]) -> None:
+def test_remote_and_tmpfs_volumes_need_no_permission_for_host_resources(options: dict[str, str]) -> None:
     assert requested_access(mounts=(volume(**options),)) == []
 
 
-def test_read_only_mount_of_etc_localtime_requests_no_host_access() -> None:
+def test_read_only_mount_of_etc_localtime_needs_no_permission() -> None:
     assert requested_access(mounts=(bound("/etc/localtime", read_only=True),)) == []
     assert requested_access(mounts=(bound("/etc/localtime"),)) == [("volumes./there", "/etc/localtime")]
 
@@ -78,14 +78,16 @@ def test_read_only_mount_of_etc_localtime_requests_no_host_access() -> None:
         ({"security_options": ("label=disable",)}, "security_opt.label=disable"),
     ],
 )
-def test_privileges_are_allowed_only_by_the_allowlist_entry_host_not_by_a_path(settings: dict[str, Any], key: str) -> None:
+def test_container_privileges_need_the_unrestricted_allowlist_entry_and_not_just_a_path(
+    settings: dict[str, Any], key: str
+) -> None:
     assert requested_access(**settings) == [(key, "")]
     requests = list(host_access_of(TaskSpec(container=ContainerSpec(image="app", **settings))))
     assert denied_access(requests, ("/",)) == requests
     assert denied_access(requests, ("/srv", "host")) == []
 
 
-def test_host_network_requests_host_access() -> None:
+def test_using_the_host_network_needs_permission() -> None:
     spec = TaskSpec(container=ContainerSpec(image="app"), networks=(NetworkAttachment(network="host"),))
     assert [access.key for access in host_access_of(spec)] == ["networks"]
 

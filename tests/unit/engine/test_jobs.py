@@ -233,7 +233,7 @@ def test_evicted_run_of_an_earlier_job_iteration_is_not_replaced() -> None:
     assert [task.slot for task in cluster.live()] == [1]
 
 
-def test_revision_converges_when_its_job_completes_and_fails_when_it_cannot() -> None:
+def test_deployment_converges_when_its_job_completes_and_fails_when_it_cannot() -> None:
     for image, outcome in ((ENDING, RevisionState.CONVERGED), (BAD, RevisionState.FAILED)):
         cluster = ToyCluster()
         cluster.run(a_spec(image, restart=once()), a_job(2))

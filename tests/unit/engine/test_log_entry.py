@@ -22,7 +22,7 @@ def test_only_large_log_entries_are_compressed() -> None:
     assert pack(b"\x93abc") == b"\x93abc"
 
 
-def test_unpack_rejects_corrupt_and_oversized_log_entries(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_decompression_rejects_corrupt_and_oversized_raft_log_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     whole = pack(b"\x93" + bytes(COMPRESSED_FROM_BYTES))
     for broken in (whole[:-3], whole + b"x", b"\x78nonsense"):
         with pytest.raises(ValueError, match="entry"):

@@ -200,7 +200,7 @@ def test_network_marked_for_removal_is_kept_if_the_stack_is_redeployed() -> None
     assert (after.id, after.removing) == (before.id, False)
 
 
-def test_taking_over_a_network_of_another_stack_requires_adopt() -> None:
+def test_taking_over_a_network_of_another_stack_requires_the_adopt_flag() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network())
     objects = {"networks": (a_network(),)}
@@ -417,7 +417,7 @@ def test_rollback_to_a_removed_network_waits_until_it_is_recreated() -> None:
     assert cluster.images() == ["v1"]
 
 
-def test_removing_a_source_owned_network_requires_override() -> None:
+def test_removing_a_network_of_a_stack_synced_from_git_requires_the_override_flag() -> None:
     cluster = ToyCluster()
     cluster.deploy(("web", a_spec(), settings()), source="infra", objects={"networks": (a_network(),)})
     refused(remove(cluster, ExternalKind.NETWORK, "shop_front"), "deploy.owned")

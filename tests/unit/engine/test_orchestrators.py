@@ -51,7 +51,7 @@ def test_scaling_replaces_no_task() -> None:
     assert "shop_web" not in {rollout.service_id for rollout in cluster.view.rollouts.values()}
 
 
-def test_refilled_slot_waits_for_its_stopping_task() -> None:
+def test_new_task_in_a_reused_replica_slot_waits_until_the_old_task_has_stopped() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(wanted=settings(2))
     cluster.settle()
@@ -367,7 +367,7 @@ def test_new_constraints_stop_excluded_global_tasks_at_once_and_update_the_rest(
 
 
 @pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.REPLICATED_JOB])
-def test_unschedulable_tasks_are_capped_until_a_suitable_node_joins(mode: ServiceMode) -> None:
+def test_number_of_unschedulable_tasks_of_a_service_is_capped_until_a_suitable_node_joins(mode: ServiceMode) -> None:
     cluster = ToyCluster(checked=False)
     cluster.run(a_spec(placement=on("node.labels.disk == ssd")), settings(100_000, mode=mode))
     assert len(cluster.tasks()) == UNPLACED_MAX

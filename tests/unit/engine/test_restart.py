@@ -33,7 +33,7 @@ def fail(cluster: ToyCluster) -> None:
     cluster.report(cluster.running()[0], TaskState.FAILED, error="task: non-zero exit (1)", exit_code=1)
 
 
-def test_failed_task_is_replaced_in_the_same_log_entry_as_its_report() -> None:
+def test_failed_task_is_replaced_in_the_raft_log_entry_that_records_its_failure() -> None:
     cluster = a_cluster(policy())
     before = cluster.entries
     fail(cluster)
@@ -43,7 +43,7 @@ def test_failed_task_is_replaced_in_the_same_log_entry_as_its_report() -> None:
     assert (successor.slot, successor.desired, cluster.state(successor)) == (1, TaskState.RUNNING, TaskState.ASSIGNED)
 
 
-def test_replacement_is_prepared_during_the_restart_delay() -> None:
+def test_node_prepares_the_replacement_task_during_the_restart_delay() -> None:
     cluster = a_cluster(policy(delay_ns=FIVE_SECONDS))
     fail(cluster)
     failed_at = cluster.now

@@ -35,7 +35,7 @@ def images(cluster: ToyCluster) -> set[str]:
     return {row.spec.container.image for row in cluster.view.specs.values()}
 
 
-def test_revision_retains_its_manifest_and_content_after_the_stack_is_removed() -> None:
+def test_deployment_history_retains_the_definition_and_files_of_a_removed_stack() -> None:
     cluster = ToyCluster()
     cluster.submit(StageContent(blobs=(Blob(digest=blob_digest(TEXT), data=TEXT),)))
     conf = FileManifest(name="shop_conf", digest=blob_digest(TEXT))
@@ -51,7 +51,7 @@ def test_revision_retains_its_manifest_and_content_after_the_stack_is_removed() 
     assert blob_digest(TEXT) in cluster.view.blobs
 
 
-def test_only_the_latest_revisions_retain_their_manifests(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_latest_deployments_retain_their_stack_definitions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 2)
     cluster = ToyCluster()
     for number in range(1, 5):
@@ -65,7 +65,7 @@ def test_only_the_latest_revisions_retain_their_manifests(monkeypatch: pytest.Mo
     assert len(cluster.view.manifests) == 2
 
 
-def test_large_files_from_git_reduce_the_number_of_retained_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_files_from_git_reduce_the_number_of_deployments_retained_for_reverts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Files that two revisions share are counted once."""
     monkeypatch.setattr(manifest_retention, "KEPT_FILES_BYTES", 25)
     cluster = ToyCluster()
@@ -79,7 +79,7 @@ def test_large_files_from_git_reduce_the_number_of_retained_revisions(monkeypatc
     assert images(cluster) == {"v1", "v2", "v3"}
 
 
-def test_large_configs_reduce_the_number_of_retained_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_configs_reduce_the_number_of_deployments_retained_for_reverts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifest_retention, "KEPT_BYTES", 60_000)
     cluster = ToyCluster()
     for number in range(1, 4):
@@ -95,7 +95,7 @@ def test_large_configs_reduce_the_number_of_retained_revisions(monkeypatch: pyte
     assert len(cluster.view.blobs) == 2
 
 
-def test_identical_manifests_are_stored_once() -> None:
+def test_identical_stack_definitions_of_several_deployments_are_stored_once() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), source="main", label="c1")
     cluster.run(a_spec("v1"), source="main", label="c2")
@@ -103,7 +103,7 @@ def test_identical_manifests_are_stored_once() -> None:
     assert len(cluster.view.manifests) == 1
 
 
-def test_revision_changes_use_stack_file_keys_and_source_positions() -> None:
+def test_changes_in_the_deployment_history_name_the_stack_file_key_and_its_line() -> None:
     cluster = ToyCluster()
     places = (
         KeyPosition(service="shop_web", key="", file="shop.yaml", line=3),
@@ -124,7 +124,7 @@ def test_revision_changes_use_stack_file_keys_and_source_positions() -> None:
     )
 
 
-def test_long_revision_change_list_is_truncated() -> None:
+def test_long_list_of_changes_in_the_deployment_history_is_truncated() -> None:
     cluster = ToyCluster()
     services = [(f"s{number}", a_spec("v1"), settings(0)) for number in range(CHANGES_KEPT + 5)]
     cluster.deploy(*services, label="c1")
@@ -132,7 +132,7 @@ def test_long_revision_change_list_is_truncated() -> None:
     assert (len(found.changes), found.unlisted) == (CHANGES_KEPT, 5)
 
 
-def test_manifests_and_changes_are_not_stored_at_feature_level_1() -> None:
+def test_stack_definitions_and_changes_are_not_kept_until_all_managers_support_it() -> None:
     cluster = ToyCluster(level=1)
     cluster.run(a_spec("v1"), label="c1")
     cluster.settle()

@@ -234,7 +234,7 @@ def test_node_failure_counts_survive_a_leader_change() -> None:
     cluster.until(lambda: bool(cluster.live()) and cluster.live()[-1].node_id == "node2")
 
 
-def test_pending_task_is_scheduled_in_the_engine_step_that_adds_a_suitable_node() -> None:
+def test_pending_task_is_scheduled_in_the_transaction_that_adds_a_suitable_node() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(placement=Placement(constraints=("node.labels.disk == ssd",))), settings(1))
     assert not cluster.live()[0].node_id

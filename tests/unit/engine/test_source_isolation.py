@@ -103,7 +103,7 @@ def test_volume_name_that_may_belong_to_another_git_source_is_refused(
     assert code(push(cluster, "a", "admin", a_task(held))) == ""
 
 
-def test_refusal_of_a_foreign_volume_names_its_owner_and_the_stack_file_key(cluster: ToyCluster) -> None:
+def test_error_for_a_volume_of_another_git_source_names_that_source_and_the_stack_file_key(cluster: ToyCluster) -> None:
     push(cluster, "a", "shop", a_task("shop_data"))
     reply = push(cluster, "b", "blog", a_task("shop_data"))
     assert isinstance(reply, Rejected)
@@ -159,7 +159,7 @@ def test_renamed_stack_keeps_its_volume_and_host_name(cluster: ToyCluster) -> No
     assert code(push(cluster, "a", "store", a_task("shop_data"), routed("shop.test"), prune=("shop",))) == ""
 
 
-def test_manual_commands_of_a_deployer_cannot_take_what_a_git_source_owns(cluster: ToyCluster) -> None:
+def test_deployer_cannot_manually_take_a_volume_or_host_name_of_a_stack_synced_from_git(cluster: ToyCluster) -> None:
     push(cluster, "a", "shop", a_task("shop_data"), routed("shop.test"))
     push(cluster, "", "blog")
     for spec, wanted, refusal in (
@@ -190,7 +190,7 @@ def test_host_name_stays_reserved_while_an_update_can_roll_back_to_it(cluster: T
     assert code(push(cluster, "b", "blog", wanted=routed("shop.test"))) == ""
 
 
-def test_sharing_between_git_sources_that_is_no_longer_allowed_warns_and_cannot_grow(cluster: ToyCluster) -> None:
+def test_sharing_between_git_sources_that_is_no_longer_allowed_warns_and_cannot_be_extended(cluster: ToyCluster) -> None:
     cluster.submit(UpdateCluster(principal=TEST_USER, allow=EVERYTHING))
     push(cluster, "a", "shop", a_task("shop_data"), routed("shop.test"))
     assert not warnings_of(cluster.view, "shop")
@@ -205,7 +205,7 @@ def test_sharing_between_git_sources_that_is_no_longer_allowed_warns_and_cannot_
     assert code(push(cluster, "a", "api", a_task("shop_data"), routed("shop.test/api"))) == ""
 
 
-def test_network_of_another_source_can_be_joined_as_external_but_not_defined(cluster: ToyCluster) -> None:
+def test_network_from_another_git_source_can_be_joined_as_external_but_not_defined(cluster: ToyCluster) -> None:
     spec, defined = a_spec_on(FRONT.name), {"networks": (FRONT,)}
     external = {"externals": (External(kind=ExternalKind.NETWORK, name=FRONT.name),)}
     push(cluster, "a", "shop", spec, objects=defined)

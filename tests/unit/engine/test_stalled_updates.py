@@ -79,7 +79,7 @@ def test_stalled_update_names_the_task_that_did_not_start() -> None:
     assert rollout(cluster).cause.startswith("no task was replaced for 30 s: shop_web.1: ")
 
 
-def test_pausing_an_update_removes_its_prepared_tasks() -> None:
+def test_pausing_an_update_removes_the_replacement_tasks_created_in_advance() -> None:
     cluster = ToyCluster()
     wanted = settings(4, update=config())
     cluster.run(a_spec("v1"), wanted)
@@ -91,7 +91,7 @@ def test_pausing_an_update_removes_its_prepared_tasks() -> None:
     assert not [task.slot for task in cluster.live() if task.spec == cluster.service().spec and task.slot > 1]
 
 
-def test_rollout_total_includes_a_slot_already_starting_the_desired_spec() -> None:
+def test_replica_total_of_an_update_includes_a_replica_already_starting_the_new_spec() -> None:
     cluster = ToyCluster()
     wanted = settings(3, update=config())
     cluster.run(a_spec("v1"), wanted)
@@ -222,7 +222,7 @@ def listening(image: str, **fields: Any) -> TaskSpec:
     return a_spec(image, ports=(PORT,), **fields)
 
 
-def test_prepared_task_does_not_take_the_port_of_a_task_started_in_the_same_engine_step() -> None:
+def test_replacement_created_in_advance_does_not_take_the_port_of_a_task_starting_now() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(listening("v1"), settings(1, update=START_FIRST))
     cluster.settle()
@@ -254,14 +254,14 @@ def a_deadlocked_update() -> ToyCluster:
     return cluster
 
 
-def test_slot_without_a_running_task_preempts_prepared_tasks() -> None:
+def test_replica_that_is_down_takes_the_resources_of_replacements_created_in_advance() -> None:
     cluster = a_deadlocked_update()
     cluster.rounds(40, after_ns=SECOND)
     assert cluster.health().converged
     assert cluster.images() == ["v2", "v2", "v2"]
 
 
-def test_prepared_task_is_preempted_only_after_the_preemption_delay() -> None:
+def test_replacement_created_in_advance_is_preempted_only_after_a_delay() -> None:
     cluster = a_deadlocked_update()
     (prepared,) = [task for task in cluster.live() if task.slot == 2 and task.desired is TaskState.READY]
     cluster.rounds(9, after_ns=SECOND)
@@ -271,7 +271,7 @@ def test_prepared_task_is_preempted_only_after_the_preemption_delay() -> None:
     assert all(task.node_id for task in cluster.live() if task.slot == 3)
 
 
-def test_updater_prepares_no_tasks_while_an_empty_slot_waits_for_a_node() -> None:
+def test_update_creates_no_tasks_in_advance_while_a_replica_that_is_down_waits_for_a_node() -> None:
     cluster = a_deadlocked_update()
     cluster.rounds(9, after_ns=SECOND)
     while not all(task.node_id for task in cluster.live() if task.slot == 3):
@@ -279,7 +279,7 @@ def test_updater_prepares_no_tasks_while_an_empty_slot_waits_for_a_node() -> Non
     assert [task.slot for task in cluster.live() if task.desired is TaskState.READY] == []
 
 
-def test_bad_image_causes_no_downtime_after_the_stop_first_fallback() -> None:
+def test_bad_image_causes_no_downtime_after_a_start_first_update_falls_back_to_stop_first() -> None:
     cluster = a_full_cluster(a_spec("v1", ports=(PORT,)))
     cluster.broken.add("v2")
     cluster.run(a_spec("v2", ports=(PORT,)), settings(2, update=START_FIRST))
@@ -344,7 +344,7 @@ def test_rollout_counts_a_failing_slot_once_despite_retries() -> None:
     assert (rollout(cluster).state, rollout(cluster).done, rollout(cluster).total) == (RolloutState.COMPLETED, 2, 2)
 
 
-def test_stop_first_fallback_applies_in_the_engine_step_that_places_another_task() -> None:
+def test_update_falls_back_to_stop_first_in_the_transaction_that_schedules_another_task() -> None:
     """The other task replaces no running task, so it frees no capacity. `ToyCluster` checks each log entry."""
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec("v1", reservations=NEARLY_ALL), settings(2, update=START_FIRST))

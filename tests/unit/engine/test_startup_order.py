@@ -47,7 +47,7 @@ def test_service_has_no_tasks_until_its_dependency_runs() -> None:
     cluster.settle()
 
 
-def test_dependent_tasks_are_created_in_the_log_entry_that_reports_the_dependency() -> None:
+def test_dependent_tasks_are_created_in_the_raft_entry_that_marks_the_dependency_running() -> None:
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(1), needing("db"))
     cluster.rounds(2)
@@ -69,7 +69,7 @@ def test_healthy_condition_requires_all_tasks_to_pass_the_monitor_period() -> No
     assert cluster.now - since >= 5 * SECOND
 
 
-def test_revision_does_not_converge_while_a_service_waits_for_a_dependency() -> None:
+def test_deployment_does_not_converge_while_a_service_waits_for_a_dependency() -> None:
     """This holds even if all other services have converged and the waiting service has no tasks yet."""
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(2, update=MONITORED), needing("db", condition=HEALTHY))
@@ -103,7 +103,7 @@ def test_completed_condition_waits_for_all_runs_of_a_job(mode: ServiceMode) -> N
     assert len(cluster.live("shop_web")) == 1
 
 
-def test_failed_job_blocks_its_dependent_and_fails_the_revision() -> None:
+def test_failed_job_blocks_the_service_that_depends_on_it_and_fails_the_deployment() -> None:
     cluster = ToyCluster()
     gives_up = a_spec(BAD, restart=RestartPolicy(delay_ns=0, max_attempts=1))
     deploy(cluster, gives_up, settings(1, mode=ServiceMode.REPLICATED_JOB), needing("db", condition=COMPLETED))
@@ -225,7 +225,7 @@ def test_existing_optional_dependency_blocks_a_service_until_it_is_removed() -> 
     assert len(cluster.live("shop_web")) == 1
 
 
-def test_service_may_start_in_the_engine_step_that_drains_the_node_of_its_dependency() -> None:
+def test_service_may_start_in_the_transaction_that_drains_the_node_of_its_dependency() -> None:
     """The dependency was still running when the dependent was reconciled. `ToyCluster` checks each step."""
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(1), needing("db"))

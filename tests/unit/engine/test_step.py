@@ -58,7 +58,7 @@ def a_cluster_with_a_broken_service() -> ToyCluster:
     return cluster
 
 
-def test_service_that_raises_an_error_is_frozen_and_others_continue() -> None:
+def test_internal_error_halts_reconciliation_of_one_service_and_others_continue() -> None:
     cluster = a_cluster_with_a_broken_service()
     cluster.new_leader()
     assert "is not in the state" in cluster.service("shop_bad").frozen
@@ -87,7 +87,7 @@ def test_service_frozen_by_an_internal_error_is_retried_by_an_update_or_a_new_le
     assert cluster.service().frozen == ""
 
 
-def test_failed_stage_leaves_no_partial_writes() -> None:
+def test_failed_engine_stage_leaves_no_partial_writes() -> None:
     cluster = a_cluster_with_a_broken_service()
     before = cluster.tasks("shop_bad")
     cluster.new_leader()
@@ -186,7 +186,7 @@ def test_node_description_change_keeps_the_ready_timestamp() -> None:
     assert again.at == cluster.now > before.at
 
 
-def test_inputs_for_an_unknown_node_are_rejected() -> None:
+def test_commands_and_reports_for_an_unknown_node_are_rejected() -> None:
     cluster = ToyCluster(nodes=1)
     reply = cluster.submit(RegisterNode(id=NodeId("node7"), description=a_description(7)))
     assert isinstance(reply, Rejected)
@@ -226,7 +226,7 @@ def test_unchanged_git_source_and_poll_result_write_nothing() -> None:
     assert cluster.entries == before
 
 
-def test_git_source_error_keeps_the_last_revision_and_emits_one_event() -> None:
+def test_git_poll_error_keeps_the_last_deployed_revision_and_emits_one_event() -> None:
     cluster = ToyCluster()
     cluster.submit(ReportSource(name="infra", seen="abc", revision=RevisionId("r1")))
     for _ in range(3):
@@ -251,7 +251,7 @@ def test_first_reconciliation_by_a_leader_creates_the_cluster_record() -> None:
     assert step(store.view, [FullPass()], START, random.Random(1)).transaction is None
 
 
-def test_internal_error_rejects_only_the_failing_input() -> None:
+def test_internal_error_rejects_only_the_failing_command_of_a_batch() -> None:
     cluster = a_cluster()
     broken = ScaleService(name="shop_web", replicas="three", principal=TEST_USER)  # type: ignore[arg-type]
     fine = ScaleService(name="shop_web", replicas=3, principal=TEST_USER)
@@ -261,7 +261,7 @@ def test_internal_error_rejects_only_the_failing_input() -> None:
     assert isinstance(decision.replies[1], Applied)
 
 
-def test_step_uses_the_state_time_if_the_clock_went_backwards() -> None:
+def test_engine_keeps_the_stored_cluster_time_if_the_clock_went_backwards() -> None:
     cluster = a_cluster()
     before = cluster.view.now
     command = ScaleService(name="shop_web", replicas=3, principal=TEST_USER)
@@ -270,7 +270,7 @@ def test_step_uses_the_state_time_if_the_clock_went_backwards() -> None:
     assert decision.transaction.now == before
 
 
-def test_step_is_deterministic_and_leaves_the_state_unchanged() -> None:
+def test_computing_state_changes_is_deterministic_and_does_not_modify_the_state() -> None:
     cluster = a_cluster()
     command = ScaleService(name="shop_web", replicas=6, principal=TEST_USER)
     first = step(cluster.view, [command], cluster.now, random.Random(5))
@@ -319,7 +319,7 @@ def test_status_report_does_not_scan_the_task_tables(state: TaskState) -> None:
     assert statuses.lookups
 
 
-def test_wakeup_for_a_deleted_service_writes_nothing() -> None:
+def test_expired_timer_of_a_deleted_service_writes_nothing() -> None:
     cluster = ToyCluster()
     gone = Wake(services=(ServiceId("gone"),))
     assert step(cluster.view, [gone], cluster.now, random.Random(1)).transaction is None

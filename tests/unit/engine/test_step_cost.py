@@ -215,7 +215,7 @@ def test_each_log_entry_of_a_large_scale_up_has_the_same_cost(lookups: Lookups, 
     assert max(costs[:-1]) <= 1.2 * min(costs[:-1])
 
 
-def test_service_too_large_for_one_log_entry_is_filled_in_several(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tasks_that_do_not_fit_into_one_raft_log_entry_are_created_over_several(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(draft, "CHANGES_MAX", 20)
     cluster = ToyCluster(nodes=3)
     cluster.deploy(("web", a_spec(), settings(40)), ("db", a_spec(), settings(30)))
@@ -224,7 +224,7 @@ def test_service_too_large_for_one_log_entry_is_filled_in_several(monkeypatch: p
     assert all(task.node_id for task in (*cluster.live("shop_web"), *cluster.live("shop_db")))
 
 
-def test_changes_during_a_multi_entry_scale_up_are_not_missed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changes_during_a_scale_up_that_spans_several_raft_log_entries_are_not_missed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(draft, "CHANGES_MAX", 20)
     cluster = ToyCluster(nodes=3, checked=False)  # the steps are not idempotent until the scale-up is complete
     cluster.deploy(("web", a_spec(restart=RestartPolicy(delay_ns=0)), settings(1)))

@@ -54,7 +54,7 @@ def contents(view: View) -> dict[str, list[object]]:
     return {name: sorted(getattr(view, name).values(), key=lambda row: row.key) for name in TABLE_OF.values()}
 
 
-def test_an_applied_transaction_shows_in_the_live_view() -> None:
+def test_applied_transaction_is_immediately_visible_in_the_cluster_state() -> None:
     store = Store()
     view = store.view
     changes = store.apply(7, encode(Transaction(now=START, puts=(a_task(1),))))
@@ -119,7 +119,7 @@ def test_service_being_removed_is_found_by_stack_but_not_by_name() -> None:
     assert {service.id for service in store.view.services_of_stack("shop")} == {"s1", "s2"}
 
 
-def test_waiting_tasks_lists_a_task_until_it_is_assigned() -> None:
+def test_task_is_listed_as_waiting_until_it_is_assigned_to_a_node() -> None:
     store = Store()
     put(store, a_task(1), TaskStatus(id=TaskId("t1"), state=TaskState.PENDING, at=START))
     assert [task.id for task in store.view.waiting_tasks()] == ["t1"]
@@ -131,7 +131,7 @@ def test_task_without_a_status_is_in_state_new() -> None:
     assert Store().view.status_of(TaskId("t1")).state is TaskState.NEW
 
 
-def test_frozen_state_and_fork_are_isolated_from_later_writes() -> None:
+def test_copies_of_the_cluster_state_are_isolated_from_later_writes() -> None:
     store = Store()
     put(store, *(a_task(number) for number in range(200)))
     frozen, fork = store.freeze(), store.fork()

@@ -14,7 +14,7 @@ def by_age(cluster: ToyCluster) -> list[Task]:
     return sorted(cluster.tasks(), key=lambda task: task.version)
 
 
-def test_tasks_record_their_reasons_and_revisions_across_an_update() -> None:
+def test_tasks_record_why_and_by_which_deployment_they_were_created_during_an_update() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), label="c1")
     cluster.settle()
@@ -54,7 +54,7 @@ def test_moved_task_records_the_drain_as_its_reason(start_first: bool) -> None:
     assert "the node is being drained" in message
 
 
-def test_events_reference_the_revision_that_caused_them() -> None:
+def test_events_reference_the_deployment_that_caused_them() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), label="c1")
     cluster.run(a_spec("v2"), label="c2")
@@ -65,7 +65,7 @@ def test_events_reference_the_revision_that_caused_them() -> None:
     assert found["node.joined"] is None
 
 
-def test_task_reasons_are_not_stored_at_feature_level_1() -> None:
+def test_reasons_for_creating_tasks_are_not_stored_until_all_managers_support_them() -> None:
     cluster = ToyCluster(level=1)
     cluster.run(a_spec(FLAPPING))
     cluster.rounds(10)

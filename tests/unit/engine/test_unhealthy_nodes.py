@@ -81,7 +81,7 @@ def test_unhealthy_node_keeps_its_tasks_while_there_is_no_other_node() -> None:
     assert running_nodes(cluster) == ["node2"] * 3
 
 
-def test_fenced_task_on_an_unhealthy_node_is_replaced_only_after_its_lease_expires() -> None:
+def test_at_most_once_task_on_an_unhealthy_node_is_replaced_only_once_it_must_have_stopped() -> None:
     cluster = a_cluster(replicas=1, spec=replace(a_spec(), restart=NO_WAIT, fence=True))
     (task,) = cluster.running()
     number = int(task.node_id.removeprefix("node"))
@@ -98,7 +98,7 @@ def test_fenced_task_on_an_unhealthy_node_is_replaced_only_after_its_lease_expir
     cluster.until(lambda: any(one.id != task.id for one in cluster.running()), limit=600)
 
 
-def test_fenced_task_leaves_a_drained_node_once_the_node_is_healthy() -> None:
+def test_at_most_once_task_leaves_a_drained_node_once_the_node_is_healthy() -> None:
     cluster = a_cluster(replicas=1, spec=replace(a_spec(), restart=NO_WAIT, fence=True))
     (task,) = cluster.running()
     number = int(task.node_id.removeprefix("node"))

@@ -85,7 +85,7 @@ def test_stop_first_update_takes_down_at_most_parallelism_slots(parallelism: int
 
 
 @pytest.mark.parametrize(("parallelism", "prepared"), [(1, 2), (2, 4), (6, 10)])
-def test_updater_prepares_at_most_four_tasks_beyond_its_parallelism(parallelism: int, prepared: int) -> None:
+def test_update_creates_at_most_four_tasks_in_advance_beyond_its_parallelism(parallelism: int, prepared: int) -> None:
     cluster = a_cluster(16, config(parallelism=parallelism))
     update(cluster)
     most = 0
@@ -102,7 +102,7 @@ def test_start_first_update_never_drops_below_the_replica_count(parallelism: int
     assert lowest_running_during(cluster) == 4
 
 
-def test_updater_prepares_the_tasks_of_the_next_slots_in_advance() -> None:
+def test_update_creates_the_replacement_tasks_of_the_next_replicas_in_advance() -> None:
     cluster = a_cluster(6, config(parallelism=1))
     update(cluster)
     assert [(task.slot, task.desired) for task in cluster.live() if task.rollout] == [
@@ -334,7 +334,7 @@ def test_new_spec_during_an_update_wins_and_keeps_matching_tasks() -> None:
     assert len(original & {task.id for task in cluster.running()}) >= 2
 
 
-def test_tasks_prepared_for_a_superseded_spec_are_removed() -> None:
+def test_replacement_tasks_created_in_advance_for_a_superseded_spec_are_removed() -> None:
     cluster = a_cluster(3)
     update(cluster, "v2")
     update(cluster, "v1")
@@ -465,7 +465,7 @@ def test_update_delay_survives_a_leader_change() -> None:
     assert abs(second - first) >= 10 * SECOND
 
 
-def test_task_prepared_for_stop_first_is_not_started_early_after_switching_to_start_first() -> None:
+def test_task_waiting_in_a_stop_first_update_does_not_start_early_on_a_switch_to_start_first() -> None:
     """The prepared task relies on the old task's reservation, and the node cannot fit both."""
     cluster = ToyCluster(cpus=8)
     half = Resources(nano_cpus=4 * 10**9)
@@ -500,7 +500,7 @@ def test_scaling_during_an_update_keeps_the_rollback_target() -> None:
     assert (cluster.service().spec, cluster.service().settings.replicas) == (good, 3)
 
 
-def test_slot_that_loses_its_old_and_prepared_task_stays_part_of_the_rollout() -> None:
+def test_replica_that_loses_its_old_task_and_its_replacement_stays_part_of_the_update() -> None:
     cluster = ToyCluster(nodes=3)
     cluster.run(a_spec("v1"), settings(6, update=config(parallelism=2)))
     cluster.settle()

@@ -117,7 +117,7 @@ def test_newer_deploy_supersedes_a_hanging_migration() -> None:
     assert [row.state for row in cluster.view.revisions.values()] == ["converged", "superseded", "converged"]
 
 
-def test_removing_a_stack_with_a_pending_version_leaves_no_deferred_work() -> None:
+def test_removing_a_stack_with_a_queued_service_update_leaves_no_deferred_work() -> None:
     """Otherwise the leader would repeat the same decision until the last tasks have stopped."""
     cluster = ToyCluster()
     deploy_with_migration(cluster, "v1")
@@ -236,7 +236,7 @@ def test_started_condition_does_not_delay_updates() -> None:
     assert "service.waits" not in cluster.event_kinds()
 
 
-def test_updates_are_not_deferred_below_the_required_feature_level() -> None:
+def test_updates_do_not_wait_for_dependencies_until_all_managers_support_it() -> None:
     cluster = ToyCluster(level=3)
     deploy_with_migration(cluster, "v1")
     cluster.settle()
@@ -245,7 +245,7 @@ def test_updates_are_not_deferred_below_the_required_feature_level() -> None:
     cluster.settle()
 
 
-def test_redeploying_a_pending_version_is_a_no_op() -> None:
+def test_redeploying_an_update_that_waits_for_its_dependencies_is_a_no_op() -> None:
     cluster = ToyCluster()
     deploy_with_migration(cluster, "v1")
     cluster.settle()
@@ -256,7 +256,7 @@ def test_redeploying_a_pending_version_is_a_no_op() -> None:
     assert cluster.service() == before
 
 
-def test_redeploying_the_current_version_cancels_the_pending_one() -> None:
+def test_redeploying_the_current_version_cancels_an_update_waiting_for_its_dependencies() -> None:
     cluster = ToyCluster()
     deploy_with_migration(cluster, "v1")
     cluster.settle()
@@ -289,7 +289,7 @@ def test_manual_changes_do_not_wait_for_dependencies() -> None:
     assert cluster.service().next is None
 
 
-def test_scaling_also_applies_to_the_pending_version() -> None:
+def test_scaling_also_applies_to_an_update_that_waits_for_its_dependencies() -> None:
     cluster = waiting()
     cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER))
     (run,) = cluster.running("shop_migrate")
@@ -298,7 +298,7 @@ def test_scaling_also_applies_to_the_pending_version() -> None:
     assert cluster.images() == ["v2"] * 3
 
 
-def test_rollback_cancels_the_pending_version_and_replaces_no_tasks() -> None:
+def test_rollback_cancels_an_update_waiting_for_its_dependencies_and_replaces_no_tasks() -> None:
     cluster = waiting()
     tasks = cluster.running()
     cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
@@ -307,7 +307,7 @@ def test_rollback_cancels_the_pending_version_and_replaces_no_tasks() -> None:
     assert cluster.health().converged
 
 
-def test_pending_version_survives_a_leader_change_and_a_snapshot() -> None:
+def test_update_waiting_for_its_dependencies_survives_a_leader_change_and_a_snapshot() -> None:
     cluster = waiting()
     cluster.restore()
     cluster.new_leader()
@@ -317,7 +317,7 @@ def test_pending_version_survives_a_leader_change_and_a_snapshot() -> None:
     assert cluster.images() == ["v2", "v2"]
 
 
-def test_port_published_by_a_pending_version_is_reserved() -> None:
+def test_port_published_by_an_update_that_waits_for_its_dependencies_is_reserved() -> None:
     cluster = ToyCluster()
     deploy_with_migration(cluster, "v1")
     cluster.settle()
@@ -343,7 +343,7 @@ def test_job_set_to_run_on_each_deploy_reruns_whenever_its_stack_changes() -> No
     assert [row.state for row in cluster.view.revisions.values()] == ["converged"] * 2
 
 
-def test_pending_version_picks_up_a_config_changed_in_the_meantime() -> None:
+def test_update_waiting_for_its_dependencies_picks_up_a_config_changed_in_the_meantime() -> None:
     cluster = ToyCluster()
 
     def update(data: bytes, how: type[CreateFile] | type[UpdateFile]) -> None:

@@ -159,7 +159,7 @@ def test_volume_of_a_task_that_ran_while_stopping_stays_pinned_after_it_is_reape
     assert pending_reason(cluster)[0] == "schedule.volume_elsewhere"
 
 
-def test_volumes_of_existing_tasks_are_recorded_when_the_feature_level_is_raised() -> None:
+def test_volumes_of_existing_tasks_are_recorded_when_an_upgrade_enables_volume_tracking() -> None:
     cluster = a_running_database(level=1)
     assert not len(cluster.view.volumes)
     volume_node = running_on(cluster)
@@ -189,7 +189,7 @@ def test_replica_moving_just_as_volume_tracking_is_enabled_is_pinned_to_one_volu
     assert {copy.node_id: len(copy.holders) for copy in cluster.view.volumes.values()} == {former: 0, present: 1}
 
 
-def test_lost_at_most_once_task_does_not_reclaim_a_released_volume() -> None:
+def test_at_most_once_task_on_a_lost_node_does_not_pin_its_replica_to_a_released_volume() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_database(fence=True), settings(1, when_lost=WhenLost.EMPTY))
     cluster.settle()
@@ -240,7 +240,7 @@ def test_local_volume_backed_by_a_host_directory_pins_its_task() -> None:
     assert persistent_volumes(a_database("v1", mount)) == ("shop_data",)
 
 
-def test_imported_volume_locations_decide_where_each_slot_starts() -> None:
+def test_replicas_start_on_the_nodes_that_the_deployment_says_already_have_their_volumes() -> None:
     cluster = ToyCluster(nodes=4)
     where = {1: "node3", 2: "node2"}
     homes = tuple(

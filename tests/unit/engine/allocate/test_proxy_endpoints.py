@@ -34,7 +34,7 @@ def test_each_ingress_node_gets_a_unique_proxy_address() -> None:
     assert len({*own, *addresses_in_use(cluster.view)}) == 2 + 2 + 1  # two ingress nodes, two tasks and the virtual IP
 
 
-def test_proxy_endpoint_is_released_when_ingress_is_disabled_or_the_node_removed() -> None:
+def test_ingress_proxy_address_is_released_when_ingress_is_disabled_or_the_node_removed() -> None:
     cluster = ToyCluster(3)
     set_ingress_label(cluster, 1)
     set_ingress_label(cluster, 2)
@@ -46,14 +46,14 @@ def test_proxy_endpoint_is_released_when_ingress_is_disabled_or_the_node_removed
     assert nodes_with_proxy_endpoint(cluster) == []
 
 
-def test_network_of_a_service_without_routes_gets_no_proxy_endpoint() -> None:
+def test_ingress_proxy_gets_no_address_on_the_network_of_a_service_without_http_routes() -> None:
     cluster = ToyCluster(2)
     set_ingress_label(cluster, 1)
     cluster.deploy(("web", a_spec_on("shop_front"), settings()), objects={"networks": (FRONT,)})
     assert nodes_with_proxy_endpoint(cluster) == []
 
 
-def test_proxy_endpoints_do_not_keep_an_unused_network_alive() -> None:
+def test_ingress_proxy_addresses_do_not_keep_an_unused_network_alive() -> None:
     cluster = ToyCluster(1)
     set_ingress_label(cluster, 1)
     cluster.deploy(("web", a_spec_on("shop_front"), ROUTED), objects={"networks": (FRONT,)})
@@ -65,7 +65,7 @@ def test_proxy_endpoints_do_not_keep_an_unused_network_alive() -> None:
     assert list(cluster.view.network_statuses.values()) == []
 
 
-def test_proxy_endpoints_survive_a_snapshot_restore() -> None:
+def test_ingress_proxy_addresses_survive_a_snapshot_restore() -> None:
     cluster = ToyCluster(1)
     set_ingress_label(cluster, 1)
     cluster.deploy(("web", a_spec_on("shop_front"), ROUTED), objects={"networks": (FRONT,)})

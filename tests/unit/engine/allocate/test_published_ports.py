@@ -96,7 +96,7 @@ def test_dynamic_port_cannot_be_published_by_another_service() -> None:
     refused(deploy(cluster, "late", ingress(chosen)), "deploy.port.conflict")
 
 
-def test_dynamic_allocation_skips_explicit_ports_of_the_same_revision() -> None:
+def test_dynamic_port_allocation_skips_ports_requested_in_the_same_deployment() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.deploy(
         ("any", publishing(ingress()), settings()),

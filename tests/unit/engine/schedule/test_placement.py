@@ -97,7 +97,7 @@ def test_failure_message_explains_when_a_node_cannot_share_a_port() -> None:
     )
 
 
-def test_rootless_node_shares_and_maps_ports_if_tasks_use_their_assigned_port() -> None:
+def test_rootless_node_shares_and_remaps_ports_if_tasks_listen_on_the_port_it_assigns() -> None:
     node = a_node(features=("ports-told",))
     with_assigned_port = ContainerSpec(image="web:1", env=("PORT={{.Task.Port}}",))
     for ports, placed in ([Port(target=80, published=8080)], 0), (listeners(80), 1):
@@ -116,7 +116,7 @@ def test_port_without_a_published_number_never_conflicts() -> None:
     assert len(place(group, [a_node("n1")], {}).assigned) == 3
 
 
-def test_later_task_groups_see_the_reservations_of_earlier_groups() -> None:
+def test_tasks_scheduled_later_see_the_resources_reserved_by_earlier_tasks() -> None:
     nodes = [a_node("n1", cpus=1), a_node("n2", cpus=1)]
     first = place(a_group(1, a_spec(cpus=1), service="a"), nodes, {})
     second = place(a_group(1, a_spec(cpus=1), service="b"), nodes, {})

@@ -51,7 +51,7 @@ def test_generic_resource_request_gets_the_first_names_or_the_requested_amount()
     assert claim(available, wanted) == (counted(2, kind="fpga"), named("a", "b"))
 
 
-def test_plus_and_minus_handle_named_resources_by_name() -> None:
+def test_adding_and_subtracting_resources_tracks_named_generic_resources_by_name() -> None:
     both = plus(generic(named("b")), generic(named("a"), counted(1, kind="fpga")))
     assert both == generic(counted(1, kind="fpga"), named("a", "b"))
     assert minus(both, generic(named("b"))) == generic(counted(1, kind="fpga"), named("a"))
@@ -78,7 +78,7 @@ def test_releasing_a_named_resource_does_not_list_it_twice() -> None:
         ((counted(1, kind="fpga"),), (counted(1, kind="fpga"), named("a")), (counted(1, kind="fpga"),)),
     ],
 )
-def test_inherited_reservation_drops_generic_resources_the_node_no_longer_has(
+def test_replacement_task_does_not_inherit_generic_resources_the_node_no_longer_has(
     described: tuple[GenericResource, ...], held: tuple[GenericResource, ...], passed_on: tuple[GenericResource, ...]
 ) -> None:
     of_task = Resources(nano_cpus=1, memory_bytes=2, generic=held)
@@ -86,12 +86,12 @@ def test_inherited_reservation_drops_generic_resources_the_node_no_longer_has(
     assert left == Resources(nano_cpus=1, memory_bytes=2, generic=passed_on)
 
 
-def test_inherited_reservation_always_keeps_cpu_and_memory() -> None:
+def test_replacement_task_always_inherits_the_reserved_cpu_and_memory() -> None:
     held = Resources(nano_cpus=4, memory_bytes=8)
     assert still_offered(NOTHING, held) == held
 
 
-def test_resources_needed_beyond_those_held_are_never_negative() -> None:
+def test_extra_resources_that_a_replacement_task_needs_are_never_negative() -> None:
     held = Resources(nano_cpus=4, memory_bytes=8, generic=(named("a"),))
     wanted = Resources(nano_cpus=6, memory_bytes=2, generic=(named("a", "b"),))
     assert beyond(wanted, held) == Resources(nano_cpus=2, generic=(named("b"),))

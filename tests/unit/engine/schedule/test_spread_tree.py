@@ -37,7 +37,7 @@ def test_spread_balances_racks_regardless_of_their_node_count() -> None:
     assert Counter(result.assigned.values()) == {"n1": 3, "n2": 1, "n3": 1, "n4": 1}
 
 
-def test_spread_groups_all_unlabelled_nodes_into_one_branch() -> None:
+def test_spread_preference_treats_all_nodes_without_the_label_as_one_group() -> None:
     nodes = [in_rack("n1", "a"), a_node("n2"), a_node("n3"), a_node("n4", labels={"other": "b"})]
     result = place(a_group(6, spread_over(*RACKS)), nodes, {})
     assert per_label(nodes, result, "rack") == {"a": 3, "": 3}
@@ -60,7 +60,7 @@ def test_spread_balances_total_task_counts_including_existing_tasks() -> None:
     assert per_label(nodes, result, "rack") == {"b": 5} or per_label(nodes, result, "rack") == {"a": 1, "b": 4}
 
 
-def test_spread_counts_tasks_on_full_nodes_toward_their_branch() -> None:
+def test_spread_preference_counts_tasks_on_full_nodes_toward_their_label_group() -> None:
     nodes = [in_rack("n1", "a", tasks_of_service=3, used_ports={("tcp", 1)}), in_rack("n2", "a"), in_rack("n3", "b")]
     result = place(a_group(3, spread_over(*RACKS)), nodes, {})
     assert per_label(nodes, result, "rack") == {"b": 3}
@@ -72,7 +72,7 @@ def test_spread_gives_unlabelled_nodes_an_equal_share() -> None:
     assert per_label(nodes, result, "rack") == {"a": 2, "b": 2, "": 2}
 
 
-def test_spread_places_remaining_tasks_elsewhere_when_a_branch_is_full() -> None:
+def test_spread_preference_places_remaining_tasks_elsewhere_when_a_label_group_is_full() -> None:
     spec = spread_over(*RACKS, reservations=Resources(memory_bytes=GIB))
     nodes = [in_rack("n1", "a", memory=GIB), in_rack("n2", "b", memory=8 * GIB)]
     result = place(a_group(6, spec), nodes, {})
@@ -85,14 +85,14 @@ def test_spread_supports_engine_labels_and_ignores_other_attributes() -> None:
     assert Counter(result.assigned.values()) == {"n1": 2, "n2": 2, "n3": 2}
 
 
-def test_replacement_stays_on_its_node_if_no_spread_branch_is_better() -> None:
+def test_replacement_task_stays_on_its_node_if_moving_would_not_improve_the_spread() -> None:
     nodes = [in_rack("n1", "a", tasks_of_service=2, tasks_total=2), in_rack("n2", "b", tasks_of_service=1, tasks_total=1)]
     task = a_task(1)
     stays = place(a_group([task], spread_over(*RACKS)), nodes, {task.id: ReusableResources(node_id=nodes[0].id)})
     assert stays.assigned == {task.id: "n1"}
 
 
-def test_replacement_moves_to_a_spread_branch_with_fewer_tasks() -> None:
+def test_replacement_task_moves_to_a_spread_label_group_with_fewer_tasks() -> None:
     nodes = [in_rack("n1", "a", tasks_of_service=3, tasks_total=3), in_rack("n2", "b")]
     task = a_task(1)
     moves = place(a_group([task], spread_over(*RACKS)), nodes, {task.id: ReusableResources(node_id=nodes[0].id)})
