@@ -154,7 +154,7 @@ def test_uploading_deployment_data_that_is_already_stored_writes_nothing() -> No
     assert cluster.entries == before
 
 
-def test_deploying_over_a_stack_from_another_git_source_requires_the_adopt_flag() -> None:
+def test_manually_deploying_over_a_stack_synced_from_git_requires_the_adopt_flag() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE)
     reply = rejected(cluster.deploy(("web", a_spec("v2"), settings(2))), "deploy.owner")
