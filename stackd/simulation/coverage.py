@@ -21,7 +21,7 @@ from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 
 Counts = Counter[tuple[str, str]]
-"""How often each kind of event occurred in simulation runs, keyed by group (such as "fault" or "task") and event name."""
+"""The number of occurrences of each event in simulation runs, keyed by group (such as "fault" or "task") and event name."""
 
 Transitions = Counter[tuple[TaskState, TaskState]]
 """Counts of task state transitions, keyed by old and new state."""

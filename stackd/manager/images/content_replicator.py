@@ -43,8 +43,8 @@ from stackd.util.retry import Backoff, wait_event
 log = logging.getLogger(__name__)
 
 UNUSED_SECONDS = 3600.0
-"""How long a manager keeps an uploaded file or image archive that nothing in the cluster state references. The upload precedes
-the record that references it.
+"""Time for which a manager keeps an uploaded file or image archive that nothing in the cluster state references. The upload
+precedes the record that references it.
 """
 
 SWEEP_SECONDS = 600.0
