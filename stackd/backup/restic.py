@@ -151,24 +151,30 @@ class Restic:
         tags: Sequence[str],
         parent: str = "",
         *,
-        gently: bool = False,
-        heed: Callable[[float], None] = lambda _share: None,
+        low_priority: bool = False,
+        on_progress: Callable[[float], None] = lambda _share: None,
     ) -> SnapshotResult:
         """Back up a volume's directory as a restic snapshot, stored under the directory's own name.
 
-        `label` identifies the volume (restic's `--host`). `parent` is an earlier snapshot to compare with. `gently` lowers
-        restic's CPU priority and memory use and tolerates unreadable files. `heed` receives the completed fraction.
+        `label` identifies the volume (restic's `--host`). `parent` is an earlier snapshot to compare with. `low_priority`
+        lowers restic's CPU priority and memory use and tolerates unreadable files. `on_progress` receives the completed
+        fraction.
         """
         if not folder.is_dir():  # restic 0.14 would report success without creating a snapshot
             raise StackdError("backup.volume.missing", f"volume directory {folder} does not exist")
         words = ["backup", folder.name, "--host", label, *(word for tag in tags for word in ("--tag", tag))]
         try:
             backup_args = (*words, "--parent", parent) if parent else words
-            messages = await self._run_backup(*backup_args, folder=folder.parent, low_priority=gently, on_progress=heed)
+            messages = await self._run_backup(
+                *backup_args, folder=folder.parent, low_priority=low_priority, on_progress=on_progress
+            )
         except StackdError as error:
             if not parent or _UNKNOWN_PARENT_TEXT not in error.message:
                 raise
-            messages, parent = await self._run_backup(*words, folder=folder.parent, low_priority=gently, on_progress=heed), ""
+            messages, parent = (
+                await self._run_backup(*words, folder=folder.parent, low_priority=low_priority, on_progress=on_progress),
+                "",
+            )
         summary = next((one for one in reversed(messages) if one.get("message_type") == "summary"), None)
         if summary is None:
             raise _failure("no snapshot was created")

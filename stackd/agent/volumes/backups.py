@@ -73,10 +73,10 @@ class VolumeBackupRunner:
                 report("running the pre-backup command")
                 await self._run_pre_backup_command(order)
                 made = await restic.back_up(
-                    folder, order.label, (node, CONSISTENT_TAG), order.parent, gently=True, heed=on_progress
+                    folder, order.label, (node, CONSISTENT_TAG), order.parent, low_priority=True, on_progress=on_progress
                 )
                 return _result(made, 0, 0.0)
-            first = await restic.back_up(folder, order.label, (node,), order.parent, gently=True, heed=on_progress)
+            first = await restic.back_up(folder, order.label, (node,), order.parent, low_priority=True, on_progress=on_progress)
             if not first.changed:
                 return _result(first, 0, 0.0)
             begun = time.monotonic()
@@ -107,7 +107,7 @@ class VolumeBackupRunner:
         with self._exclusive(order.volume):
             folder, node = await self._folder(order.volume), f"{NODE_TAG_PREFIX}{self._hostname()}"
             on_progress = _progress_callback(report, "reading the volume")
-            first = await restic.back_up(folder, order.label, (node,), order.parent, gently=True, heed=on_progress)
+            first = await restic.back_up(folder, order.label, (node,), order.parent, low_priority=True, on_progress=on_progress)
             begun = time.monotonic()
             async with self._tasks.lock_for_move(order.volume):
                 report("waiting for the volume's tasks to stop", stops=True)

@@ -129,8 +129,8 @@ def test_backup_keeps_tasks_paused_for_at_most_one_minute(tmp_path: Path) -> Non
     class Slow(Restic):
         """Fake restic that always finds changes, and takes an hour while the service is paused."""
 
-        async def back_up(self, *what: object, gently: bool = False, **how: object) -> SnapshotResult:
-            await asyncio.sleep(1 if gently else 3600)
+        async def back_up(self, *what: object, low_priority: bool = False, **how: object) -> SnapshotResult:
+            await asyncio.sleep(1 if low_priority else 3600)
             return SnapshotResult(snapshot="a", size_bytes=1, added_bytes=1, changed=True)
 
     async def scenario() -> None:

@@ -56,7 +56,7 @@ DATABASE = {
 
 
 RESTIC = """#!/bin/sh
-# Where somebody waits for it (else it is to go gently) it takes as long as there is the file "slow".
+# A pass at normal priority, which paused tasks wait for, lasts as long as the file "slow" exists.
 [ -n "$GOMAXPROCS" ] || while [ -e {place}/slow ]; do sleep 0.1; done
 exec {restic} "$@"
 """
