@@ -25,7 +25,7 @@ define environment
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
 
-.PHONY: help env demo test test-lowest test-targets check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
+.PHONY: help env demo test test-long test-lowest test-targets check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
   churn attack soak commits mutants release-record clean $(GATE_BUILDS)
 
 help:            ## list the targets
@@ -52,6 +52,9 @@ test: $(STAMP)   ## run every test that this machine supports, and list the skip
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 	tests/all.sh $(BIN)/pytest
+
+test-long: $(STAMP)  ## run the tests with real applications and clients that are too slow for `make test`; needs root
+	STACKD_LONG=1 $(BIN)/pytest -m long tests $(ARGS)
 
 test-lowest:     ## run the unit tests and one deployment with the oldest allowed dependencies (Python 3.11 or 3.12)
 	$(call environment,build/lowest,requirements-lowest.txt)

@@ -11,6 +11,7 @@ make env
 make check ARGS='-k test_targets'
 make demo ARGS='--once --executor process'
 make check-enter
+make test-long ARGS='--collect-only -qq'
 make fuzz N=50
 make soak COUNT=2
 make soak-raft COUNT=2
