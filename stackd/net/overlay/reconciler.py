@@ -254,13 +254,13 @@ class OverlayReconciler:
         return True
 
     def serving_siblings(self, task_id: TaskId) -> set[TaskId]:
-        """Return the other local tasks that receive new connections for this task's service."""
+        """Return the other local tasks of this task's service that accept connections, including those that managers have
+        marked for shutdown but not yet told to stop.
+        """
         with self._lock:
-            groups = [service.members for network in self._effective.values() for service in network.services]
-            own = self._members.keys() - {task_id}
-        return {
-            one.task_id for group in groups if any(one.task_id == task_id for one in group) for one in group if one.balanced
-        } & own
+            groups = [service.members for network in self._desired.values() for service in network.services]
+            serving = {id for id, member in self._members.items() if member.serves and id != task_id}
+        return {one.task_id for group in groups if any(one.task_id == task_id for one in group) for one in group} & serving
 
     def detach(self, task_id: TaskId) -> None:
         """Clean up the overlay networks after a task has stopped and its interfaces are gone: close the handle on its network

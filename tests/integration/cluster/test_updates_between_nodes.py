@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 from tests.support.hosts.cross_node_load import LoadClients, deploy, drain, lose_leader, mixed_cluster
@@ -16,7 +18,9 @@ def test_no_request_fails_while_tasks_are_replaced_on_all_nodes() -> None:
         asked = LoadClients(cluster)
         try:
             deploy(cluster[1], "2", "start-first")
+            print(f"updated at {time.time():.3f}")
             drain(cluster[1], cluster[2])
+            print(f"drained at {time.time():.3f}")
             lose_leader(cluster, "3", "stop-first")
         finally:
             found = asked.end()

@@ -127,10 +127,12 @@ def v6_of(v4: str) -> str:
     return f"fd00:{network}::{number}"
 
 
-def a_service(virtual: str, **members: str) -> NodeNetworks:
+def a_service(virtual: str, stopping=(), **members: str) -> NodeNetworks:
     """Return an update with the service "web" on the network "front"."""
     tasks = tuple(
-        desired_state.NetworkMember(task_id=TaskId(name), node_id=NodeId("node"), slot=1, v4=v4, v6=v6_of(v4))
+        desired_state.NetworkMember(
+            task_id=TaskId(name), node_id=NodeId("node"), slot=1, v4=v4, v6=v6_of(v4), balanced=name not in stopping
+        )
         for name, v4 in members.items()
     )
     web = NetworkService(id=ServiceId("web"), name="web", stack="", v4=virtual, v6=v6_of(virtual), members=tasks)
@@ -167,6 +169,19 @@ def test_overlay_networks_of_two_daemons_can_use_the_same_subnet(testbed: Overla
         testbed.serve(f"{name}2", "0.0.0.0")
     assert testbed.connect("one1", "10.9.0.3") == ["one2"]
     assert testbed.connect("two1", "10.9.0.3") == ["two2"]
+
+
+def test_task_marked_for_shutdown_is_a_serving_sibling_until_it_drains(testbed: OverlayTestbed) -> None:
+    """A replacement learns its ports from such a task. Without them, it would get connections before it listens."""
+    reconciler = testbed.reconciler()
+    reconciler.open([])
+    reconciler.submit(a_service("10.9.0.100", stopping={"old"}, old="10.9.0.2", new="10.9.0.3"))
+    reconciler.attach(*testbed.member("old", front="10.9.0.2"))
+    reconciler.attach(*testbed.member("new", front="10.9.0.3"))
+    reconciler.set_serving(TaskId("old"), serves=True)
+    assert reconciler.serving_siblings(TaskId("new")) == {"old"}
+    reconciler.set_serving(TaskId("old"), serves=False)
+    assert reconciler.serving_siblings(TaskId("new")) == set()
 
 
 def test_virtual_ip_balances_connections_evenly_across_serving_tasks(testbed: OverlayTestbed) -> None:

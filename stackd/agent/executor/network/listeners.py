@@ -84,9 +84,11 @@ def awaited_ports(published: Set[int], others: Sequence[Set[int]], before: Set[i
     """Return the TCP ports on which a task without a health check must listen before it receives traffic.
 
     The only replica of a service receives traffic at once. Unpublished ports are inferred from the listening ports of the
-    service's other local tasks (`others`), or else of the task that this one replaces (`before`).
+    service's other local tasks (`others`), or else of the task that this one replaces (`before`). A task without a listening
+    port may be starting or exiting, so it is ignored.
     """
-    known = set.intersection(*map(set, others)) if others else set(before if has_replicas else ())
+    listening = [set(ports) for ports in others if ports]
+    known = set.intersection(*listening) if listening else set(before if has_replicas else ())
     return (set(published) if has_replicas else set()) | {port for port in known if port < FIRST_EPHEMERAL_PORT}
 
 

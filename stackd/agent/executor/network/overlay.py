@@ -136,7 +136,7 @@ class OverlayNetworks:
             self._reconciler.set_serving(task_id, serves=serves)
 
     def local_replicas(self, task_id: TaskId) -> set[TaskId]:
-        """Return the other local tasks that receive new connections for this task's service."""
+        """Return the other local tasks of this task's service that accept connections."""
         return self._reconciler.serving_siblings(task_id) if self._reconciler is not None else set()
 
     def release(self, task_id: TaskId) -> None:

@@ -381,10 +381,11 @@ class ProcessController:
         """Stop routing new connections to the task, and give open connections the drain time to finish."""
         if not (self._is_published or (self._has_own_network and self._context.assignment.attachments)):
             return
-        await in_thread(lambda: self._host.close_ports(self._context.id))
         _, pid = await self._query_status(monitor)
         listening = open_ports(pid) if self._has_own_network and pid else set()
+        # Record first: a starting replica learns the ports from this task only while it accepts connections.
         self._host.networks.record_ports(self._context.assignment.service, listening)
+        await in_thread(lambda: self._host.close_ports(self._context.id))
         targets = self._targets() | listening
         timeout_seconds = self._context.spec.drain_time_ns / SECOND
         deadline = time.monotonic() + timeout_seconds

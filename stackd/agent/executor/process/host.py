@@ -304,7 +304,7 @@ class ProcessHost:
         return here or self.networks.has_replicas(task_id)
 
     def replica_pids(self, task_id: TaskId) -> list[int]:
-        """Return the init PID of each other local task that receives new connections for the same service."""
+        """Return the init PID of each other local task of the same service that accepts connections."""
         records = (self.directory(other).record() for other in self.networks.local_replicas(task_id))
         return [int(record.init.split()[0]) for record in records if record is not None and record.init]
 

@@ -294,10 +294,10 @@ class ContainerNetworks:
         """Remove a stopping task from DNS and load balancing, and wait a limited time for its connections to drain."""
         directory = self._directory(task_id)
         if (record := directory.record()) is not None:
+            listening = open_ports(pid)
+            self.overlay.record_ports(record.service, listening)  # first, so that a starting replica always finds the ports
             (directory.path / _SERVES).unlink(missing_ok=True)
             await asyncio.to_thread(self._set_visible, task_id, False)
-            listening = open_ports(pid)
-            self.overlay.record_ports(record.service, listening)
             await wait_drained(pid, listening, timeout_seconds)
 
     def _set_visible(self, task_id: TaskId, present: bool) -> None:
