@@ -15,7 +15,7 @@ from stackd.base.errors import StackdError
 from stackd.engine.state.model import Row
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import TABLE_OF
-from stackd.manager.core.faults import FaultLog, Work
+from stackd.manager.core.faults import FaultLog, Work, run_in_task
 from stackd.util.retry import Backoff, wait_event
 
 log = logging.getLogger(__name__)
@@ -44,8 +44,6 @@ class Controller:
     ) -> None:
         self.name = name
         self.reconcile = reconcile
-        self.last_error: Exception | None = None
-        """The most recent exception of a reconcile pass or background job. A later successful pass does not clear it."""
         self.jobs: dict[str, asyncio.Task[None]] = {}
         """The running background jobs, by key."""
         self._watches = watches
@@ -105,11 +103,8 @@ class Controller:
         """Run `work` and return True if it succeeded. Log and count any exception."""
         unit = Work("controller", action, self.name)
         try:
-            await asyncio.ensure_future(work())  # its own task: a TaskGroup that fails in it may leave `cancelling()` set
+            await run_in_task(work)
         except Exception as error:
-            if (task := asyncio.current_task()) is not None and task.cancelling():
-                raise asyncio.CancelledError from error  # an error during cleanup must not swallow the cancellation
-            self.last_error = error
             self._on_failure(self.name)
             if isinstance(error, StackdError):
                 log.info("controller failed: controller=%s code=%s reason=%s", self.name, error.code, error.message)

@@ -119,11 +119,9 @@ class FaultLog:
         backoff = Backoff(RETRY_SECONDS, MAX_RETRY_SECONDS)
         while True:
             try:
-                await asyncio.ensure_future(run())  # its own task: a TaskGroup that fails in it may leave `cancelling()` set
+                await run_in_task(run)
                 return
             except Exception as error:
-                if (task := asyncio.current_task()) is not None and task.cancelling():
-                    raise asyncio.CancelledError from error
                 if isinstance(error, StackdError) or (isinstance(error, ExceptionGroup) and error.subgroup(StackdError)):
                     raise
                 self.record(work, error)
@@ -139,3 +137,16 @@ class FaultLog:
             return self._now() - fault.at < EXPIRY_NS
         kind, key = fault.work.row
         return key in getattr(view, TABLE_OF[kind])
+
+
+async def run_in_task(work: Callable[[], Awaitable[None]]) -> None:
+    """Await `work` for a caller that catches its exceptions, without letting an error during cleanup swallow a cancellation.
+
+    `work` gets its own task, because a TaskGroup that fails in it may leave `cancelling()` set.
+    """
+    try:
+        await asyncio.ensure_future(work())
+    except Exception as error:
+        if (task := asyncio.current_task()) is not None and task.cancelling():
+            raise asyncio.CancelledError from error
+        raise
