@@ -62,6 +62,14 @@ def _postgres() -> str | None:
     return None if POSTGRES else "no PostgreSQL server"
 
 
+def _applications() -> str | None:
+    """Check for the Debian packages from which `tests.support.images.applications` builds its images, except PostgreSQL."""
+    programs = ("redis-server", "nginx", "cron", "runsvdir")
+    missing = [name for name in programs if not shutil.which(name, path=_search_path())]
+    missing += [name for name in ("gunicorn", "psycopg2") if not Path("/usr/lib/python3/dist-packages", name).is_dir()]
+    return f"missing: {', '.join(missing)}" if missing else None
+
+
 def _chromium() -> str | None:
     return None if CHROMIUM else "no Chromium"
 
@@ -81,6 +89,8 @@ _CHECKS = {
     "certutil": partial(_program, "certutil"),
     "restic": partial(_program, "restic"),
     "postgres": _postgres,
+    "applications": _applications,
+    "apparmor": partial(_program, "apparmor_parser"),
     "s3": _s3,
     "haproxy": partial(_program, "haproxy"),
     "pebble": partial(_program, "pebble"),

@@ -73,7 +73,7 @@ def _add_python(archive: tarfile.TarFile) -> None:
     library = Path(sysconfig.get_path("stdlib", vars={"installed_base": sys.base_prefix, "base": sys.base_prefix}))
     files = [file for file in sorted(library.rglob("*")) if file.is_file() and not _left_out(file.relative_to(library))]
     binaries = [binary, *(file for file in files if file.suffix == ".so")]
-    for file in {*binaries, *files, *_shared_libraries(binaries)}:
+    for file in {*binaries, *files, *shared_libraries(binaries)}:
         _add_file(archive, str(file).lstrip("/"), file)
     for link in ("usr/bin/python3", "usr/bin/python"):
         _add_link(archive, link, str(binary))
@@ -84,7 +84,7 @@ def _add_postgres(archive: tarfile.TarFile) -> None:
     release = POSTGRES.parent
     files = [*POSTGRES.iterdir(), *(release / "lib").glob("*.so"), *Path("/usr/share/postgresql", release.name).rglob("*")]
     files = [file for file in files if file.is_file() and "llvm" not in file.name]
-    found = {*files, *_shared_libraries([file for file in files if file.is_relative_to(release)])}
+    found = {*files, *shared_libraries([file for file in files if file.is_relative_to(release)])}
     folders = {str(folder).lstrip("/") for file in found for folder in file.parents} - {"", *archive.getnames()}
     for folder in sorted(folders):
         _add_directory(archive, folder, 0o755)  # Docker would create them with access for root only
@@ -97,7 +97,7 @@ def _left_out(path: Path) -> bool:
     return path.suffix == ".a" or any(part.split(".")[0] in _LEFT_OUT for part in path.parts)
 
 
-def _shared_libraries(binaries: list[Path]) -> set[Path]:
+def shared_libraries(binaries: list[Path]) -> set[Path]:
     """Return the shared libraries that the given binaries load."""
     done = subprocess.run(["ldd", *map(str, binaries)], capture_output=True, text=True, check=False, timeout=60)
     return {Path(found) for found in re.findall(r"(?:=> |\t)(/\S+) \(0x", done.stdout)}

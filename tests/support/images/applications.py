@@ -1,0 +1,271 @@
+"""Images of real servers, shaped like the official ones on Docker Hub and built from the host's Debian packages.
+
+Each function returns an archive in the `docker save` format, for `stackd image push --file`, `stackd image load` or
+`docker load`. The images have what the official ones rely on: an entrypoint that prepares directories and drops privileges,
+VOLUME, STOPSIGNAL, `*_FILE` variables, and log files that are links to the standard streams. `extra` layers go on top, for
+example to make a second release of an image.
+
+Tests that use them need `applications`; `postgres_image` needs `postgres` instead.
+"""
+
+from __future__ import annotations
+
+import functools
+import tarfile
+from collections.abc import Iterable, Mapping
+from pathlib import Path, PurePath
+from typing import Any
+
+from tests.support.images.archives import Entry, docker_archive, entry, layer
+from tests.support.images.rootfs import busybox_archive, shared_libraries
+from tests.support.needs import POSTGRES
+
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+ENTRYPOINT = "/usr/local/bin/docker-entrypoint.sh"
+USERS = {"root": 0, "www-data": 33, "nginx": 101, "redis": 998, "postgres": 999, "nobody": 65534}
+
+_BUILT_AT = 1_700_000_000
+"""Modification time of the generated files. cron ignores a crontab whose time is 0."""
+
+_GOSU = """#!/bin/sh
+user=$1; shift
+export HOME=/home/$user
+exec /usr/bin/setpriv --reuid "$user" --regid "$user" --init-groups "$@"
+"""
+
+_POSTGRES_ENTRYPOINT = """#!/bin/bash
+set -Eeo pipefail
+if [ "$1" = postgres ]; then
+  if [ -n "$POSTGRES_PASSWORD_FILE" ]; then
+    export POSTGRES_PASSWORD="$(< "$POSTGRES_PASSWORD_FILE")"; unset POSTGRES_PASSWORD_FILE
+  fi
+  if [ "$(id -u)" = 0 ]; then
+    mkdir -p "$PGDATA"; chmod 700 "$PGDATA"; chown -R postgres "$PGDATA" /var/run/postgresql
+    exec gosu postgres "$BASH_SOURCE" "$@"
+  fi
+  if [ ! -s "$PGDATA/PG_VERSION" ]; then
+    [ -n "$POSTGRES_PASSWORD" ] || { echo "Error: Database is uninitialized and no password is specified." >&2; exit 1; }
+    user=${POSTGRES_USER:-postgres}; database=${POSTGRES_DB:-$user}
+    initdb --no-sync --username="$user" --pwfile=<(printf '%s\\n' "$POSTGRES_PASSWORD")
+    echo "host all all all scram-sha-256" >> "$PGDATA/pg_hba.conf"
+    printf "listen_addresses = '*'\\njit = off\\n" >> "$PGDATA/postgresql.conf"
+    pg_ctl -o "-c listen_addresses=''" -w start
+    [ "$database" = postgres ] || createdb -U "$user" "$database"
+    pg_ctl -m fast -w stop
+  fi
+fi
+exec "$@"
+"""
+
+_REDIS_ENTRYPOINT = """#!/bin/sh
+set -e
+case "$1" in -*) set -- redis-server "$@";; esac
+if [ "$1" = redis-server ]; then
+  if [ "$(id -u)" = 0 ]; then chown -R redis .; exec gosu redis "$0" "$@"; fi
+  set -- "$@" --protected-mode no
+fi
+exec "$@"
+"""
+
+_NGINX_CONF = """{user}
+worker_processes 1;
+pid {run}/nginx.pid;
+error_log /var/log/nginx/error.log notice;
+events {{}}
+http {{
+  access_log /var/log/nginx/access.log;
+  include /etc/nginx/conf.d/*.conf;
+}}
+"""
+
+_WSGI_APPLICATION = '''"""Responds with $GREETING. /visits counts requests in the database that libpq's PG* variables name."""
+import contextlib
+import os
+
+import psycopg2
+
+
+def application(environ, start_response):
+    body = os.environ.get("GREETING", "hello")
+    if environ["PATH_INFO"] == "/visits":
+        with contextlib.closing(psycopg2.connect("")) as database, database, database.cursor() as cursor:
+            cursor.execute("create table if not exists visits (id serial); insert into visits default values returning id")
+            body = str(cursor.fetchone()[0])
+    start_response("200 OK", [("Content-Type", "text/plain")])
+    return [body.encode() + b"\\n"]
+'''
+
+_GUNICORN_ENTRYPOINT = """#!/bin/bash
+set -e
+if [ -n "$PGPASSWORD_FILE" ]; then export PGPASSWORD="$(< "$PGPASSWORD_FILE")"; fi
+if [ "$(id -u)" = 0 ]; then exec gosu www-data "$@"; fi
+exec "$@"
+"""
+
+_RUNIT_INIT = """#!/bin/sh
+[ $$ = 1 ] || { echo "init: fatal: can only run as pid 1" >&2; exit 100; }
+exec runsvdir -P /etc/service
+"""
+
+_UNUSED_PYTHON = {"test", "tests", "idlelib", "tkinter", "ensurepip", "lib2to3", "pydoc_data", "unittest", "distutils"}
+
+
+def postgres_image(name: str = "postgres:15", *extra: bytes) -> bytes:
+    """Return PostgreSQL on port 5432. It reads POSTGRES_PASSWORD or POSTGRES_PASSWORD_FILE, POSTGRES_USER and POSTGRES_DB."""
+    data = "/var/lib/postgresql/data"
+    return _image(
+        name,
+        (_postgres_layer(), *extra),
+        Env=[f"PATH={PATH}:{POSTGRES}", f"PGDATA={data}"],
+        Entrypoint=[ENTRYPOINT],
+        Cmd=["postgres"],
+        Volumes={data: {}},
+        StopSignal="SIGINT",
+        ExposedPorts={"5432/tcp": {}},
+    )
+
+
+def redis_image(name: str = "redis:7", *extra: bytes) -> bytes:
+    """Return Redis on port 6379, with `redis-cli` and the volume /data."""
+    files = _layer(
+        _programs("/usr/bin/redis-server", "/usr/bin/redis-cli"), {ENTRYPOINT: _REDIS_ENTRYPOINT}, {"/data": "redis"}
+    )
+    return _image(
+        name,
+        (files, *extra),
+        Entrypoint=[ENTRYPOINT],
+        Cmd=["redis-server"],
+        WorkingDir="/data",
+        Volumes={"/data": {}},
+        ExposedPorts={"6379/tcp": {}},
+    )
+
+
+def nginx_image(name: str = "nginx:1", *extra: bytes, unprivileged: bool = False) -> bytes:
+    """Return nginx, which serves /usr/share/nginx/html on port 80, or as user 101 on port 8080 if `unprivileged`."""
+    port, owner = (8080, "nginx") if unprivileged else (80, "root")
+    texts = {
+        ENTRYPOINT: '#!/bin/sh\necho "$0: Configuration complete; ready for start up"\nexec "$@"\n',
+        "/etc/nginx/nginx.conf": _NGINX_CONF.format(
+            user="" if unprivileged else "user nginx;", run="/tmp" if unprivileged else "/var/run"
+        ),
+        "/etc/nginx/conf.d/default.conf": f"server {{ listen {port}; root /usr/share/nginx/html; }}\n",
+        "/usr/share/nginx/html/index.html": "Welcome to nginx!\n",
+    }
+    links = {"/var/log/nginx/access.log": "/dev/stdout", "/var/log/nginx/error.log": "/dev/stderr"}
+    return _image(
+        name,
+        (_layer(_programs("/usr/sbin/nginx"), texts, {"/var/lib/nginx": owner}, links), *extra),
+        Entrypoint=[ENTRYPOINT],
+        Cmd=["nginx", "-g", "daemon off;"],
+        User="101" if unprivileged else "",
+        StopSignal="SIGQUIT",
+        ExposedPorts={f"{port}/tcp": {}},
+    )
+
+
+def gunicorn_image(name: str = "app:1", *extra: bytes) -> bytes:
+    """Return gunicorn on port 8000, with `python3`, psycopg2 and the application /app/app.py. It reads PGPASSWORD_FILE."""
+    return _image(
+        name,
+        (_gunicorn_layer(), *extra),
+        Entrypoint=[ENTRYPOINT],
+        Cmd=["gunicorn", "--bind", "0.0.0.0:8000", "--access-logfile", "-", "app"],
+        WorkingDir="/app",
+        ExposedPorts={"8000/tcp": {}},
+    )
+
+
+def cron_image(name: str = "cron:3", *extra: bytes) -> bytes:
+    """Return cron with one job, which runs when cron starts and writes `job ran` to the output of process 1."""
+    texts = {
+        "/etc/crontab": "@reboot root echo job ran > /proc/1/fd/1 2> /proc/1/fd/2\n",
+        "/etc/pam.d/cron": "".join(f"{kind} required pam_permit.so\n" for kind in ("auth", "account", "session")),
+    }
+    files = _programs("/usr/sbin/cron", *Path("/lib").glob("*/security/pam_permit.so"))
+    directories = {"/etc/cron.d": "root", "/var/spool/cron/crontabs": "root"}
+    return _image(name, (_layer(files, texts, directories), *extra), Cmd=["cron", "-f"])
+
+
+def runit_image(name: str = "runit:2", *extra: bytes) -> bytes:
+    """Return runit, which supervises the service `web` on port 8000. Like s6-overlay, its init runs only as process 1."""
+    texts = {
+        "/init": _RUNIT_INIT,
+        "/etc/service/web/run": "#!/bin/sh\necho web started\nexec chpst -u www-data httpd -f -p 8000 -h /srv\n",
+        "/srv/index.html": "supervised\n",
+    }
+    files = _programs(*(f"/usr/bin/{program}" for program in ("runsvdir", "runsv", "sv", "chpst")))
+    return _image(name, (_layer(files, texts), *extra), Entrypoint=["/init"], StopSignal="SIGHUP")
+
+
+def _image(name: str, layers: Iterable[bytes], **settings: Any) -> bytes:
+    return docker_archive(busybox_archive(), _base_layer(), *layers, name=name, **{"Env": [f"PATH={PATH}"], **settings})
+
+
+@functools.cache
+def _base_layer() -> bytes:
+    """Return what all images share on top of busybox: Debian's shells, `gosu`, the users and the usual directories."""
+    homes = {user: "/root" if user == "root" else f"/home/{user}" for user in USERS}
+    texts = {
+        "/etc/passwd": "".join(f"{user}:x:{uid}:{uid}::{homes[user]}:/bin/sh\n" for user, uid in USERS.items()),
+        "/etc/group": "".join(f"{user}:x:{uid}:\n" for user, uid in USERS.items()),
+        "/etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\n",
+        "/usr/local/bin/gosu": _GOSU,
+    }
+    files = _programs("/bin/bash", "/bin/dash", "/usr/bin/setpriv")
+    return _layer(files, texts, {home: user for user, home in homes.items()}, {"/bin/sh": "dash", "/var/run": "/run"})
+
+
+@functools.cache
+def _postgres_layer() -> bytes:
+    assert POSTGRES is not None
+    release = POSTGRES.parent
+    modules = [file for file in (release / "lib").glob("*.so") if "llvm" not in file.name]
+    shared = [file for file in Path("/usr/share/postgresql", release.name).rglob("*") if "man" not in file.parts]
+    files = {*_programs(*POSTGRES.iterdir()), *modules, *shared, Path("/usr/share/zoneinfo/UTC")}
+    directories = {"/var/lib/postgresql/data": "postgres", "/run/postgresql": "postgres"}
+    return _layer(files, {ENTRYPOINT: _POSTGRES_ENTRYPOINT}, directories)
+
+
+@functools.cache
+def _gunicorn_layer() -> bytes:
+    interpreter, packages = Path("/usr/bin/python3").resolve(), Path("/usr/lib/python3/dist-packages")
+    trees = [Path("/usr/lib", interpreter.name), *(packages / name for name in ("gunicorn", "psycopg2", "pkg_resources"))]
+    files = [file for tree in trees for file in tree.rglob("*") if not _UNUSED_PYTHON & {*file.parts} and file.suffix != ".a"]
+    texts = {
+        ENTRYPOINT: _GUNICORN_ENTRYPOINT,
+        "/app/app.py": _WSGI_APPLICATION,
+        "/usr/local/bin/gunicorn": "#!/usr/bin/python3\nfrom gunicorn.app.wsgiapp import run\nrun()\n",
+    }
+    binaries = _programs(interpreter, *(file for file in files if file.suffix == ".so" and file.is_file()))
+    return _layer({*files, *binaries}, texts, links={"/usr/bin/python3": interpreter.name})
+
+
+def _programs(*paths: str | Path) -> set[Path]:
+    """Return the given programs of the host together with the shared libraries that they load."""
+    programs = [Path(path) for path in paths]
+    return {*programs, *shared_libraries(programs)}
+
+
+def _layer(
+    host_files: Iterable[Path],
+    texts: Mapping[str, str],
+    directories: Mapping[str, str] | None = None,
+    links: Mapping[str, str] | None = None,
+) -> bytes:
+    """Return a layer with copies of host files, new files (executable if they start with `#!`), directories by owner, and
+    symbolic links.
+    """
+    entries: dict[str, Entry] = {}
+    for file in filter(Path.is_file, host_files):
+        status = file.stat()  # Python compares the modification time of a module with that of its cached bytecode
+        entries[str(file)] = entry(str(file)[1:], file.read_bytes(), mode=status.st_mode & 0o755, mtime=int(status.st_mtime))
+    for path, text in texts.items():
+        entries[path] = entry(path[1:], text.encode(), mode=0o755 if text.startswith("#!") else 0o644, mtime=_BUILT_AT)
+    for path, owner in (directories or {}).items():
+        entries[path] = entry(path[1:], kind=tarfile.DIRTYPE, uid=USERS[owner], gid=USERS[owner])
+    for path, target in (links or {}).items():
+        entries[path] = entry(path[1:], kind=tarfile.SYMTYPE, link=target)
+    for parent in {str(parent) for path in entries for parent in PurePath(path).parents} - {"/", *entries}:
+        entries[parent] = entry(parent[1:], kind=tarfile.DIRTYPE)
+    return layer(*(entries[path] for path in sorted(entries)))
