@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 from stackd.base.errors import StackdError
 from stackd.base.records import Record
 from stackd.gitops.remote import Remote
+from stackd.util.syscalls import memfd_create
 
 _PEM_KEY = re.compile(r"-----BEGIN (?P<kind>[A-Z ]*)PRIVATE KEY-----(?P<body>.*?)-----END (?P=kind)PRIVATE KEY-----", re.DOTALL)
 _UNENCRYPTED = b"openssh-key-v1\0\0\0\0\x04none"
@@ -158,7 +159,7 @@ class CredentialFiles:
 
     def _file(self, text: str) -> str:
         """Write `text` to a memfd and return its path. Only this user can open it, and only while the daemon runs."""
-        descriptor = os.memfd_create("stackd")
+        descriptor = memfd_create("stackd")
         self._files.append(descriptor)
         os.fchmod(descriptor, 0o600)  # ssh rejects a key with wider permissions
         os.write(descriptor, text.encode())

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
 from stackd.security.identity import CertificateInfo, identity_of
+from stackd.util.syscalls import memfd_create
 
 
 class CertificateBundle(Protocol):
@@ -106,7 +107,7 @@ def _instant(text: str) -> Instant:
 
 def _load_certificate(context: ssl.SSLContext, material: CertificateBundle) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    descriptor = os.memfd_create("certificate", os.MFD_CLOEXEC)
+    descriptor = memfd_create("certificate")
     try:
         os.write(descriptor, material.certificate + b"\n" + material.key)
         context.load_cert_chain(f"/proc/self/fd/{descriptor}")

@@ -24,6 +24,7 @@ from stackd.net import relay
 from stackd.net.control_socket import CONTROL, control_address
 from stackd.net.ports.rules import HostPort, PublishedPort
 from stackd.net.ports.sharing import PortRegistry
+from stackd.util.syscalls import pidfd_open
 
 log = logging.getLogger(__name__)
 
@@ -216,7 +217,7 @@ class RelayManager:
             return
         self._watched[group] = pid
         try:
-            process = os.pidfd_open(pid)
+            process = pidfd_open(pid)
         except ProcessLookupError:
             return  # the next update restarts the relay
 

@@ -15,6 +15,7 @@ from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.errors import TaskFault
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import Healthcheck
+from stackd.util.syscalls import pidfd_open
 from tests.support.hosts.process_host import (
     ProcessHarness,
     a_task,
@@ -251,7 +252,7 @@ def test_tasks_keep_running_and_starting_after_the_server_that_forks_their_super
     async def script(bench: ProcessHarness) -> None:
         first = await bench.running(a_task("sleep", "60"))
         zygote = parent_of(monitor_of(first))
-        with open(os.pidfd_open(zygote), "rb") as process:
+        with open(pidfd_open(zygote), "rb") as process:
             os.kill(zygote, signal.SIGKILL)
             assert select.select([process], [], [], 10)[0]
         second = await bench.running(a_task("sleep", "60"))

@@ -18,6 +18,7 @@ import socket
 from functools import partial
 
 from stackd.agent.executor.monitor.dns_sockets import DnsSocketHolder, receive_with_sockets
+from stackd.util.syscalls import pidfd_open
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -79,7 +80,7 @@ class DnsKeeper:
                 pass  # the daemon disconnected mid-request and will retry
 
     def _add_container(self, pid: int, directory: str, listener: socket.socket) -> None:
-        process = os.pidfd_open(pid)
+        process = pidfd_open(pid)
         self._remove_container(directory)
         self._containers[directory] = _ContainerSockets(directory, listener, process, self._watch, self._unwatch)
         self._watch(process, partial(self._remove_container, directory))

@@ -28,6 +28,7 @@ if __name__ == "__main__":
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
 from stackd.agent.executor.monitor.rootfs import users
+from stackd.util.syscalls import pidfd_open
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -99,7 +100,7 @@ def _enter_namespaces(pid: int, plan: MonitorPlan) -> Launcher:
 
 def _wait(child: int, control: socket.socket) -> int:
     """Wait for the exec'd command and return its exit code. Terminate it if the daemon closes the control socket first."""
-    process = os.pidfd_open(child)
+    process = pidfd_open(child)
     poll = select.poll()
     poll.register(process, select.POLLIN)
     poll.register(control, select.POLLIN)

@@ -21,6 +21,7 @@ from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
 from stackd.agent.executor.monitor.rootfs import build, users
+from stackd.util.syscalls import memfd_create
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -192,7 +193,7 @@ class TaskInit:
 
     def _start_probe(self, timeout_ms: int) -> None:
         """Start a health check. A check that cannot be started is reported as failed."""
-        self._probe_output = os.memfd_create("probe")
+        self._probe_output = memfd_create("probe")
         null = os.open(os.devnull, os.O_RDONLY)
         try:
             self._probe = self._launcher.start(self._plan.probe, (null, self._probe_output, self._probe_output))

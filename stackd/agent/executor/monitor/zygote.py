@@ -17,6 +17,7 @@ import socket
 import sys
 
 from stackd.agent.executor.monitor.supervisor import main as monitor
+from stackd.util.syscalls import pidfd_open
 
 _PATH_BYTES = 4096
 
@@ -52,7 +53,7 @@ def _send_pidfd(child: int, descriptor: int) -> None:
     daemon is gone.
     """
     try:
-        process = os.pidfd_open(child)
+        process = pidfd_open(child)
     except ProcessLookupError:
         return
     connection = socket.socket(fileno=os.dup(descriptor))

@@ -17,6 +17,7 @@ from stackd.agent.executor.monitor.plan import MonitorPlan, encode_plan
 from stackd.agent.executor.process.zygote import Zygote
 from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.net.control_socket import control_address
+from stackd.util.syscalls import pidfd_open, pidfd_send_signal
 
 _RESPONSE_BYTES = 4096
 
@@ -63,7 +64,7 @@ class MonitorClient:
         if not pid:
             return None
         try:
-            found = cls(directory, os.pidfd_open(pid))
+            found = cls(directory, pidfd_open(pid))
         except ProcessLookupError:
             return None
         if directory.monitor_pid() != pid:  # the monitor exited and its PID was reused between the checks
@@ -98,7 +99,7 @@ class MonitorClient:
         """Kill the process that supervises the task, as a last resort. The task dies with it, and no exit status is saved."""
         if self.running:
             with contextlib.suppress(ProcessLookupError):  # it exited before the event loop noticed
-                signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+                pidfd_send_signal(self._pidfd, signal.SIGKILL)
 
     def close(self) -> None:
         """Stop watching for the exit of the process that supervises the task, and leave it running."""

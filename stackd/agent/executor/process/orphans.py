@@ -11,6 +11,8 @@ import os
 import signal
 from pathlib import Path
 
+from stackd.util.syscalls import pidfd_open, pidfd_send_signal
+
 _DELETED_SUFFIX = " (deleted)"
 
 
@@ -21,10 +23,10 @@ def stop_orphans(tasks: Path) -> int:
     found = 0
     for entry in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # the process exited or belongs to another user
-            process = os.pidfd_open(int(entry.name))
+            process = pidfd_open(int(entry.name))
             try:
                 if _is_orphaned_monitor(entry, tasks):
-                    signal.pidfd_send_signal(process, signal.SIGTERM)
+                    pidfd_send_signal(process, signal.SIGTERM)
                     found += 1
             finally:
                 os.close(process)

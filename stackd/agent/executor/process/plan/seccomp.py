@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from stackd.base.errors import TaskFault
+from stackd.util.syscalls import memfd_create
 
 _PROFILE = Path(__file__).with_name("docker-seccomp.json")
 
@@ -136,7 +137,7 @@ def _add(library: Any, context: int, rule: _Rule, number: int) -> None:
 
 
 def _exported(library: Any, context: int) -> bytes:
-    descriptor = os.memfd_create("seccomp")
+    descriptor = memfd_create("seccomp")
     try:
         _check(library.seccomp_export_bpf(context, descriptor))
         return os.pread(descriptor, 1 << 20, 0)

@@ -47,8 +47,8 @@ def test_per_task_supervising_process_imports_no_memory_heavy_modules() -> None:
     loaded = loaded_with("stackd.agent.executor.monitor.supervisor")
     assert not set(HEAVY) & set(loaded)
     ours = {name for name in loaded if name.startswith("stackd.")}
-    parents = {"stackd.agent", "stackd.agent.executor"}
-    assert {name for name in ours if not name.startswith("stackd.agent.executor.monitor")} == parents
+    others = {"stackd.agent", "stackd.agent.executor", "stackd.util", "stackd.util.syscalls"}
+    assert {name for name in ours if not name.startswith("stackd.agent.executor.monitor")} == others
 
 
 def test_userspace_port_proxy_imports_no_memory_heavy_modules() -> None:

@@ -1,0 +1,43 @@
+"""Linux system calls that some Python builds omit. They raise OSError.
+
+conda-forge and uv compile Python against old kernel headers, so their `os` and `signal` modules lack these functions even on a
+current kernel. Task monitors import this module, so it must stay free of heavy imports.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+"""Numbers of system calls that glibc wraps only from 2.36. They are the same on every architecture."""
+
+_MFD_CLOEXEC = 1
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def memfd_create(name: str) -> int:
+    """Create an anonymous in-memory file, and return its descriptor, which is closed on exec."""
+    return _checked(_libc.memfd_create(name.encode(), _MFD_CLOEXEC))
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a descriptor that refers to a process, and becomes readable when the process exits."""
+    return _syscall(_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_send_signal(pidfd: int, number: int) -> None:
+    """Send a signal to the process that `pidfd` refers to."""
+    _syscall(_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+
+
+def _syscall(*arguments: int) -> int:
+    return _checked(_libc.syscall(*map(ctypes.c_long, arguments)))
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return result
