@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
+import email.utils
 import enum
 import ssl
+import time
 import urllib.parse
 import urllib.request
 from typing import Any
 
+NETWORK_VARIABLES = (
+    *("http_proxy", "https_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"),
+    *("SSL_CERT_FILE", "SSL_CERT_DIR"),
+)
+"""The environment variables that select proxies and trusted CAs. A program that makes requests for the daemon needs them."""
+
 _CREDENTIAL_HEADERS = ("Authorization", "Cookie")
 """Request headers that are dropped on a redirect to another origin."""
+
+_MAX_RETRY_AFTER_SECONDS = 7 * 86_400
 
 
 class Redirects(enum.Enum):
@@ -33,11 +43,31 @@ def opener(*, tls: ssl.SSLContext, use_proxy: bool, redirects: Redirects) -> url
 
 
 def tls_context(ca_pem: str = "") -> ssl.SSLContext:
-    """Return a client TLS context that trusts the system CAs and those in `ca_pem`. Raises ssl.SSLError for invalid PEM."""
+    """Return a client TLS context that trusts the system CAs and those in `ca_pem`. Raises ssl.SSLError for invalid PEM.
+
+    Certificates are verified as curl and Docker verify them, on every Python version. Python 3.13 by default rejects many
+    private CAs, such as those made by `openssl req -x509`, and earlier versions can't trust an intermediate CA alone.
+    """
     context = ssl.create_default_context()
+    context.verify_flags = (context.verify_flags & ~ssl.VERIFY_X509_STRICT) | ssl.VERIFY_X509_PARTIAL_CHAIN
     if ca_pem:
         context.load_verify_locations(cadata=ca_pem)
     return context
+
+
+def origin_of(url: str) -> tuple[str, str]:
+    """Return the scheme and the host and port of a URL. Credentials for one origin must not be sent to another."""
+    parts = urllib.parse.urlsplit(url)
+    return parts.scheme, parts.netloc.lower().removesuffix(":443" if parts.scheme == "https" else ":80")
+
+
+def retry_after_seconds(header: str) -> int:
+    """Parse a `Retry-After` header, which holds seconds or a date. Return 0 if it is empty or invalid, and at most a week."""
+    try:
+        seconds = int(header) if header.isdecimal() else email.utils.parsedate_to_datetime(header).timestamp() - time.time()
+    except (ValueError, OverflowError):
+        return 0
+    return round(min(max(seconds, 0), _MAX_RETRY_AFTER_SECONDS))
 
 
 class _RedirectHandler(urllib.request.HTTPRedirectHandler):
@@ -49,11 +79,11 @@ class _RedirectHandler(urllib.request.HTTPRedirectHandler):
     ) -> urllib.request.Request | None:
         if self._policy is Redirects.NEVER:
             return None
-        source, target = urllib.parse.urlsplit(req.full_url), urllib.parse.urlsplit(newurl)
-        if self._policy is Redirects.NO_DOWNGRADE and source.scheme == "https" and target.scheme != "https":
+        source, target = origin_of(req.full_url), origin_of(newurl)
+        if self._policy is Redirects.NO_DOWNGRADE and source[0] == "https" and target[0] != "https":
             return None
         request = super().redirect_request(req, fp, code, msg, headers, newurl)
-        if request is not None and (source.scheme, source.netloc) != (target.scheme, target.netloc):
+        if request is not None and source != target:
             for name in _CREDENTIAL_HEADERS:
                 request.remove_header(name)
         return request

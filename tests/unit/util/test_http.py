@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import email.utils
 import os
 import ssl
 import threading
+import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -15,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from stackd.util.http import Redirects, opener, tls_context
+from stackd.util.http import Redirects, opener, retry_after_seconds, tls_context
 from tests.support.pki.certificates import Authority
 
 CREDENTIALS = {"Authorization": "Bearer secret", "Cookie": "session=secret"}
@@ -130,3 +132,9 @@ def test_http_client_uses_the_environment_proxy_only_if_enabled(monkeypatch: pyt
         monkeypatch.setenv("http_proxy", proxy.url)
         assert get(f"{server.url}/", use_proxy=use_proxy) == 200
     assert (len(proxy.requests), len(server.requests)) == ((1, 0) if use_proxy else (0, 1))
+
+
+def test_retry_after_accepts_seconds_and_dates() -> None:
+    assert [retry_after_seconds(text) for text in ("90", "", "soon", "-5", "Wed, 21 Oct 2015 07:28:00 GMT")] == [90, 0, 0, 0, 0]
+    assert 3000 < retry_after_seconds(email.utils.formatdate(time.time() + 3600, usegmt=True)) <= 3600
+    assert retry_after_seconds("9" * 400) == 7 * 86_400
