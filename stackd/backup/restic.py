@@ -22,11 +22,13 @@ from typing import Any
 import msgspec
 
 from stackd.backup.repository import PASSWORD, Repository, parse_sftp_location
-from stackd.backup.snapshots import Snapshot
+from stackd.backup.snapshots import Snapshot, short_id
 from stackd.base.errors import Retry, StackdError
 from stackd.base.records import Record
 from stackd.base.time import SECOND, Instant
 from stackd.base.truncation import truncate_middle
+from stackd.util.http import NETWORK_VARIABLES
+from stackd.util.syscalls import memfd_create
 
 RESTIC = "restic"
 _EXIT_WITH_PARENT = ("setpriv", "--pdeathsig", "INT", "--")
@@ -35,6 +37,8 @@ _EXIT_WITH_PARENT = ("setpriv", "--pdeathsig", "INT", "--")
 _LOW_PRIORITY = ("nice", "-n", "10")
 _LOW_MEMORY_ENV = {"GOMAXPROCS": "1", "GOGC": "20"}
 """Go runtime settings that halve restic's memory use at a small cost in time, to favour the node's workloads."""
+
+_INHERITED_VARIABLES = ("PATH", "HOME", "SSH_AUTH_SOCK", "TMPDIR", *NETWORK_VARIABLES)
 
 _LINE_BYTES = 64 * 1024**2
 """Maximum length of a line of restic output. restic lists all snapshots on one line."""
@@ -120,7 +124,7 @@ class Restic:
 
     def _create_memory_file(self, text: str) -> str:
         """Write `text` to a memfd and return its path. Only this user can open the file, and only while the daemon runs."""
-        descriptor = os.memfd_create("stackd")
+        descriptor = memfd_create("stackd")
         self._files.callback(os.close, descriptor)
         os.fchmod(descriptor, 0o600)  # ssh rejects a key file that others can read
         os.write(descriptor, text.encode())
@@ -179,7 +183,7 @@ class Restic:
         if summary is None:
             raise _failure("no snapshot was created")
         return SnapshotResult(
-            snapshot=summary["snapshot_id"],
+            snapshot=short_id(summary["snapshot_id"]),
             size_bytes=summary["total_bytes_processed"],
             added_bytes=summary["data_added"],
             changed=not parent or any(summary[key] for key in ("files_new", "files_changed", "dirs_new", "dirs_changed")),
@@ -215,8 +219,16 @@ class Restic:
         )
 
     async def restore(self, snapshot: str, target: Path) -> None:
-        """Restore the files of a restic snapshot into the new directory `target`."""
-        await self._run("restore", snapshot, "--target", str(target))
+        """Restore the files of a restic snapshot into the new directory `target`. Sparse files stay sparse, except with restic
+        0.14, which can't restore holes.
+        """
+        words = ("restore", snapshot, "--target", str(target))
+        try:
+            await self._run(*words, "--sparse")
+        except StackdError as error:
+            if "unknown flag: --sparse" not in error.message:
+                raise
+            await self._run(*words)
 
     async def forget(self, *snapshots: str) -> None:
         """Remove the given restic snapshots. Fails without waiting if the repository is locked."""
@@ -309,7 +321,7 @@ class Restic:
     def _environment(self, *, low_priority: bool) -> dict[str, str]:
         repository = self._repository
         return {
-            **{name: os.environ[name] for name in ("PATH", "HOME", "SSH_AUTH_SOCK", "TMPDIR") if name in os.environ},
+            **{name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ},
             **(_LOW_MEMORY_ENV if low_priority else {}),
             **dict(repository.variables),
             "RESTIC_REPOSITORY": repository.location,

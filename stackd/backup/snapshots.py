@@ -35,6 +35,11 @@ class Snapshot(Record):
         return next((tag.removeprefix(NODE_TAG_PREFIX) for tag in self.tags if tag.startswith(NODE_TAG_PREFIX)), "")
 
 
+def short_id(snapshot_id: str) -> str:
+    """Return the 8 digits by which restic lists a snapshot. From 0.15, `restic backup` reports all 64."""
+    return snapshot_id[:8]
+
+
 def restorable_snapshots(snapshots: Iterable[Snapshot]) -> list[Snapshot]:
     """Return the snapshots of a volume that are safe to restore, newest first: those taken while no task was writing, and those
     with exactly the same files as such a snapshot.

@@ -15,6 +15,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
 from stackd.backup.repository import Repository, check_repository
+from stackd.backup.snapshots import short_id
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
@@ -167,7 +168,7 @@ class BackupHandlers:
         found = await self._backups.snapshots(
             target, snapshot_label(self._view, own) if own is not None else request.volume, node_id
         )
-        snapshot = next((one for one in found if one.id.startswith(request.snapshot)), None)
+        snapshot = next((one for one in found if one.id.startswith(short_id(request.snapshot))), None)
         if snapshot is None:
             what = f"{request.volume} has no snapshot {request.snapshot}".rstrip()
             raise NotFound(

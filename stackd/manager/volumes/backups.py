@@ -14,7 +14,7 @@ import msgspec
 
 from stackd.api.agent.volumes import BACKUP_FEATURE, BackUp, BackupResult, ListSnapshots, Restore, VolumeReport
 from stackd.backup.repository import Repository
-from stackd.backup.snapshots import Snapshot, restorable_snapshots
+from stackd.backup.snapshots import Snapshot, restorable_snapshots, short_id
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import decoder
@@ -210,7 +210,9 @@ class VolumeBackups:
         the volume list and another name is tried.
         """
         while True:
-            into = unused_name(self._view, f"{record.name}.before-{record.backup.snapshot}") if replaces else record.name
+            into = (
+                unused_name(self._view, f"{record.name}.before-{short_id(record.backup.snapshot)}") if replaces else record.name
+            )
             operation = Restore(snapshot=record.backup.snapshot, into=into, over=record.name if replaces else "")
             try:
                 async with aclosing(self._attempt_restore(record, target, operation)) as reports:

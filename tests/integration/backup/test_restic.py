@@ -1,0 +1,48 @@
+"""Behaviour that differs between restic versions. `make test-current` runs these tests with a current restic."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from stackd.backup.repository import Repository
+from stackd.backup.restic import Restic
+
+pytestmark = pytest.mark.needs("restic")
+
+SIZE = 16 << 20
+
+
+async def back_up_and_restore(folder: Path) -> None:
+    with Restic(Repository(location=str(folder / "repository"), password="test"), None) as restic:
+        await restic.open()
+        made = await restic.back_up(folder / "data", "data", ())
+        assert [snapshot.id for snapshot in await restic.snapshots("data")] == [made.snapshot]
+        await restic.restore(made.snapshot, folder / "restored")
+
+
+def test_snapshot_is_listed_under_the_reported_id_and_restored_with_its_holes(tmp_path: Path) -> None:
+    (tmp_path / "data").mkdir()
+    with open(tmp_path / "data/index", "wb") as file:
+        file.truncate(SIZE)
+    asyncio.run(back_up_and_restore(tmp_path))
+    restored = (tmp_path / "restored/data/index").stat()
+    assert restored.st_size == SIZE
+    if not subprocess.check_output(["restic", "version"]).startswith(b"restic 0.14."):
+        assert restored.st_blocks * 512 < SIZE // 4
+
+
+def test_restic_gets_the_daemons_proxy_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    program = tmp_path / "restic"
+    program.write_text(f'#!/bin/sh\necho "$HTTPS_PROXY $NO_PROXY $OTHER" >{tmp_path}/seen\n')
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    for name, value in {"HTTPS_PROXY": "http://proxy:3128", "NO_PROXY": "nas", "OTHER": "private"}.items():
+        monkeypatch.setenv(name, value)
+    with Restic(Repository(location=str(tmp_path), password="test"), None) as restic:
+        asyncio.run(restic.open())
+    assert (tmp_path / "seen").read_text().split() == ["http://proxy:3128", "nas"]
