@@ -395,8 +395,10 @@ class TaskRunner:
         )
 
     def _report_transient(self, fault: TaskFault) -> None:
-        """Report a transient error without changing the task's state."""
-        if self.status.error != fault.message:
+        """Report a transient error without changing the task's state. A finished task keeps the error that it ended with."""
+        if is_terminal(self.status.state):
+            log.debug("cleanup failed, retrying: task=%s code=%s error=%s", self.assignment.name, fault.code, fault.message)
+        elif self.status.error != fault.message:
             log.info(
                 "task operation failed, retrying: task=%s code=%s error=%s", self.assignment.name, fault.code, fault.message
             )

@@ -55,6 +55,10 @@ def exec_(
     The task can be on any node. For a service, its first running task is used. Exits with the command's exit code. Unless it is
     detached, the command is stopped when `stackd exec` exits.
     """
+    if command[0] == "--":  # as in `kubectl exec NAME -- COMMAND`
+        command = command[1:]
+    if not command:
+        raise click.UsageError("specify a command after --")
     if detach and interactive:
         raise click.UsageError("--detach cannot be combined with -i")
     if tty and interactive and not sys.stdin.isatty():

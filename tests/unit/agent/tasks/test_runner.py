@@ -437,3 +437,18 @@ def test_unexpected_executor_exception_rejects_the_task_without_crashing_the_age
             assert "internal error" in bench.runner.status.error
 
     scenario(main)
+
+
+def test_finished_task_keeps_its_error_while_docker_is_unavailable() -> None:
+    async def main(host: FakeHost) -> None:
+        async with working(host) as bench:
+            await bench.reach(TaskState.RUNNING)
+            bench.set_desired(TaskState.SHUTDOWN)
+            await bench.reach(TaskState.SHUTDOWN)
+            finished = bench.runner.status
+            host.engine_up = False
+            bench.set_desired(TaskState.REMOVE)
+            await asyncio.sleep(60)
+            assert bench.runner.status == finished
+
+    scenario(main)
