@@ -71,20 +71,24 @@ class SourceSettings:
     token: str = ""
     positions: Mapping[str, Position] = field(default_factory=dict)
     reverts: bool = False
+    forge_api: str = ""
 
     def notification_targets(self, stacks: Mapping[str, str]) -> NotificationSettings:
         """Return the notification recipients that `.stackd.yaml` sets for the repository and for individual stacks, along with
         its commit status settings. `stacks` maps stack names to files.
         """
         if not any(rules.notify for rules in (self.top, *self.folders.values(), *self.stacks.values())):
-            return NotificationSettings(forge=self.forge, token=self.token)
+            return NotificationSettings(forge=self.forge, token=self.token, api=self.forge_api)
         default = self.top.notify or ()
         own = ((name, self.rules_for(name, file).notify) for name, file in sorted(stacks.items()))
         recipients = [
             Recipients(stack=name, secrets=notify) for name, notify in (("", default), *own) if name == "" or notify != default
         ]
         return NotificationSettings(
-            recipients=tuple(recipients) if any(one.secrets for one in recipients) else (), forge=self.forge, token=self.token
+            recipients=tuple(recipients) if any(one.secrets for one in recipients) else (),
+            forge=self.forge,
+            token=self.token,
+            api=self.forge_api,
         )
 
     def rules_for(self, stack: str, file: str) -> StackRules:
@@ -138,6 +142,7 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
         reverts=configured.get("on_failure") == "revert",
         forge=configured["commit_status"].get("forge", "") if "commit_status" in configured else None,
         token=configured.get("commit_status", {}).get("token", ""),
+        forge_api=configured.get("commit_status", {}).get("api", ""),
         positions={
             f"{kind}.{name}": _key_of(root, kind, name) for kind in ("folders", "stacks") for name in configured.get(kind, {})
         },

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import enum
 import posixpath
+import re
 from dataclasses import dataclass
 from urllib.parse import quote, urlsplit
 
@@ -50,6 +51,9 @@ _KNOWN_HOSTS = {
     "gitea.com": Forge.GITEA,
 }
 
+_SSH_HOSTS = {"ssh.github.com": "github.com", "altssh.gitlab.com": "gitlab.com"}
+"""The host names under which forges offer SSH on port 443, with the forge's own host name."""
+
 
 @dataclass(frozen=True, slots=True)
 class CommitStatus:
@@ -70,30 +74,54 @@ def detect_forge(location: str, configured: str) -> Forge:
     raise StackdError("news.forge", "cannot detect the forge type of the repository's host", hint=hint)
 
 
-def build_status_request(forge: Forge, location: str, token: str, source: str, status: CommitStatus) -> PostRequest:
+def build_status_request(
+    forge: Forge, location: str, token: str, source: str, status: CommitStatus, api: str = ""
+) -> PostRequest:
     """Build the API request that shows a commit's deployment status on GitHub, GitLab, Gitea or Forgejo. `location` is the
-    repository's git URL, and `source` is stackd's name for the repository, which labels the status.
+    repository's git URL, and `source` is stackd's name for the repository, which labels the status. `api` overrides the root
+    URL of the forge's API. Raises StackdError("news.forge").
     """
     base, host, path = _split_git_url(location)
+    api = api.rstrip("/")
+    if api:
+        _check_api_url(api, location)
     state = _STATE_NAMES[forge][list(Outcome).index(status.outcome)]
     name, description = f"stackd/{source}", plain_line(status.description)[:MAX_DESCRIPTION_LENGTH]
     if forge is Forge.GITLAB:
-        url = f"{base}/api/v4/projects/{quote(path, safe='')}/statuses/{status.commit}"
+        subpath = urlsplit(api).path.removesuffix("/api/v4").lstrip("/")
+        project = path.removeprefix(f"{subpath}/") if _is_http(location) else path  # SSH URLs don't include the subpath
+        url = f"{api or f'{base}/api/v4'}/projects/{quote(project, safe='')}/statuses/{status.commit}"
         return PostRequest(url, {"state": state, "name": name, "description": description}, {"PRIVATE-TOKEN": token})
     folder, repository = posixpath.split(path)
     prefix, owner = posixpath.split(folder)
     place = f"repos/{quote(owner)}/{quote(repository)}/statuses/{status.commit}"
     body = {"state": state, "context": name, "description": description}
     if forge is not Forge.GITHUB:
-        root = f"{base}/{prefix}" if prefix else base  # the forge may be served under a subpath
-        return PostRequest(f"{root}/api/v1/{place}", body, {"Authorization": f"token {token}"})
-    root = "https://api.github.com" if host == "github.com" else f"{base}/api/v3"
+        root = api or posixpath.join(base, prefix, "api/v1")  # the forge may be served under a subpath
+        return PostRequest(f"{root}/{place}", body, {"Authorization": f"token {token}"})
+    root = api or ("https://api.github.com" if host == "github.com" else f"{base}/api/v3")
     headers = {
         "Authorization": f"Bearer {token}",
         "Accept": "application/vnd.github+json",
         "X-GitHub-Api-Version": "2022-11-28",
     }
     return PostRequest(f"{root}/{place}", body, headers)
+
+
+def _check_api_url(api: str, location: str) -> None:
+    """Raise StackdError("news.forge") unless `api` is on the server of the repository at `location`. Anyone who can push
+    controls that setting, and must not be able to send the token elsewhere.
+    """
+    base, host, _ = _split_git_url(location)
+    port = "" if _is_http(location) else r"(?::\d+)?"  # an SSH URL doesn't tell the web server's port
+    subdomain = f"https://api.{host}"  # as in GitHub Enterprise Cloud
+    if not re.fullmatch(rf"(?:{re.escape(base)}{port}|{re.escape(subdomain)})(?:/[\w./~-]*)?", api):
+        message = f"cannot post commit statuses to {api}: commit_status.api must be on the repository's host"
+        raise StackdError("news.forge", message, hint=f"use a URL that starts with {base}/")
+
+
+def _is_http(location: str) -> bool:
+    return location.startswith(("https://", "http://"))
 
 
 def is_duplicate_status(error: StackdError) -> bool:
@@ -108,11 +136,11 @@ def _split_git_url(location: str) -> tuple[str, str, str]:
     if "://" in location:
         parts = urlsplit(location)
         host, path = parts.hostname or "", parts.path
-        base = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}" if parts.scheme in ("https", "http") else f"https://{host}"
     else:
         place, _, path = location.partition(":")
         host = "" if place.startswith("/") else place.rpartition("@")[2]
-        base = f"https://{host}"
     if not host:
         raise StackdError("news.forge", "a local repository has no forge for commit statuses")
+    host = _SSH_HOSTS.get(host, host)
+    base = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}" if _is_http(location) else f"https://{host}"
     return base, host, path.strip("/").removesuffix(".git")

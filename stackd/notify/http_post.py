@@ -1,7 +1,7 @@
 """Blocking HTTP POST of a small JSON body; call it from a thread.
 
-The URL and the request may contain secrets, so errors include neither. Redirects are not followed, because the server could
-send the token to any host.
+The URL and the request may contain secrets, so errors include neither. Redirects are followed only within the same origin,
+because the server could otherwise send the token to any host.
 """
 
 from __future__ import annotations
@@ -12,16 +12,25 @@ import urllib.error
 import urllib.request
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import urljoin, urlsplit
 
 from stackd.base.errors import Retry, StackdError
-from stackd.util.http import Redirects, opener, tls_context
+from stackd.util.http import Redirects, opener, origin_of, tls_context
 
 TIMEOUT_SECONDS = 10.0
 
 MAX_RESPONSE_BYTES = 2000
 """Maximum number of bytes read from a response body."""
+
+MAX_REDIRECTS = 3
+
+_REDIRECTS = (HTTPStatus.MOVED_PERMANENTLY, HTTPStatus.TEMPORARY_REDIRECT, HTTPStatus.PERMANENT_REDIRECT)
+"""The redirects with which forges answer for a renamed repository. Others usually lead to a login page."""
+
+_TRANSIENT = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.CONFLICT, HTTPStatus.TOO_MANY_REQUESTS)
+"""Client errors that are retried. GitLab returns 409 during another update of the same commit status."""
 
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
@@ -41,22 +50,38 @@ def send(post: PostRequest, ca_pem: str = "") -> None:
     """
     host = urlsplit(post.url).hostname or ""
     client = opener(tls=tls_context(ca_pem), use_proxy=host not in _LOOPBACK, redirects=Redirects.NEVER)
-    headers = {"Content-Type": "application/json", "User-Agent": "stackd", **post.headers}
     try:
-        request = urllib.request.Request(post.url, json.dumps(post.body).encode(), headers, method="POST")
-        with client.open(request, timeout=TIMEOUT_SECONDS) as response:
-            response.read(MAX_RESPONSE_BYTES)
+        _post_following_redirects(client, post)
     except urllib.error.HTTPError as http_error:
         with http_error:
-            retry = (
-                Retry.LATER if http_error.code >= http.client.INTERNAL_SERVER_ERROR or http_error.code == 429 else Retry.NEVER
-            )
+            retry = Retry.LATER if _is_transient(http_error) else Retry.NEVER
             message = f"{host} returned HTTP {http_error.code}{_reason(http_error)}"
         raise StackdError("news.refused", message, retry=retry) from None  # the original exception contains the URL
     except (OSError, http.client.HTTPException, ValueError) as error:
         why = getattr(error, "reason", None) or error
         text = why.strerror if isinstance(why, OSError) and why.strerror else type(why).__name__
         raise StackdError("news.unreachable", f"{host or 'the host'} can't be reached: {text}", retry=Retry.LATER) from None
+
+
+def _post_following_redirects(client: urllib.request.OpenerDirector, post: PostRequest) -> None:
+    url, data = post.url, json.dumps(post.body).encode()
+    headers = {"Content-Type": "application/json", "User-Agent": "stackd", **post.headers}
+    for redirects in range(MAX_REDIRECTS + 1):
+        try:
+            with client.open(urllib.request.Request(url, data, headers, method="POST"), timeout=TIMEOUT_SECONDS) as response:
+                response.read(MAX_RESPONSE_BYTES)
+            return
+        except urllib.error.HTTPError as http_error:
+            url = urljoin(url, http_error.headers.get("Location", ""))
+            if http_error.code not in _REDIRECTS or origin_of(url) != origin_of(post.url) or redirects == MAX_REDIRECTS:
+                raise
+            http_error.close()
+
+
+def _is_transient(http_error: urllib.error.HTTPError) -> bool:
+    """Return True if the request may succeed later. GitHub reports its rate limits as 403, with one of two headers."""
+    is_rate_limit = "Retry-After" in http_error.headers or http_error.headers.get("X-RateLimit-Remaining") == "0"
+    return http_error.code >= HTTPStatus.INTERNAL_SERVER_ERROR or http_error.code in _TRANSIENT or is_rate_limit
 
 
 def _reason(http_error: urllib.error.HTTPError) -> str:

@@ -24,7 +24,11 @@ def deliver(address: str, source: str, notifications: Sequence[Notification]) ->
     if service is None:
         send(PostRequest(address, document(source, notifications)))
         return
-    if not service.notify(title=title(source, notifications), body=body(notifications) or title(source, notifications)):
+    import apprise
+
+    heading = title(source, notifications)
+    # Only `Apprise.notify` converts the text to the service's format, such as HTML for Telegram and mail.
+    if not apprise.Apprise(service).notify(body(notifications) or heading, heading, body_format=apprise.NotifyFormat.TEXT):
         raise StackdError("news.refused", f"{service.service_name} did not accept the notification", retry=Retry.LATER)
 
 

@@ -274,7 +274,7 @@ class NotificationSettings(Record):
     """The notification settings of a GitOps source.
 
     `forge` is the type of git host for commit statuses: None disables them, and "" detects it from the host name. `token` names
-    a secret, or is "" to use the source's own credentials.
+    a secret, or is "" to use the source's own credentials. `api` is the root URL of the forge's API, or "" for the default.
     """
 
     needs_level: ClassVar[int] = 4
@@ -282,6 +282,7 @@ class NotificationSettings(Record):
     recipients: tuple[Recipients, ...] = ()
     forge: str | None = None
     token: str = ""
+    api: Annotated[str, since(6)] = ""
 
 
 class SentNotification(Record):

@@ -198,7 +198,7 @@ class NotificationSender:
                 "news.token", f"cannot post commit statuses for {source.name}: no forge token is configured", hint=hint
             )
         forge = detect_forge(source.location, outlets.forge or "")
-        post = build_status_request(forge, source.location, token, source.name, status)
+        post = build_status_request(forge, source.location, token, source.name, status, outlets.api)
         try:
             await guard_delivery(self._off_loop(self._send, post, credentials.authority))
         except StackdError as error:

@@ -42,3 +42,18 @@ def test_webhook_is_rejected_if_the_body_changed_or_the_first_signature_header_i
     assert not is_valid({"x-gitlab-token": "\xe9"})
     assert not is_valid({})
     assert not is_valid({"x-gitlab-token": ""}, secret="")
+
+
+def test_gitlab_signing_token_verifies_the_id_the_timestamp_and_the_body() -> None:
+    """The values are the test vector of the Standard Webhooks libraries."""
+    token, body = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", b'{"test": 2432232314}'
+    headers = {
+        "webhook-id": "msg_p5jXN8AQM9LWM0D4loKWxJek",
+        "webhook-timestamp": "1614265330",
+        "webhook-signature": "v1,b2xkZXI= v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=",
+    }
+    assert is_valid(headers, token, body)
+    assert not is_valid(headers, token, b"{}")
+    assert not is_valid(headers | {"webhook-timestamp": "1614265331"}, token, body)
+    assert not is_valid(headers, SECRET, body)
+    assert is_valid(headers | {"x-gitlab-token": SECRET}, SECRET, body), "GitLab sends both headers if both fields are set"

@@ -87,3 +87,25 @@ def test_gitlab_duplicate_status_error_is_recognized() -> None:
 def test_commit_status_request_repr_hides_the_token() -> None:
     post = build_status_request(Forge.GITLAB, "https://gitlab.com/ops/infra.git", "t0k3n", "main", FAILED)
     assert "t0k3n" not in repr(post)
+
+
+@pytest.mark.parametrize(
+    ("forge", "location", "api", "url"),
+    [
+        ("", "ssh://git@ssh.github.com:443/team/ops.git", "", "https://api.github.com/repos/team/ops"),
+        ("", "ssh://git@altssh.gitlab.com:443/team/ops.git", "", "https://gitlab.com/api/v4/projects/team%2Fops"),
+        ("gitlab", "https://h/gitlab/team/ops", "https://h/gitlab/api/v4/", "https://h/gitlab/api/v4/projects/team%2Fops"),
+        ("gitlab", "git@h:gitlab/ops.git", "https://h/gitlab/api/v4", "https://h/gitlab/api/v4/projects/gitlab%2Fops"),
+        ("gitea", "ssh://git@h:2222/team/ops.git", "https://h:3000/api/v1", "https://h:3000/api/v1/repos/team/ops"),
+        ("github", "https://acme.ghe.com/team/ops", "https://api.acme.ghe.com", "https://api.acme.ghe.com/repos/team/ops"),
+    ],
+)
+def test_api_url_follows_the_repository_or_the_api_setting(forge: str, location: str, api: str, url: str) -> None:
+    request = build_status_request(detect_forge(location, forge), location, "t0k3n", "main", FAILED, api)
+    assert request.url == f"{url}/statuses/{COMMIT}"
+
+
+@pytest.mark.parametrize("api", ["https://other/api", "http://h/api", "https://h.other", "https://h@other/", "https://h:8443"])
+def test_api_setting_cannot_send_the_token_to_another_server(api: str) -> None:
+    with pytest.raises(StackdError, match="must be on the repository's host"):
+        build_status_request(Forge.GITLAB, "https://h/team/ops", "t0k3n", "main", FAILED, api)

@@ -51,6 +51,8 @@ def test_webhook_receives_the_notification_as_json() -> None:
     [
         ((403, {}, b'{"message": "invalid token"}'), "127.0.0.1 returned HTTP 403: invalid token", Retry.NEVER),
         ((503, {}, b"<html>"), "127.0.0.1 returned HTTP 503", Retry.LATER),
+        ((409, {}, b""), "127.0.0.1 returned HTTP 409", Retry.LATER),
+        ((403, {"X-RateLimit-Remaining": "0"}, b""), "127.0.0.1 returned HTTP 403", Retry.LATER),
         ((429, {}, b"[]"), "127.0.0.1 returned HTTP 429", Retry.LATER),
     ],
 )
@@ -64,7 +66,7 @@ def test_webhook_error_reports_the_status_and_reason_but_not_the_url(
     assert (refused.value.code, refused.value.message, refused.value.retry) == ("news.refused", message, retry)
 
 
-def test_webhook_redirect_is_not_followed() -> None:
+def test_webhook_redirect_to_another_origin_is_not_followed() -> None:
     with recording_server() as other, recording_server() as listener:
         for code in (302, 307, 308):
             listener.responses = [(code, {"Location": f"{other.address}/hooks/x7"}, b"")]
@@ -97,3 +99,24 @@ def test_non_http_notification_url_is_delivered_through_apprise() -> None:
     with pytest.raises(StackdError) as unknown:
         deliver("carrier-pigeon://loft", "main", (RECOVERED,))
     assert (unknown.value.code, "pigeon" in str(unknown.value)) == ("news.address", False)
+
+
+def test_webhook_redirect_within_the_origin_is_followed_a_limited_number_of_times() -> None:
+    with recording_server() as listener:
+        listener.responses = [(307, {"Location": "/renamed"}, b"")]
+        deliver(f"{listener.address}/old", "main", (RECOVERED,))
+        first, second = listener.requests
+        assert (second.path, second.body) == ("/renamed", first.body)
+        listener.responses = [(307, {"Location": "/loop"}, b"")] * 10
+        with pytest.raises(StackdError, match="returned HTTP 307"):
+            deliver(f"{listener.address}/loop", "main", (RECOVERED,))
+
+
+def test_text_is_escaped_for_a_service_that_expects_html() -> None:
+    pytest.importorskip("apprise")
+    crash = Notification(event="problem", subject="web", what="web failed", evidence=("line 1, in <module>", "KeyError"))
+    with recording_server() as listener:
+        deliver(f"json://{listener.address.removeprefix('http://')}/?format=html", "main", (crash,))
+    message = listener.requests[0].body["message"]
+    assert "<module>" not in message
+    assert message.endswith("<br/>&gt;&nbsp;KeyError")
