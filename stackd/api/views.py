@@ -266,6 +266,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     acme_challenge: str = ""
     acme_hook: str = ""
     audit_days: int = 0
+    acme_eab_kid: str = ""
 
 
 class RootRotationView(View, frozen=True, kw_only=True):

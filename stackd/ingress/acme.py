@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import hmac
+import http.client
 import json
 import urllib.error
 import urllib.request
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
@@ -23,7 +25,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from stackd import __version__
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
-from stackd.util.http import Redirects, opener, tls_context
+from stackd.util.http import Redirects, opener, retry_after_seconds, tls_context
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 """Directory URL of Let's Encrypt. It is used only by clusters that configure an ACME email address but no other ACME server."""
@@ -33,18 +35,24 @@ MAX_RESPONSE_BYTES = 1024 * 1024
 
 RATE_LIMITED = "rateLimited"
 _BAD_NONCE = "badNonce"
+_NO_ACCOUNT = "accountDoesNotExist"
+_NEEDS_BINDING = "externalAccountRequired"
 _RENEWAL_INFO = "renewalInfo"
-_TRIES = 3
+
+_NONCE_ATTEMPTS = 10
+"""Maximum attempts of one request whose nonce is rejected. Servers do that routinely (RFC 8555, 6.5)."""
 
 
 class AcmeError(StackdError):
     """The ACME server rejected a request or is unreachable.
 
     `kind` is the error type of RFC 8555, section 6.7, or "". `after_seconds` is the Retry-After delay, or 0 if none was sent.
+    `is_rejection` is False for a failure of the server or the network, after which the same request may succeed.
     """
 
-    def __init__(self, message: str, kind: str = "", after_seconds: int = 0) -> None:
-        super().__init__("entry.acme.refused" if kind else "entry.acme.silent", message)
+    def __init__(self, message: str, kind: str = "", after_seconds: int = 0, *, is_server_error: bool = False) -> None:
+        self.is_rejection = kind not in ("", _BAD_NONCE) and not is_server_error
+        super().__init__("entry.acme.refused" if self.is_rejection else "entry.acme.silent", message)
         self.kind = kind
         self.after_seconds = after_seconds
 
@@ -71,6 +79,14 @@ class Challenge:
     token: str
     key_authorization: str
     error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ExternalAccount:
+    """The key ID and MAC key with which a CA binds a new ACME account to a customer (RFC 8555, 7.3.4)."""
+
+    key_id: str
+    mac_key: bytes = field(repr=False)
 
 
 def new_key() -> bytes:
@@ -113,12 +129,33 @@ class AcmeClient:
         self._directory: dict[str, Any] = {}
         self._nonce = ""
 
-    def register(self, email: str) -> str:
+    def register(self, email: str, external: ExternalAccount | None = None) -> str:
         """Create the ACME account, or find the key's existing account, and return its URL. Accepts the terms of service."""
-        contact = {"contact": [f"mailto:{email}"]} if email else {}
-        _, headers = self._post(self._endpoint("newAccount"), {"termsOfServiceAgreed": True, **contact})
-        self._account = headers["Location"]
+        url = self._endpoint("newAccount")
+        payload: dict[str, Any] = {"termsOfServiceAgreed": True, **({"contact": [f"mailto:{email}"]} if email else {})}
+        if external is not None:
+            if self._find_account(url):  # some CAs accept a binding only once
+                return self._account
+            payload["externalAccountBinding"] = self._binding(url, external)
+        self._account = self._post(url, payload)[1]["Location"]
         return self._account
+
+    def _find_account(self, url: str) -> bool:
+        """Look up the existing ACME account of this client's key. Return False if there is none."""
+        try:
+            self._account = self._post(url, {"onlyReturnExisting": True})[1]["Location"]
+        except AcmeError as error:
+            if error.kind not in (_NO_ACCOUNT, _NEEDS_BINDING):
+                raise
+            return False
+        return True
+
+    def _binding(self, url: str, external: ExternalAccount) -> dict[str, str]:
+        """Return the JWS that signs this client's account key with the external account's MAC key."""
+        head = _base64url(json.dumps({"alg": "HS256", "kid": external.key_id, "url": url}).encode())
+        body = _base64url(json.dumps(self._jwk()).encode())
+        signature = hmac.digest(external.mac_key, f"{head}.{body}".encode(), "sha256")
+        return {"protected": head, "payload": body, "signature": _base64url(signature)}
 
     def order(self, host: str, previous_chain: bytes = b"") -> Order:
         """Ask the ACME server for a new certificate for a host name, and return the order. `previous_chain` is the certificate
@@ -133,7 +170,7 @@ class AcmeClient:
         try:
             body, headers = self._post(self._endpoint("newOrder"), payload | replaces)
         except AcmeError as error:
-            if not replaces or error.kind in ("", RATE_LIMITED):
+            if not replaces or not error.is_rejection or error.kind == RATE_LIMITED:
                 raise
             body, headers = self._post(self._endpoint("newOrder"), payload)  # old certificate unknown or already replaced
         return _order(headers["Location"], body)
@@ -177,7 +214,7 @@ class AcmeClient:
 
     def download_certificate(self, order: Order) -> bytes:
         """Download the order's certificate chain in PEM form."""
-        return self._send(order.certificate, self._sign(order.certificate, None))[0]
+        return self._send_signed(order.certificate, None)[0]
 
     # Requests
 
@@ -196,15 +233,18 @@ class AcmeClient:
         """Send a signed request to the ACME server and return the response's JSON and headers. A None payload sends a
         POST-as-GET (RFC 8555, 6.3).
         """
-        for attempt in range(1, _TRIES + 1):
+        body, headers = self._send_signed(url, payload)
+        return json.loads(body or b"{}"), headers
+
+    def _send_signed(self, url: str, payload: dict[str, Any] | None) -> tuple[bytes, Any]:
+        """Sign and send a request, and repeat it with a new nonce if the server rejects the nonce."""
+        for _ in range(_NONCE_ATTEMPTS - 1):
             try:
-                body, headers = self._send(url, self._sign(url, payload))
+                return self._send(url, self._sign(url, payload))
             except AcmeError as error:
-                if error.kind != _BAD_NONCE or attempt == _TRIES:
+                if error.kind != _BAD_NONCE:
                     raise
-                continue
-            return json.loads(body or b"{}"), headers
-        raise AssertionError("unreachable: the last attempt returns or raises")
+        return self._send(url, self._sign(url, payload))
 
     def _sign(self, url: str, payload: dict[str, Any] | None) -> bytes:
         if not self._nonce:
@@ -229,7 +269,7 @@ class AcmeClient:
         except urllib.error.HTTPError as error:
             self._nonce = error.headers.get("Replay-Nonce", "")
             raise _convert_http_error(error) from error
-        except (OSError, ValueError) as error:
+        except (OSError, ValueError, http.client.HTTPException) as error:
             reason = getattr(error, "reason", error)
             raise AcmeError(f"the ACME server can't be reached: {reason}") from error
 
@@ -254,7 +294,6 @@ def _order(url: str, body: dict[str, Any]) -> Order:
 
 
 def _convert_http_error(error: urllib.error.HTTPError) -> AcmeError:
-    after = error.headers.get("Retry-After", "")
     try:
         problem = json.loads(error.read(MAX_RESPONSE_BYTES))
     except (OSError, ValueError):
@@ -262,17 +301,19 @@ def _convert_http_error(error: urllib.error.HTTPError) -> AcmeError:
     if not isinstance(problem, dict):
         problem = {}
     kind = str(problem.get("type", "")).rpartition(":")[2]
-    return AcmeError(
-        _format_problem(problem) if problem else f"the ACME server returned HTTP {error.code}",
-        kind,
-        int(after) if after.isdecimal() else 0,
-    )
+    is_server_error = error.code >= http.client.INTERNAL_SERVER_ERROR
+    message = _format_problem(problem, is_server_error) if problem else f"the ACME server returned HTTP {error.code}"
+    if kind == _NEEDS_BINDING:
+        message += "; pass the CA's credentials to `stackd cluster update` as --acme-eab-kid and --acme-eab-key-file"
+    return AcmeError(message, kind, retry_after_seconds(error.headers.get("Retry-After", "")), is_server_error=is_server_error)
 
 
-def _format_problem(problem: dict[str, Any]) -> str:
+def _format_problem(problem: dict[str, Any], is_server_error: bool = False) -> str:
     """Format a problem document (RFC 7807) as one line."""
     kind = str(problem.get("type", "")).rpartition(":")[2]
-    what = "the ACME server's rate limit was reached" if kind == RATE_LIMITED else "the ACME server rejected the request"
+    what = "the ACME server failed" if is_server_error else "the ACME server rejected the request"
+    if kind == RATE_LIMITED:
+        what = "the ACME server's rate limit was reached"
     return f'{what}: "{str(problem.get("detail", "")).rstrip(".")[:300]}"{f" ({kind})" if kind else ""}'
 
 

@@ -172,6 +172,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
       path, or "host" for everything.
     - `acme_email` enables ACME certificates for public host names ("" disables them), from the server at `acme_directory` (""
       for the default). `acme_roots` (PEM) are the CA roots trusted for that server.
+    - `acme_eab_kid` and `acme_eab_key` (base64url) bind the ACME account to an existing account at the CA.
     - `acme_challenge` is the challenge type. For dns-01, the managers run the program `acme_hook` ("" for none) to update DNS.
     - `backup_to` is the backup target for the cluster state, or "" for none.
     - `docker_settings` are stored only for Docker clients.
@@ -193,6 +194,11 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     acme_challenge: str | None = None
     acme_hook: str | None = None
     audit_days: int | None = None
+    acme_eab_kid: str = ""
+    acme_eab_key: str = ""
+
+    def __repr__(self) -> str:
+        return "ClusterRequest()"
 
 
 class Networks(Message, frozen=True, kw_only=True):

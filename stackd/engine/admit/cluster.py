@@ -83,8 +83,8 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
 
 
 def _retry_acme_orders(draft: Draft, acme: Acme, former: Acme | None) -> None:
-    """Retry all ACME orders now, because the new settings may fix them. Drop the order URLs if the ACME server changed."""
-    is_same = former is not None and former.directory == acme.directory
+    """Retry all ACME orders now, because the new settings may fix them. Drop the order URLs if the ACME account changed."""
+    is_same = former is not None and (former.directory, former.eab_key_id) == (acme.directory, acme.eab_key_id)
     for order in tuple(draft.name_orders.values()):
         changed = msgspec.structs.replace(order, next_try=Instant(0), url=order.url if is_same else "")
         if changed != order:

@@ -398,6 +398,7 @@ class Acme(Record):
 
     An empty `email` disables ACME. `roots` holds PEM certificates that are trusted in addition to the system's. `challenge` is
     the challenge type, or "" for http-01. `hook` is a program on the managers that updates DNS for dns-01, or "".
+    `eab_key_id` and `sealed_eab_key` are the credentials for external account binding, if the CA requires it.
     """
 
     needs_level: ClassVar[int] = ROUTES_LEVEL
@@ -408,6 +409,8 @@ class Acme(Record):
     roots: bytes = b""
     challenge: str = ""
     hook: str = ""
+    eab_key_id: Annotated[str, since(6)] = ""
+    sealed_eab_key: Annotated[bytes, since(6)] = b""
 
     def __repr__(self) -> str:
         return f"Acme({self.directory})"

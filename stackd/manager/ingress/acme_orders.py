@@ -25,11 +25,20 @@ from stackd.engine.state.routes import ingress_ports
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
 from stackd.ingress import dns_check, dns_hook, reachability
-from stackd.ingress.acme import LETS_ENCRYPT, RATE_LIMITED, AcmeClient, AcmeError, Order, new_key, validity_period
+from stackd.ingress.acme import (
+    LETS_ENCRYPT,
+    RATE_LIMITED,
+    AcmeClient,
+    AcmeError,
+    ExternalAccount,
+    Order,
+    new_key,
+    validity_period,
+)
 from stackd.ingress.acme_challenges import DNS_01, challenge_for, dns_record_name, dns_record_value
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import BlobSealer, OffLoop, Submit
-from stackd.manager.ingress.key_labels import ACCOUNT, sealing_label
+from stackd.manager.ingress.key_labels import ACCOUNT, EXTERNAL_ACCOUNT, sealing_label
 from stackd.manager.networks.endpoints import address_of
 from stackd.security.internal_ca import is_private_name
 
@@ -39,7 +48,7 @@ MAX_CONCURRENT_ORDERS = 8
 """Maximum number of concurrent ACME orders."""
 
 DNS_RETRY_NS = Duration(30 * SECOND)
-"""Delay before retrying a host name that does not resolve to this cluster."""
+"""Delay before retrying a host name that does not resolve to this cluster, or after a failure of the ACME server."""
 
 RETRY_DELAYS_NS = tuple(map(Duration, (MINUTE, 10 * MINUTE, 100 * MINUTE, DAY)))
 """Delays after consecutive rejections. ACME servers allow five failures per hour and eventually expect at most one a day."""
@@ -130,7 +139,7 @@ class AcmeOrders:
             try:
                 window: tuple[Instant, Instant] | None = await self._off_loop(client.fetch_renewal_window, row.chain)
             except AcmeError as error:
-                if error.kind:
+                if error.is_rejection:
                     continue  # issued by another CA
                 raise
             if window is None:
@@ -141,6 +150,12 @@ class AcmeOrders:
 
     def _client(self, acme: Acme) -> AcmeClient:
         return AcmeClient(acme.directory, self._sealer.open_blob(acme.sealed_key, ACCOUNT), roots=acme.roots)
+
+    async def _register(self, client: AcmeClient, acme: Acme) -> None:
+        external = None
+        if acme.eab_key_id:
+            external = ExternalAccount(acme.eab_key_id, self._sealer.open_blob(acme.sealed_eab_key, EXTERNAL_ACCOUNT))
+        await self._off_loop(client.register, acme.email, external)
 
     async def advance_order(self, host: str) -> None:
         """Start or resume the ACME order for a host name's certificate, unless it is waiting to retry after a failure. Raises
@@ -167,7 +182,7 @@ class AcmeOrders:
         """Advance an ACME order from its current state until the certificate is issued."""
         client = self._client(acme)
         if order.url:
-            await self._off_loop(client.register, acme.email)
+            await self._register(client, acme)
         else:
             if challenge != DNS_01:
                 await self._check_reachable(order, challenge)
@@ -190,7 +205,7 @@ class AcmeOrders:
 
     async def _begin(self, client: AcmeClient, acme: Acme, order: CertificateOrder, kind: str) -> CertificateOrder:
         """Place an ACME order and publish its challenge response on the ingress nodes, unless it uses dns-01."""
-        await self._off_loop(client.register, acme.email)
+        await self._register(client, acme)
         former = self._view().certificates.get(order.host)
         placed: Order = await self._off_loop(client.order, order.host, former.chain if former is not None else b"")
         challenge = await self._off_loop(client.challenge, placed, kind)
@@ -284,15 +299,19 @@ class AcmeOrders:
             pass  # the other ingress nodes serve it
 
     async def _record_failure(self, acme: Acme, host: str, error: StackdError) -> None:
-        """Store an order's error and its next retry time. An order that the ACME server rejected starts over."""
+        """Store an order's error and its next retry time. An order that the ACME server rejected starts over. After any
+        other failure it is resumed, because its certificate may already have been issued.
+        """
         order = self._view().name_orders.get(host) or CertificateOrder(host=host)
         now, trouble = self._clock.now(), error.message
-        if isinstance(error, AcmeError) and error.kind:
+        if isinstance(error, AcmeError) and error.is_rejection:
             pause = max(RETRY_DELAYS_NS[min(order.attempts, len(RETRY_DELAYS_NS) - 1)], error.after_seconds * SECOND)
             order = msgspec.structs.replace(order, attempts=order.attempts + 1, url="", sealed_key=b"")
             if acme.directory == LETS_ENCRYPT and error.kind != RATE_LIMITED:
                 tries_left = MAX_FAILURES_PER_HOUR - _failures_last_hour(order.attempts)
                 trouble += f", {tries_left} of {MAX_FAILURES_PER_HOUR} tries left this hour"
+        elif isinstance(error, AcmeError):
+            pause = max(DNS_RETRY_NS, error.after_seconds * SECOND)
         else:
             pause = HOOK_RETRY_NS if isinstance(error, dns_hook.HookFailed) else DNS_RETRY_NS
         noted = msgspec.structs.replace(order, trouble=trouble, next_try=Instant(now + pause))

@@ -4,6 +4,8 @@ settings.
 
 from __future__ import annotations
 
+import base64
+import re
 from collections.abc import Callable
 
 import msgspec
@@ -20,7 +22,7 @@ from stackd.ingress.acme_challenges import CHALLENGES, DNS_01
 from stackd.ingress.dns_hook import hook_problem
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.ingress.certificates import ROOT
-from stackd.manager.ingress.key_labels import ACCOUNT
+from stackd.manager.ingress.key_labels import ACCOUNT, EXTERNAL_ACCOUNT
 
 
 def updated_acme_settings(request: ClusterRequest, known: Acme | None, sealer: SecretSealer) -> Acme | None:
@@ -33,7 +35,7 @@ def updated_acme_settings(request: ClusterRequest, known: Acme | None, sealer: S
         return None
     if request.acme_email == "":
         return Acme(email="")
-    found = _updated_account(request, known, sealer)
+    found = _with_external_account(_updated_account(request, known, sealer), request, sealer)
     challenge = found.challenge if request.acme_challenge is None else request.acme_challenge
     program = found.hook if request.acme_hook is None else request.acme_hook
     if challenge not in ("", *CHALLENGES):
@@ -72,7 +74,31 @@ def _updated_account(request: ClusterRequest, known: Acme | None, sealer: Secret
     key = sealer.seal_blob(new_key(), ACCOUNT)
     found = known or Acme(email="")
     return msgspec.structs.replace(
-        found, email=request.acme_email, directory=directory, sealed_key=key, roots=request.acme_roots
+        found,
+        email=request.acme_email,
+        directory=directory,
+        sealed_key=key,
+        roots=request.acme_roots,
+        eab_key_id="",
+        sealed_eab_key=b"",
+    )
+
+
+def _with_external_account(acme: Acme, request: ClusterRequest, sealer: SecretSealer) -> Acme:
+    """Add the request's external account binding, if any. A CA binds only new accounts, so another key ID replaces the account
+    key.
+    """
+    key_id, text = request.acme_eab_kid, request.acme_eab_key.rstrip("=")
+    if not key_id and not text:
+        return acme
+    if not re.fullmatch(r"[!-~]{1,256}", key_id) or not re.fullmatch(r"[\w+/-]{16,1024}", text, re.ASCII) or len(text) % 4 == 1:
+        hint = "copy the key ID and the base64url-encoded HMAC key from your account at the CA"
+        raise Refused("names.authority.bad", "invalid credentials for ACME external account binding", hint=hint)
+    return msgspec.structs.replace(
+        acme,
+        sealed_key=acme.sealed_key if key_id == acme.eab_key_id else sealer.seal_blob(new_key(), ACCOUNT),
+        eab_key_id=key_id,
+        sealed_eab_key=sealer.seal_blob(base64.urlsafe_b64decode(f"{text}=="), EXTERNAL_ACCOUNT),
     )
 
 

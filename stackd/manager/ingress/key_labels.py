@@ -7,6 +7,7 @@ from __future__ import annotations
 from stackd.base.ids import BlobDigest
 
 ACCOUNT = BlobDigest("key of the account for host names")
+EXTERNAL_ACCOUNT = BlobDigest("MAC key of the external ACME account")
 
 
 def sealing_label(host: str) -> BlobDigest:

@@ -74,6 +74,7 @@ def cluster_view(view: View) -> ClusterView:
         backup_schedule=cluster.backup.schedule if cluster.backup is not None else "",
         last_backup=backup_view(None, cluster.last_backup) if cluster.last_backup is not None else None,
         acme_challenge=cluster.acme.challenge if cluster.acme is not None else "",
+        acme_eab_kid=cluster.acme.eab_key_id if cluster.acme is not None else "",
         acme_hook=cluster.acme.hook if cluster.acme is not None else "",
     )
 

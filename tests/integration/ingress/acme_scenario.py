@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from stackd.api.control.service import ClusterRequest
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs
@@ -29,6 +30,7 @@ from stackd.ingress import dns_check
 from stackd.ingress.acme import new_key
 from stackd.ingress.reconciler import IngressReconciler
 from stackd.manager.ingress.acme_orders import AcmeOrders
+from stackd.manager.ingress.handlers import updated_acme_settings
 from stackd.manager.ingress.key_labels import ACCOUNT
 from stackd.manager.ingress.routes import RouteTable
 from stackd.security.keys import RootKey
@@ -40,6 +42,8 @@ from tests.support.servers.pebble import PebbleServer, pebble_server
 
 NODE, AUTHORITY, NOWHERE = "192.0.2.1", "192.0.2.9", "192.0.2.77"
 HOST, REFUSED, BY_TLS, STAR = HOSTS = "app.example.com", "refused.example.com", "tls.example.com", "*.example.com"
+
+KEY_ID, MAC_KEY = "customer-1", "c2VjcmV0LWtleS1vZi10aGUtY3VzdG9tZXItLT8_Pz4-Pg"
 
 HOOK = """#!/bin/sh
 cd "$(dirname "$0")"
@@ -81,6 +85,14 @@ class AcmeScenario:
     def set_challenge(self, **settings_changes: str) -> None:
         """Change the cluster's ACME challenge settings."""
         self.cluster.submit(UpdateCluster(acme=msgspec.structs.replace(self.account, **settings_changes), principal=TEST_USER))
+
+    def bind_account(self) -> None:
+        """Add the credentials for external account binding, as `stackd cluster update` does."""
+        request = ClusterRequest(
+            acme_email=self.account.email, acme_directory=self.account.directory, acme_eab_kid=KEY_ID, acme_eab_key=MAC_KEY
+        )
+        self.account = updated_acme_settings(request, self.account, self.key) or self.account
+        self.set_challenge()
 
     def sync_proxy(self) -> None:
         """Send the current routes and certificates to the ingress proxy, as the dispatcher would."""
@@ -133,9 +145,11 @@ def main(folder: str) -> None:
     for address in (f"{NODE}/32", f"{AUTHORITY}/32"):
         subprocess.run(["ip", "address", "add", address, "dev", "lo"], check=True)
     results: dict[str, Any] = {}
-    with pebble_server(Path(folder), AUTHORITY, NODE) as authority:
+    with pebble_server(Path(folder), AUTHORITY, NODE, mac_keys={KEY_ID: MAC_KEY}) as authority:
         scenario = AcmeScenario(Path(folder), authority)
         try:
+            results["unbound"] = scenario.attempt_order("unbound.example.com")
+            scenario.bind_account()
             scenario.address = NOWHERE
             results["elsewhere"] = scenario.attempt_order()
             scenario.advance(31)

@@ -14,6 +14,8 @@ pytestmark = pytest.mark.needs("root", "net", "haproxy", "pebble")
 def test_acme_order_survives_leader_failures_and_counts_failed_validations(tmp_path: Path) -> None:
     found = run_scenario(Path(__file__).with_name("acme_scenario.py"), tmp_path)
 
+    assert "--acme-eab-kid" in found["unbound"]["trouble"]
+
     elsewhere = found["elsewhere"]
     assert "waiting for DNS: the name resolves to 192.0.2.77, but this cluster is at 192.0.2.1" in elsewhere["trouble"]
     assert (elsewhere["ordered"], elsewhere["attempts"], elsewhere["wait"]) == (0, 0, 30), "no order is placed"

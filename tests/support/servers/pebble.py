@@ -8,7 +8,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from tests.support.servers import dns_zone
@@ -30,8 +30,8 @@ class PebbleServer:
 
     @property
     def orders(self) -> int:
-        """Return the number of certificate orders that Pebble has received."""
-        return self._log.read_text().count("POST /order-plz")
+        """Return the number of certificate orders that Pebble has accepted."""
+        return self._log.read_text().count("Added order")
 
     def wait_until_ready(self) -> None:
         probe = [*self.enter, "curl", "--silent", "--max-time", "2", "--cacert", str(self.roots), self.directory]
@@ -42,8 +42,11 @@ class PebbleServer:
 
 
 @contextlib.contextmanager
-def pebble_server(folder: Path, address: str, default_address: str, enter: Sequence[str] = ()) -> Iterator[PebbleServer]:
-    """Run Pebble with a DNS server that resolves all names to `default_address`.
+def pebble_server(
+    folder: Path, address: str, default_address: str, enter: Sequence[str] = (), mac_keys: Mapping[str, str] | None = None
+) -> Iterator[PebbleServer]:
+    """Run Pebble with a DNS server that resolves all names to `default_address`. With `mac_keys`, by key ID, it requires
+    external account binding. As by default, it rejects a share of the valid nonces.
 
     Authorizations are reused, as at Let's Encrypt, so a test of a challenge needs a new name. (With reuse disabled, Pebble
     still reuses one in a hundred.)
@@ -59,14 +62,15 @@ def pebble_server(folder: Path, address: str, default_address: str, enter: Seque
     )
     places = {"listenAddress": f"{address}:14000", "managementListenAddress": f"{address}:15000"}
     files = {"certificate": "pebble.crt", "privateKey": "pebble.key", "httpPort": 80, "tlsPort": 443}
-    (folder / "pebble.json").write_text(json.dumps({"pebble": places | files}))
+    binding = {"externalAccountBindingRequired": True, "externalAccountMACKeys": mac_keys} if mac_keys else {}
+    (folder / "pebble.json").write_text(json.dumps({"pebble": {**places, **files, **binding}}))
     with (folder / "pebble.log").open("wb") as log:
         pebble = subprocess.Popen(
             [*enter, "pebble", "-config", "pebble.json", "-dnsserver", f"{address}:53"],
             stdout=log,
             stderr=log,
             cwd=folder,
-            env={**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "100"},
+            env={**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "100"},
         )
     try:
         with name_server(address, found.zone, enter, default_address):

@@ -125,6 +125,8 @@ def info(invocation: Invocation) -> None:
 )
 @click.option("--acme-directory", default="", metavar="URL", help="ACME directory URL (default: Let's Encrypt).")
 @click.option("--acme-roots", type=click.File("rb"), help="Additional root certificates to trust for the ACME server.")
+@click.option("--acme-eab-kid", default="", metavar="ID", help="Key ID for a CA that requires external account binding.")
+@click.option("--acme-eab-key-file", type=click.File("rb"), help="File with the HMAC key for --acme-eab-kid (- for stdin).")
 @click.option(
     "--acme-challenge",
     type=click.Choice(("http-01", "tls-alpn-01", "dns-01")),
@@ -152,6 +154,8 @@ def update(
     acme_email: str | None,
     acme_directory: str,
     acme_roots: IO[bytes] | None,
+    acme_eab_kid: str,
+    acme_eab_key_file: IO[bytes] | None,
     acme_challenge: str | None,
     acme_hook: str | None,
     backup_to: str | None,
@@ -160,6 +164,8 @@ def update(
     """Update the cluster settings and print them."""
     if acme_email is None and (acme_directory or acme_roots):
         raise click.UsageError("--acme-directory and --acme-roots require --acme-email")
+    if (acme_eab_kid or acme_eab_key_file) and not (acme_eab_kid and acme_eab_key_file and acme_directory):
+        raise click.UsageError("specify --acme-eab-kid, --acme-eab-key-file and --acme-directory together")
     request = ClusterRequest(
         history=history,
         audit_days=audit_days,
@@ -171,6 +177,8 @@ def update(
         acme_email="" if acme_email == "off" else acme_email,
         acme_directory=acme_directory,
         acme_roots=acme_roots.read() if acme_roots is not None else b"",
+        acme_eab_kid=acme_eab_kid,
+        acme_eab_key=acme_eab_key_file.read().decode(errors="replace").strip() if acme_eab_key_file is not None else "",
         acme_challenge=acme_challenge,
         acme_hook="" if acme_hook == "off" else acme_hook,
         backup_to="" if backup_to == "off" else backup_to,
@@ -181,6 +189,9 @@ def update(
         if audit_days is not None and settings.audit_days != audit_days:  # an older leader ignores the field
             hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
             raise Refused("cluster.upgrading", "cannot set --audit-days: the leader runs an older version", hint=hint)
+        if acme_eab_kid and acme_email != "off" and settings.acme_eab_kid != acme_eab_kid:
+            hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
+            raise Refused("cluster.upgrading", "cannot set --acme-eab-kid: the leader runs an older version", hint=hint)
         if cert_expiry is not None:
             daemon.call(CHANGE_CERTIFICATES, ChangeCertificatesRequest(life_seconds=cert_expiry // SECOND))
         key = _set_autolock(daemon, autolock)
