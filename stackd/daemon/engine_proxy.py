@@ -51,13 +51,20 @@ class EngineProxy:
             self._version_expires_at = time.monotonic() + VERSION_CACHE_SECONDS
         return self._version
 
-    async def get(self, target: str, method: str = "GET") -> Any:
-        """Send a request without a body, and return the decoded JSON response. Raises Unavailable."""
+    async def get(self, target: str) -> Any:
+        """Send a GET request, and return the decoded JSON response. Raises Unavailable."""
+        status, body = await self.request("GET", target)
+        if status != 200:
+            raise _unavailable(body.decode(errors="replace").strip())
         with self._translate_errors():
-            status, body = await fetch(self.address, method, target, timeout_seconds=RESPONSE_TIMEOUT_SECONDS)
-            if status != 200:
-                raise _unavailable(body.decode(errors="replace").strip())
             return json.loads(body)
+
+    async def request(
+        self, method: str, target: str, body: bytes = b"", timeout_seconds: float = RESPONSE_TIMEOUT_SECONDS
+    ) -> tuple[int, bytes]:
+        """Send a request with an optional JSON body, and return the response's status and body. Raises Unavailable."""
+        with self._translate_errors():
+            return await fetch(self.address, method, target, body, timeout_seconds=timeout_seconds)
 
     async def lines(self, target: str) -> AsyncGenerator[bytes, None]:
         """Yield the lines of a streaming response. Raises Unavailable."""

@@ -1,6 +1,7 @@
 """Pure conversion between stackd's records and the JSON of Docker's Swarm API.
 
-    request           a request, its filters, and lookup of objects by ID or name
+    request           a request, and lookup of objects by ID or name
+    filters           the filters of lists, events and prunes
     get_routes        the responses to GET requests
     spec_to_json      a service spec as JSON
     spec_from_json    a JSON spec as records

@@ -10,8 +10,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from stackd.base.time import SECOND, Instant
-from stackd.docker_api.fields import has_label
-from stackd.docker_api.request import Filters
+from stackd.docker_api.filters import Filters
 from stackd.engine.state.model import Config, Network, Node, Secret, Service
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
@@ -142,6 +141,6 @@ def matches_filters(event: Body, filters: Filters) -> bool:
         filters.matches("type", str(event["Type"]).__eq__)
         and filters.matches("event", str(event["Action"]).__eq__)
         and filters.matches("scope", str(event["scope"]).__eq__)
-        and filters.matches("label", lambda wanted: has_label(attributes, wanted))
+        and filters.matches_labels(attributes)
         and all(filters.matches(kind, lambda wanted: any(name.startswith(wanted) for name in names if name)) for kind in _NAMED)
     )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from datetime import UTC, datetime
 
 from stackd.base.records import Pairs
@@ -35,14 +34,3 @@ def common_fields(item: str, version: int, created_at: Instant, updated_at: Inst
 def with_stack(labels: Pairs, stack: str) -> dict[str, str]:
     """Return `labels` plus the namespace label by which the Docker CLI identifies an object's stack."""
     return {**dict(labels), NAMESPACE_LABEL: stack} if stack else dict(labels)
-
-
-def has_label(labels: dict[str, str], wanted: str) -> bool:
-    """Return True if the labels match `KEY` or `KEY=VALUE`."""
-    key, equals, value = wanted.partition("=")
-    return key in labels and (not equals or labels[key] == value)
-
-
-def has_any(values: Iterable[str], wanted: str) -> bool:
-    """Return True if any value starts with `wanted`."""
-    return any(value.startswith(wanted) for value in values)

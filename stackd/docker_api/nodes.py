@@ -7,8 +7,9 @@ from functools import lru_cache
 
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
-from stackd.docker_api.fields import common_fields, has_label
-from stackd.docker_api.request import DockerApiRequest, Filters, find_one
+from stackd.docker_api.fields import common_fields
+from stackd.docker_api.filters import Filters
+from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.docker_api.spec_to_json import resources_body
 from stackd.engine.state.model import Node
 from stackd.engine.state.values import Role
@@ -48,8 +49,8 @@ def nodes(view: View, request: DockerApiRequest) -> list[Body]:
         and filters.matches("name", hostname_of(view, node).startswith)
         and filters.matches("role", node.role.__eq__)
         and filters.matches("membership", "accepted".__eq__)
-        and filters.matches("node.label", lambda wanted, node=node: has_label(dict(node.labels), wanted))  # type: ignore[misc]
-        and filters.matches("label", lambda wanted, node=node: has_label(_engine_labels(view, node), wanted))  # type: ignore[misc]
+        and filters.matches_swarm_labels(dict(node.labels), "node.label")
+        and filters.matches_swarm_labels(_engine_labels(view, node))
     ]
 
 

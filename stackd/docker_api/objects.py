@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import base64
 
-from stackd.docker_api.fields import common_fields, format_time, has_label, with_stack
-from stackd.docker_api.request import DockerApiRequest, Filters, find_one
+from stackd.docker_api.fields import common_fields, format_time, with_stack
+from stackd.docker_api.filters import Filters
+from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Config, Network, Secret
 from stackd.engine.state.view import View
@@ -42,18 +43,14 @@ def networks(view: View, request: DockerApiRequest) -> list[Body]:
         network_body(view, network, request)
         for network in sorted(view.networks.values(), key=lambda one: one.name)
         if not network.removing
-        and filters.matches("id", network.id.__contains__)
-        and filters.matches("name", network.name.__contains__)
+        and filters.matches_pattern("id", network.id)
+        and filters.matches_pattern("name", network.name)
         and filters.matches("driver", network.spec.driver.__eq__)
         and filters.matches("scope", SWARM.__eq__)
         and filters.matches("type", "custom".__eq__)
         and filters.matches("dangling", lambda word, is_used=network.id in used: (word in _YES) != is_used)  # type: ignore[misc]
-        and _labelled(filters, with_stack(network.spec.labels, network.stack))
+        and filters.matches_labels(with_stack(network.spec.labels, network.stack))
     ]
-
-
-def _labelled(filters: Filters, labels: dict[str, str]) -> bool:
-    return filters.matches("label", lambda wanted: has_label(labels, wanted))
 
 
 def _ipam(view: View, network: Network) -> list[Body]:
@@ -133,7 +130,7 @@ def files(view: View, kind: ExternalKind, request: DockerApiRequest) -> list[Bod
         if filters.matches("id", row.id.startswith)
         and filters.matches("name", row.name.startswith)
         and filters.matches("names", row.name.__eq__)
-        and _labelled(filters, with_stack(row.labels, row.stack))
+        and filters.matches_swarm_labels(with_stack(row.labels, row.stack))
     ]
 
 

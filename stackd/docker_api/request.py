@@ -1,13 +1,11 @@
-"""Parsing of Docker API requests: query parameters, filters, and lookup of objects by ID or name."""
+"""Parsing of Docker API requests: query parameters, and lookup of objects by ID or name."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
-
-import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.numbers import UINT64_MAX, whole_number
@@ -58,42 +56,6 @@ class DockerApiRequest:
         if (found := _MOMENT.fullmatch(text)) is None or whole_number(found[1]) is None:
             raise HttpError(400, f'invalid {name} "{text}": must be a Unix timestamp in seconds')
         return Instant(int(found[1]) * SECOND + int((found[2] or "").ljust(_FRACTION, "0")))
-
-
-class Filters:
-    """The `filters` parameter of a Docker API list request. An object must match every filter, and matches a filter if it
-    matches any of its values.
-    """
-
-    def __init__(self, request: DockerApiRequest, *known: str) -> None:
-        """Parse the request's filters. `known` lists the valid filter names. Raises HttpError(400)."""
-        decoded = _decode_filters(request.query.get("filters") or "{}")
-        for name in decoded:
-            if name not in known:
-                raise HttpError(400, f"invalid filter '{name}'")
-        self._values = {name: values for name, values in decoded.items() if values}
-
-    def __contains__(self, name: str) -> bool:
-        return name in self._values
-
-    def values(self, name: str) -> Sequence[str]:
-        return self._values.get(name, ())
-
-    def matches(self, name: str, test: Callable[[str], bool]) -> bool:
-        """Return True if the filter is absent, or any of its values passes `test`."""
-        return name not in self._values or any(test(value) for value in self._values[name])
-
-
-def _decode_filters(text: str) -> dict[str, Sequence[str]]:
-    """Decode the `filters` parameter. The Docker CLI encodes values as {"web": true}, and Docker's libraries as lists."""
-    try:
-        decoded = msgspec.json.decode(text, type=dict[str, dict[str, bool] | list[str]])
-    except (msgspec.MsgspecError, UnicodeError) as error:
-        raise HttpError(400, f"invalid filters: {error}") from error
-    return {
-        name: [key for key, on in values.items() if on] if isinstance(values, dict) else values
-        for name, values in decoded.items()
-    }
 
 
 def find_one(items: Iterable[T], reference: str, kind: str, id_of: Callable[[T], str], name_of: Callable[[T], str]) -> T:

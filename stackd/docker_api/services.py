@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from stackd.base.time import Instant
-from stackd.docker_api.fields import common_fields, format_time, has_any, has_label, with_stack
+from stackd.docker_api.fields import common_fields, format_time, with_stack
+from stackd.docker_api.filters import Filters
 from stackd.docker_api.nodes import node_named
 from stackd.docker_api.objects import network_object
-from stackd.docker_api.request import DockerApiRequest, Filters, find_one
+from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.docker_api.spec_to_json import endpoint_spec, port_body, service_spec, task_spec
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import is_live
@@ -49,10 +50,7 @@ def matching_services(view: View, request: DockerApiRequest) -> list[Service]:
 
 
 def _has_label(filters: Filters, service: Service) -> bool:
-    if "label" not in filters:
-        return True
-    labels = with_stack(service.settings.labels, service.stack)
-    return filters.matches("label", lambda wanted: has_label(labels, wanted))
+    return "label" not in filters or filters.matches_swarm_labels(with_stack(service.submitted.settings.labels, service.stack))
 
 
 def service_body(view: View, service: Service, request: DockerApiRequest) -> Body:
@@ -160,6 +158,7 @@ class TaskRenderer:
             for task in self._candidates(filters)
             if filters.matches("id", task.id.startswith)
             and filters.matches("desired-state", task.desired.word.__eq__)
+            and filters.matches("runtime", "container".__eq__)
             and self._fits(filters, task)
         ]
         return [
@@ -187,7 +186,7 @@ class TaskRenderer:
             return False
         if service is None:
             return "label" not in filters and "name" not in filters
-        return _has_label(filters, service) and filters.matches("name", lambda name: has_any((self._name(task),), name))
+        return _has_label(filters, service) and filters.matches("name", self._name(task).startswith)
 
     def _name(self, task: Task) -> str:
         service = self._view.services.get(task.service_id)

@@ -9,7 +9,6 @@ import json
 import re
 import time
 from collections.abc import Awaitable, Callable
-from datetime import datetime
 from typing import Any, Protocol
 from urllib.parse import quote, urlencode
 
@@ -20,17 +19,20 @@ from stackd.api.node import ATTACH, DETACH, AttachRequest
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import StackdError, Unavailable
-from stackd.base.time import SECOND
+from stackd.base.time import SECOND, Instant
 from stackd.daemon.docker_api.responses import BODY_BYTES, json_response, response_of
 from stackd.daemon.engine_proxy import EngineProxy
+from stackd.docker_api.filters import PruneFilters, decode_filters, parse_time
 from stackd.docker_api.objects import SWARM
-from stackd.docker_api.request import DockerApiRequest, Filters
+from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import decode_json_object
 from stackd.http.messages import Hijack, HttpError, Request, Response
-from stackd.spec import shorthand
 from stackd.spec.redact import HIDDEN
 
 HandlerResult = Response | Hijack
+
+Prune = Callable[[EngineProxy], Awaitable[list[str]]]
+"""Function that removes networks from a Docker Engine and returns their names."""
 
 _STACKD_LABEL = "stackd.data"
 """Label on the Docker networks that stackd itself has created."""
@@ -62,7 +64,7 @@ class NetworkHandlers:
         engine: Callable[[], EngineProxy | None],
         ask: SendToLeader,
         pass_on: Callable[[Request, bytes | None], Awaitable[Hijack]],
-        prune_engine: Callable[[Request, str], Awaitable[list[str]]],
+        prune_engine: Callable[[Request, Prune], Awaitable[list[str]]],
     ) -> None:
         self._local_router = own
         self._engine = engine
@@ -108,18 +110,15 @@ class NetworkHandlers:
         return await self._proxy(request, None)
 
     async def _prune(self, request: Request, path: tuple[str, ...]) -> Response:
-        """Remove unused networks from the cluster and, for admins, from the Docker Engine. Skip the Docker networks that
-        stackd created, which it removes itself.
-        """
-        api_request = DockerApiRequest(path=path, query=request.head.parameters)
-        filters = Filters(api_request, "label", "label!", "until")
-        labels = {name: list(filters.values(name)) for name in ("label", "label!")}
-        ours = {"filters": json.dumps(labels), "until": _until(filters)}
-        data = msgspec.json.decode((await self._send_to_leader(request, path, query=ours)).body)
-        labels = {**labels, "label!": [*labels["label!"], _STACKD_LABEL], "until": list(filters.values("until"))}
-        query = urlencode({"filters": json.dumps({name: values for name, values in labels.items() if values})})
-        data += await self._prune_engine(request, query)
-        return json_response({"NetworksDeleted": data or None})
+        """Remove unused networks from the cluster and, for admins, from the Docker Engine."""
+        query = request.head.parameters
+        filters = PruneFilters(DockerApiRequest(path=path, query=query), Instant(time.time_ns()))
+        labels = {name: values for name, values in decode_filters(query.get("filters") or "{}").items() if name != "until"}
+        until = "" if filters.until is None else f"{max(filters.until, 1) / SECOND:.9f}"  # by this node's clock and time zone
+        response = await self._send_to_leader(request, path, query={"filters": json.dumps(labels), "until": until})
+        removed = msgspec.json.decode(response.body)
+        removed += await self._prune_engine(request, lambda engine: _prune_local_networks(engine, filters))
+        return json_response({"NetworksDeleted": removed or None})
 
     async def _connect(self, request: Request, reference: str, action: str, caller: Caller) -> HandlerResult:
         """Connect a local Docker container to a cluster network, or disconnect it."""
@@ -200,19 +199,16 @@ def _redact_options(network: dict[str, Any]) -> dict[str, Any]:
     return redact({**network, "IPAM": redact(network["IPAM"])} if network.get("IPAM") else network)
 
 
-def _until(filters: Filters) -> str:
-    """Return the `until` filter as Unix time in seconds, or "" if it isn't set. Raises HttpError(400)."""
-    for text in filters.values("until"):
-        if text.replace(".", "", 1).isdigit():
-            return text
-        try:
-            return str(time.time() - shorthand.duration(text) / SECOND)
-        except StackdError:
-            pass
-        try:
-            return str(datetime.fromisoformat(text).timestamp())
-        except ValueError as error:
-            raise HttpError(
-                400, f'"{text}" is not a valid time: use a duration such as 10m, or a timestamp such as 2026-01-31T12:00:00Z'
-            ) from error
-    return ""
+async def _prune_local_networks(engine: EngineProxy, filters: PruneFilters) -> list[str]:
+    """Remove the Docker Engine's unused networks that the filters select, and return their names.
+
+    Docker's own prune can't be told to spare stackd's networks in addition to those that the client's `label!` filter spares.
+    """
+    removed = []
+    for network in await engine.get(f"/networks?{urlencode({'filters': json.dumps({'dangling': ['true']})})}"):
+        labels = network["Labels"] or {}
+        is_spared = _STACKD_LABEL in labels or network.get("ConfigOnly") or network["Scope"] == SWARM
+        if not is_spared and filters.selects(labels, parse_time(network["Created"])):
+            status, _ = await engine.request("DELETE", f"/networks/{network['Id']}")
+            removed += [network["Name"]] if status == 204 else []  # Docker refuses if a container has just joined
+    return removed

@@ -33,7 +33,7 @@ from stackd.daemon.docker_api.events import merge_streams
 from stackd.daemon.docker_api.exec import ExecInstances
 from stackd.daemon.docker_api.leader_retry import call_leader
 from stackd.daemon.docker_api.logs import FRAMES, RAW, log_frames, logs_request, parse_log_format
-from stackd.daemon.docker_api.networks import NetworkHandlers
+from stackd.daemon.docker_api.networks import NetworkHandlers, Prune
 from stackd.daemon.docker_api.nodes import node_change
 from stackd.daemon.docker_api.responses import BODY_BYTES, error_response, json_response, response_of
 from stackd.daemon.docker_api.swarm import SwarmHandlers
@@ -42,7 +42,8 @@ from stackd.daemon.roles.base import IDLE, LOCKED, WORKER, Role
 from stackd.docker_api.containers import TASK_LABEL
 from stackd.docker_api.errors import http_error
 from stackd.docker_api.events import FILTERS
-from stackd.docker_api.request import DockerApiRequest, Filters
+from stackd.docker_api.filters import Filters
+from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.swarm import ignored_settings_warnings
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.http.server import Limits
@@ -191,14 +192,14 @@ class DockerApi:
             await self._record(request, caller)
             return self._access.guard_connection(caller, await engine.forward(request.head, body))
 
-    async def _prune_engine_networks(self, request: Request, query: str) -> list[str]:
+    async def _prune_engine_networks(self, request: Request, prune: Prune) -> list[str]:
         """Remove the Docker Engine's unused networks if the caller may access it, and return their names."""
         caller = self._caller(request)
         if not self._has_engine(caller):
             return []
         async with self._access.while_admin(caller):
             await self._record(request, caller)
-            return (await self._engine().get(f"/networks/prune?{query}", method="POST"))["NetworksDeleted"] or []
+            return await prune(self._engine())
 
     async def _record(self, request: Request, caller: Caller) -> None:
         """Write a request that is proxied to the Docker Engine to the cluster's audit log, if it is of an audited kind. Do

@@ -23,8 +23,9 @@ from stackd.api.rpc.router import handles
 from stackd.base.ids import NodeId
 from stackd.docker_api.errors import error_body
 from stackd.docker_api.events import FILTERS, DockerEventLog, matches_filters
+from stackd.docker_api.filters import Filters
 from stackd.docker_api.get_routes import read
-from stackd.docker_api.request import DockerApiRequest, Filters
+from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.service_cache import ServiceListCache
 from stackd.engine.admit.inputs import RecordEngineRequest
 from stackd.engine.state.values import UserRole

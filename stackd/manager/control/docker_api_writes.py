@@ -6,7 +6,6 @@ import hashlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -17,9 +16,9 @@ from stackd.api.rpc.method import Caller
 from stackd.base.errors import Refused, StackdError
 from stackd.base.records import pairs
 from stackd.docker_api.errors import OUT_OF_SEQUENCE
-from stackd.docker_api.fields import has_label
+from stackd.docker_api.filters import PruneFilters
 from stackd.docker_api.objects import file_named, network_named
-from stackd.docker_api.request import DockerApiRequest, Filters
+from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.services import service_named
 from stackd.docker_api.spec_from_json import (
     ParsedService,
@@ -183,12 +182,10 @@ class DockerWrites:
     async def _prune_networks(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         """Remove unused networks. Networks of a stack are skipped, because they are removed with the stack."""
         parsed = DockerApiRequest(path=request.path, query=request.query)
-        filters, before, gone = Filters(parsed, "label", "label!"), parsed.timestamp("until"), []
+        filters, gone = PruneFilters(parsed, self._view.now), []
+        before = parsed.timestamp("until")  # older nodes send this filter as a parameter
         for network in list(self._view.networks.values()):
-            labels = dict(network.spec.labels)
-            is_chosen = filters.matches("label", partial(has_label, labels)) and not any(
-                has_label(labels, wanted) for wanted in filters.values("label!")
-            )
+            is_chosen = filters.selects(dict(network.spec.labels), network.created_at)
             if network.stack or network.removing or not is_chosen or (before and network.created_at >= before):
                 continue
             with suppress(StackdError):  # the network is in use

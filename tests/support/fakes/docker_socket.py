@@ -51,11 +51,13 @@ class FakeDockerEngine:
             case "/networks":
                 plain = {"Scope": "local", "Driver": "bridge", "Created": "2026-01-01T00:00:00Z"}
                 own = {**plain, "Id": "b" * 64, "Name": "stackd-bridge", "Labels": {"stackd.data": "x"}}
+                if "dangling" in request.head.query:
+                    return _json([{**plain, "Id": "e" * 64, "Name": "plain", "Labels": {"keep": "1"}}, own])
                 return _json([{**plain, "Id": "a" * 64, "Name": "bridge", "Labels": None}, own])
             case "/networks/docker0":
                 return _json({"Id": "d" * 64, "Name": "docker0"})
-            case "/networks/prune":
-                return _json({"NetworksDeleted": ["plain"]})
+            case _ if request.head.method == "DELETE" and path in (f"/networks/{'b' * 64}", f"/networks/{'e' * 64}"):
+                return Response(204)
             case "/containers/json":
                 return _json(
                     [{"Id": "c" * 64, "Names": ["/there"], "Image": "busybox", "Command": "sleep", "State": "running"}]

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.time import Instant
-from stackd.docker_api.fields import format_time, has_label
-from stackd.docker_api.request import DockerApiRequest, Filters, find_one
+from stackd.docker_api.fields import format_time
+from stackd.docker_api.filters import Filters, PruneFilters, has_label
+from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.http.messages import HttpError
 
 
@@ -57,3 +58,39 @@ def test_times_are_formatted_like_gos_rfc3339_nano() -> None:
 @pytest.mark.parametrize(("wanted", "fits"), [("a", True), ("a=1", True), ("a=2", False), ("b", False)])
 def test_has_label_matches_by_key_or_by_key_and_value(wanted: str, fits: bool) -> None:
     assert has_label({"a": "1"}, wanted) is fits
+
+
+def test_label_filter_requires_all_its_labels() -> None:
+    filters = Filters(request_with('{"label":["env=test","app"]}'), "label")
+    for matches in (filters.matches_labels, filters.matches_swarm_labels):
+        assert matches({"env": "test", "app": "shop"})
+        assert not matches({"env": "prod", "app": "shop"})
+        assert not matches({"env": "test"})
+
+
+@pytest.mark.parametrize(("value", "fits"), [("ron", True), ("^front$", True), ("^ron", False), ("a|f.*t", True), ("[", False)])
+def test_name_filter_of_networks_is_a_regular_expression(value: str, fits: bool) -> None:
+    assert Filters(request_with(f'{{"name":["{value}"]}}'), "name").matches_pattern("name", "front") is fits
+
+
+@pytest.mark.parametrize("value", ["(a|a)*b", ".*.*.*.*b", "(a|a)(a|a)(a|a)(a|a)b"])
+def test_regular_expression_that_could_backtrack_for_long_is_rejected(value: str) -> None:
+    with pytest.raises(HttpError, match="too complex"):
+        Filters(request_with(f'{{"name":["{value}"]}}'), "name").matches_pattern("name", "a" * 60)
+
+
+@pytest.mark.parametrize(
+    ("text", "selected"),
+    [
+        ('{"label":["a","b"]}', False),
+        ('{"label!":["a"]}', False),
+        ('{"label!":["a","b"]}', True),
+        ('{"until":["0"]}', False),
+        ('{"until":["30s"]}', True),
+        ('{"until":["2m"]}', False),
+        ('{"until":["1970-01-01T00:01:00Z"]}', True),
+    ],
+)
+def test_prune_filters_select_by_all_labels_and_by_age(text: str, selected: bool) -> None:
+    filters = PruneFilters(request_with(text), now=Instant(100 * 10**9))
+    assert filters.selects({"a": "1"}, created_at=Instant(50 * 10**9)) is selected

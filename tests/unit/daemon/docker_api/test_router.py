@@ -87,9 +87,9 @@ def test_network_endpoints_combine_cluster_and_local_networks() -> None:
             "/services/create", {"Name": "x", "TaskTemplate": {**task, "Networks": [{"Target": "docker0"}]}}, 403
         )
         assert "local to this node" in refused["message"]
-        assert (await post("/networks/prune?filters=%7B%22label%22%3A%5B%22b%22%5D%7D", None))["NetworksDeleted"] == ["plain"]
+        for filters in ({"label": ["a=idle", "keep"]}, {"label": ["keep"], "label!": ["keep"]}, {"until": ["0"]}):
+            assert (await post(f"/networks/prune?filters={quote(json.dumps(filters))}", None))["NetworksDeleted"] is None
         assert (await post("/networks/prune", None))["NetworksDeleted"] == ["idle", "plain"]
-        assert b"stackd.data" in engine.heads[-1], "what stackd has made there stays"
         assert await names() == ["used"]
 
     with_docker(scenario, engine)
