@@ -54,6 +54,8 @@ class ProblemView(View, frozen=True, kw_only=True):
     - `evidence`: the end of the task's log.
     - `effect`: what still works and what doesn't. `next` is the suggested action.
     - `revision`: the subject's current commit. `file` and `line` locate that commit's change to the subject.
+    - `source`: the git source that the subject is deployed from, if any.
+    - `expected`: an operator has asked for this state, so it is not notified. `remind_daily`: it is notified again every day.
     """
 
     level: str
@@ -70,6 +72,9 @@ class ProblemView(View, frozen=True, kw_only=True):
     file: str = ""
     line: int = 0
     effect: str = ""
+    source: str = ""
+    expected: bool = False
+    remind_daily: bool = False
 
 
 class TaskView(View, frozen=True, kw_only=True):
@@ -250,6 +255,7 @@ class ClusterView(View, frozen=True, kw_only=True):
       everything.
     - `backup_to`: the repository that the cluster state is backed up to, or "" for none.
     - `audit_days`: the retention of the audit log, or 0 until all managers support it.
+    - `notify`: the secrets that hold the cluster-wide notification targets.
     """
 
     id: str
@@ -267,6 +273,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     acme_hook: str = ""
     audit_days: int = 0
     acme_eab_kid: str = ""
+    notify: tuple[str, ...] = ()
 
 
 class RootRotationView(View, frozen=True, kw_only=True):

@@ -35,7 +35,7 @@ from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.certificates import RENEWAL_CHECK_SECONDS as CERTIFICATES_SECONDS
 from stackd.manager.ingress.certificates import CertificateReconciler
 from stackd.manager.leader import LeaderRole
-from stackd.manager.notify.sender import NOTIFY_INTERVAL_SECONDS, NOTIFY_WATCHES, NotificationSender
+from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
@@ -109,9 +109,7 @@ class Manager:
             Controller("roles", roles.reconcile, (Node, NodeStatus), MEMBER_POLL_SECONDS),
             Controller("root-rotation", rotation.reconcile, (CertificateAuthority, Node, NodeStatus)),
             Controller("certificates", certificates.reconcile, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
-            Controller(
-                "notifications", NotificationSender(writer, key, clock).reconcile, NOTIFY_WATCHES, NOTIFY_INTERVAL_SECONDS
-            ),
+            NotificationSender(writer, key, clock).controller,
             acme_orders.controller,
             acme_orders.renewal_controller,
             VolumeBackupScheduler(writer, backups, clock).controller,

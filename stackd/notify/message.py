@@ -13,11 +13,14 @@ COMMIT_DIGITS = 12
 MAX_LOG_LINES = 5
 """Maximum number of task log lines in a notification, which is often read on a phone."""
 
+MAX_PARAGRAPHS = 10
+"""Maximum number of problems that a message's text describes, because chat services refuse long messages."""
+
 
 @dataclass(frozen=True, slots=True)
 class Notification:
-    """A notification about a deployment from git. `event` is problem, recovered, or approval (a change waits to be approved).
-    `commit` is the affected git commit, and `next` the action suggested to the user.
+    """A notification about a problem. `event` is problem, recovered, or approval (a change waits to be approved). `commit` is
+    the affected git commit, and `next` the suggested action. `level`, `kind` and `effect` are as in `stackd status`.
     """
 
     event: str
@@ -29,6 +32,15 @@ class Notification:
     next: str = ""
     commit: str = ""
     since: str | None = None
+    level: str = ""
+    kind: str = ""
+    effect: str = ""
+    is_reminder: bool = False
+
+    @property
+    def headline(self) -> str:
+        prefix = "reminder: " if self.is_reminder else "warning: " if self.level == "know" else ""
+        return f"{prefix}{self.what}"
 
 
 def title(source: str, notifications: Sequence[Notification]) -> str:
@@ -36,20 +48,24 @@ def title(source: str, notifications: Sequence[Notification]) -> str:
     notification's summary, and how many others follow.
     """
     first, others = notifications[0], len(notifications) - 1
-    return plain_line(f"[{source}] {first.what}") + (f", and {others} more" if others else "")
+    return plain_line(f"[{source}] {first.headline}") + (f", and {others} more" if others else "")
 
 
 def body(notifications: Sequence[Notification]) -> str:
     """Return the plain-text body of a chat message, with a paragraph per notification: its cause, log lines, suggested action
     and commit.
     """
-    return "\n\n".join("\n".join(_lines(one, with_what=len(notifications) > 1)) for one in notifications)
+    paragraphs = ["\n".join(_lines(one, with_what=len(notifications) > 1)) for one in notifications[:MAX_PARAGRAPHS]]
+    if (others := len(notifications) - MAX_PARAGRAPHS) > 0:
+        paragraphs.append(f"{others} more; run `stackd status` to list them")
+    return "\n\n".join(paragraphs)
 
 
 def _lines(one: Notification, *, with_what: bool) -> list[str]:
-    lines = [plain_line(one.what)] if with_what else []
+    lines = [plain_line(one.headline)] if with_what else []
     lines += [plain_text(one.why)] if one.why else []
     lines += [f"> {plain_line(line)}" for line in one.evidence[-MAX_LOG_LINES:]]
+    lines += [f"Now: {plain_text(one.effect)}"] if one.effect else []
     lines += [f"Next: {plain_text(one.next)}"] if one.next else []
     lines += [f"Commit: {one.commit[:COMMIT_DIGITS]}"] if one.commit else []
     return lines

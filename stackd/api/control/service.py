@@ -177,6 +177,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     - `backup_to` is the backup target for the cluster state, or "" for none.
     - `docker_settings` are stored only for Docker clients.
     - `audit_days` is the retention of the audit log.
+    - `notify` names the secrets that hold the cluster-wide notification targets.
     """
 
     history: int | None = None
@@ -196,6 +197,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     audit_days: int | None = None
     acme_eab_kid: str = ""
     acme_eab_key: str = ""
+    notify: tuple[str, ...] | None = None
 
     def __repr__(self) -> str:
         return "ClusterRequest()"

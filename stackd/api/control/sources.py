@@ -69,7 +69,9 @@ class ApproveSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class NotificationTestRequest(Message, frozen=True, kw_only=True):
-    """Request to send a test message to every destination that is notified of deployments from the git repository `name`."""
+    """Request to send a test message to the notification targets of the git source `name`, or to the cluster-wide ones if it
+    is "".
+    """
 
     name: str
 

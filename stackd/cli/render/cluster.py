@@ -43,6 +43,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "Host access": format_allowlist(settings.allowed),
         "Host names": f"certificates from {settings.acme_directory}{_acme_challenge(settings)}" if settings.acme_email else "",
         "Backups": f"{settings.backup_schedule} to {settings.backup_to}" if settings.backup_to else "",
+        "Notify": ", ".join(settings.notify),
         "Secrets": "shared by all stacks" if HOST in settings.allowed else "isolated per source",
     }
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter as Count
+from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 
@@ -14,14 +15,20 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from stackd import __version__
 from stackd.base.errors import StackdError
+from stackd.base.ids import ServiceId
 from stackd.daemon.metrics import Metrics
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
+from stackd.engine.slots.health import ServiceCondition
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.http.messages import Request, Response
 from stackd.http.routes import Route, Routes
 from stackd.http.server import Limits, serve_tcp
+from stackd.manager.core.writer import Writer
+from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.problem_list import current_problems
+from stackd.manager.views.problems import ACT, KNOW
 from stackd.raft.consensus import Member
 
 ACTIVE_ROLLOUT_STATES = frozenset({RolloutState.UPDATING, RolloutState.ROLLBACK_STARTED})
@@ -106,6 +113,23 @@ async def gather_state(view: View, gauges: Gauges) -> None:
     gauges.number("stackd_services_frozen", "Number of services frozen after a decision engine error.", frozen)
 
 
+async def gather_problems(writer: Writer, gauges: Gauges) -> None:
+    """Add the gauge that counts the problems of `stackd status`. Both levels always have a series, so that sums are never
+    absent.
+    """
+    troubles: defaultdict[ServiceId, ServiceCondition | None] = defaultdict(lambda: None)  # a service may be added meanwhile
+    for service in tuple(writer.view.services.values()):
+        if (current := writer.view.services.get(service.id)) is not None:
+            troubles[service.id] = ContainedViews.of(writer).condition(current)
+        await asyncio.sleep(0)
+    counts = Count({(ACT, "node"): 0, (KNOW, "node"): 0})
+    counts.update((one.level, one.kind) for one in current_problems(ContainedViews.of(writer), troubles))
+    family = GaugeMetricFamily("stackd_problems", "Problems that `stackd status` lists.", labels=["level", "kind"])
+    for labels, number in sorted(counts.items()):
+        family.add_metric(labels, number)
+    gauges.families.append(family)
+
+
 async def scrape(metrics: Metrics, node: Supervisor) -> bytes:
     """Return all of this node's metrics in Prometheus text format. Only managers report the cluster state."""
     gauges, role = Gauges(), node.current_role
@@ -123,6 +147,7 @@ async def scrape(metrics: Metrics, node: Supervisor) -> bytes:
             members = ()  # the Raft member is shutting down
         gather_manager(role, members, gauges)
         await gather_state(role.manager.writer.view, gauges)
+        await gather_problems(role.manager.writer, gauges)
     return metrics.text(gauges.families)
 
 

@@ -88,6 +88,7 @@ from stackd.engine.admit.manual_commands import create_service, record_task_acti
 from stackd.engine.admit.membership import admit_node, leave_cluster, report_managers, update_node
 from stackd.engine.admit.network_keys import renew_network_keys
 from stackd.engine.admit.nodes import register_node, remove_node, report_node, report_tasks, reset_node_states
+from stackd.engine.admit.notifications import report_cluster_notifications
 from stackd.engine.admit.objects import create_file, create_network, relabel_file, remove_object
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.registries import set_images, set_login
@@ -262,7 +263,7 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
         case ReportSource():
             return report_source(draft, given)
         case ReportNotifications():
-            return report_notifications(draft, given)
+            return report_notifications(draft, given) if given.name else report_cluster_notifications(draft, given)
         case other:
             assert_never(other)
 

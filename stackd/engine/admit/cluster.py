@@ -12,6 +12,7 @@ from stackd.base.time import DAY, HOUR, Duration, Instant
 from stackd.engine.admit.audit import with_audit_days
 from stackd.engine.admit.host_policy import update_allowlist
 from stackd.engine.admit.inputs import AddFileKey, Applied, PutUser, RaiseLevel, RemoveUser, UpdateCluster
+from stackd.engine.admit.notifications import with_notification_targets
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.volumes import track_existing_volumes
 from stackd.engine.state.dirty import Dirty
@@ -65,6 +66,7 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
         changed = msgspec.structs.replace(changed, docker_settings=given.docker_settings)
     changed = _with_pools(changed, given)
     changed = with_audit_days(draft, changed, given.audit_days)
+    changed = with_notification_targets(draft, changed, given.notify)
     if given.allow or given.disallow:
         changed = msgspec.structs.replace(changed, allowed=update_allowlist(changed.allowed, given.allow, given.disallow))
     if given.acme is not None:

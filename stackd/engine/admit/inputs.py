@@ -208,6 +208,7 @@ class UpdateCluster(Record):
     no_backup: Annotated[bool, since(5)] = False
     docker_settings: Annotated[str | None, since(5)] = None
     audit_days: Annotated[int | None, since(6)] = None
+    notify: Annotated[tuple[str, ...] | None, since(6)] = None
 
 
 class CreateNetwork(Record):
@@ -352,7 +353,9 @@ class ReportSource(Record):
 
 
 class ReportNotifications(Record):
-    """Report of the notifications and commit statuses sent for a GitOps source. `untold` is the delivery error, or ""."""
+    """Report of the notifications and commit statuses sent for a GitOps source, or to the cluster-wide targets if `name` is "".
+    `untold` is the delivery error, or "".
+    """
 
     name: str
     told: tuple[SentNotification, ...]

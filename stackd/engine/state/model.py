@@ -53,6 +53,7 @@ from stackd.engine.state.values import (
     RootRotation,
     SealedCredentials,
     SealedLogin,
+    SentNotification,
     SourceKind,
     StartGate,
     Suspension,
@@ -87,6 +88,8 @@ class Cluster(Record, tag="cluster"):
     - `backup`, `last_backup`: the backup schedule for the cluster state, and the latest result.
     - `docker_settings`: opaque JSON that is stored for Docker clients.
     - `audit_days`: the retention of the audit log.
+    - `notify`, `notified`, `notify_error`: the secrets with the cluster-wide notification targets, the notifications sent to
+      them, and the last delivery error.
     """
 
     id: str
@@ -110,6 +113,9 @@ class Cluster(Record, tag="cluster"):
     last_backup: Annotated[VolumeBackup | None, since(BACKUPS_LEVEL)] = None
     docker_settings: Annotated[str, since(5)] = ""
     audit_days: Annotated[int, since(AUDIT_LEVEL)] = 90
+    notify: Annotated[tuple[str, ...], since(6)] = ()
+    notified: Annotated[tuple[SentNotification, ...], since(6)] = ()
+    notify_error: Annotated[str, since(6)] = ""
 
 
 ENTRY_LABEL = "stackd.entry"

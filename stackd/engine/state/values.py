@@ -287,7 +287,8 @@ class NotificationSettings(Record):
 
 class SentNotification(Record):
     """A record of a notification or commit status that was sent for a GitOps source, kept so that it is not sent again.
-    `is_over` is True if a follow-up that the problem is resolved was sent too.
+    `is_over` is True if a follow-up that the problem is resolved was sent too. `what`, `stack` and `source` are the
+    problem's summary and owners, which that follow-up needs.
     """
 
     needs_level: ClassVar[int] = 4
@@ -296,6 +297,9 @@ class SentNotification(Record):
     subject: str
     at: Instant
     is_over: bool = False
+    what: Annotated[str, since(6)] = ""
+    stack: Annotated[str, since(6)] = ""
+    source: Annotated[str, since(6)] = ""
 
 
 class SkippedCommit(Record):

@@ -33,6 +33,7 @@ from stackd.manager.images.registry_logins import RegistryHandlers
 from stackd.manager.ingress.handlers import IngressHandlers
 from stackd.manager.notify.handlers import NotificationHandlers
 from stackd.manager.sources.handlers import SourceHandlers
+from stackd.manager.views.contained import ContainedViews
 from stackd.manager.volumes.backup_handlers import BackupHandlers
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.handlers import VolumeHandlers
@@ -88,7 +89,7 @@ class Control(DaemonHandlers):
             DockerApiHandlers(writer, identity.node_id, execute, objects, tags),
             NetworkHandlers(view, session_of),
             ExecHandlers(view, execute, session_of),
-            WhyHandlers(view, writer.faults),
+            WhyHandlers(lambda: ContainedViews.of(writer)),
             DashboardHandlers(writer, identity.node_id, status.current),
             BackupHandlers(view, execute, sealer, backups),
             IngressHandlers(view),

@@ -90,7 +90,7 @@ class DashboardHandlers:
 
     @property
     def _show(self) -> views.ContainedViews:
-        return views.ContainedViews(self._writer.view, self._writer.faults)
+        return views.ContainedViews.of(self._writer)
 
     def _notice(self, changes: Changes) -> None:
         if self._dirty_tasks is None:

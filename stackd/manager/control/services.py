@@ -52,7 +52,7 @@ class ServiceHandlers:
 
     @property
     def _show(self) -> views.ContainedViews:
-        return views.ContainedViews(self._view, self._writer.faults)
+        return views.ContainedViews.of(self._writer)
 
     @handles(control.SERVICES)
     async def services(self, request: control.ListRequest, caller: Caller) -> control.Services:

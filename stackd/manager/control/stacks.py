@@ -26,7 +26,7 @@ class StackHandlers:
 
     @property
     def _show(self) -> views.ContainedViews:
-        return views.ContainedViews(self._view, self._writer.faults)
+        return views.ContainedViews.of(self._writer)
 
     @handles(service.HISTORY)
     async def history(self, request: service.HistoryRequest, caller: Caller) -> service.Revisions:

@@ -56,7 +56,7 @@ class StatusHandlers:
 
     @property
     def _show(self) -> views.ContainedViews:
-        return views.ContainedViews(self._view, self._writer.faults)
+        return views.ContainedViews.of(self._writer)
 
     @handles(service.STATUS)
     async def status(self, request: Empty, caller: Caller) -> StatusView:
@@ -78,7 +78,13 @@ class StatusHandlers:
         polls = self._sources.last_polls()
         version = self._identity.version
         status = views.status_view(
-            self._view, leader=leader, version=version, looks=polls, troubles=troubles, faults=self._writer.faults
+            self._view,
+            leader=leader,
+            version=version,
+            looks=polls,
+            troubles=troubles,
+            faults=self._writer.faults,
+            now=self._writer.now,
         )
         newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
         return msgspec.structs.replace(status, newer_images=newer)
@@ -130,6 +136,7 @@ class StatusHandlers:
             no_backup=request.backup_to == "",
             docker_settings=request.docker_settings,
             audit_days=request.audit_days,
+            notify=request.notify,
         )
         await self._writer.execute(command)
         return views.cluster_view(self._view)

@@ -10,25 +10,22 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
-from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.lookup import PREFIX_LENGTH, service_not_found
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.tasks import task_name
 
 
 class WhyHandlers:
-    """RPC handler that explains the state of a service or task. `view` returns the current state."""
+    """RPC handler that explains the state of a service or task. `show` returns the view builder for the current state."""
 
-    def __init__(self, view: Callable[[], View], faults: FaultLog | None = None) -> None:
-        self._faults = faults or FaultLog(strict=True)
-        self._view = view
+    def __init__(self, show: Callable[[], ContainedViews]) -> None:
+        self._show = show
 
     @handles(WHY)
     async def why(self, request: WhyRequest, caller: Caller) -> WhyView:
         """Serve `stackd why`: explain why a service or task is in its current state. Raises NotFound("service.unknown")."""
-        view = self._view()
-        service, task = _subject(view, request.name)
-        return ContainedViews(view, self._faults).why(service, task)
+        show = self._show()
+        return show.why(*_subject(show.view, request.name))
 
 
 def _subject(view: View, name: str) -> tuple[Service, Task | None]:

@@ -101,6 +101,7 @@ class Writer:
         self._cluster_id = cluster_id
         self.applied = Watermark(store.index)
         self._consensus = consensus
+        self._clock = clock
         self._time = ClusterTime(clock)
         self._entropy = entropy
         self._follows = follows
@@ -116,6 +117,11 @@ class Writer:
     @property
     def view(self) -> View:
         return self.store.view
+
+    @property
+    def now(self) -> Instant:
+        """Return the current time for reports. Unlike `view.now`, it advances while the cluster is idle."""
+        return max(self.view.now, self._clock.now())
 
     @property
     def waiting(self) -> int:

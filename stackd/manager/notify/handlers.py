@@ -1,6 +1,4 @@
-"""Handler that sends a test message to every notification address that is configured for a git repository, so that a wrong
-address is found before it matters.
-"""
+"""Handler that sends a test message to notification targets, so that a wrong address is found before it matters."""
 
 from __future__ import annotations
 
@@ -14,7 +12,8 @@ from stackd.base.errors import NotFound, StackdError
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import OffLoop
-from stackd.manager.notify.sender import Keys, guard_delivery, read_secret
+from stackd.manager.notify.sender import Keys, guard_delivery, label_of, read_secret, stored_notifications
+from stackd.manager.notify.topics import CLUSTER
 from stackd.notify.message import Notification
 from stackd.notify.targets import deliver
 
@@ -36,32 +35,40 @@ class NotificationHandlers:
 
     @handles(sources.SEND_TEST_NOTIFICATION)
     async def send_test(self, request: sources.NotificationTestRequest, caller: Caller) -> sources.NotificationTestView:
-        """Send a test message to every notification address of a git repository that the cluster deploys from. Raises NotFound
-        if the repository is unknown or has no such addresses.
+        """Send a test message to every notification target of a git source, or to the cluster-wide ones. Raises NotFound if the
+        source is unknown or there are no targets.
         """
-        status = self._view().source_statuses.get(request.name)
-        if request.name not in self._view().sources:
-            raise NotFound(
-                "source.not_found", f'there is no source "{request.name}"', hint="run `stackd source ls` to list sources"
-            )
-        recipients = status.outlets.recipients if status is not None else ()
-        names = tuple(dict.fromkeys(secret for one in recipients for secret in one.secrets))
-        if not names:
-            hint = "add `notify: [NAME]` to the source's .stackd.yaml, where NAME is a secret that contains the address"
-            raise NotFound("news.nobody", f"source {request.name} has no notification targets", hint=hint)
-        notification = Notification(
-            event="test", subject=request.name, what="this is a test", why=f"requested by {caller.principal}"
-        )
-        items = tuple(await asyncio.gather(*(self._send_to(name, request.name, notification) for name in names)))
-        status = self._view().source_statuses.get(request.name)
-        if status is not None and status.untold and not any(one.error for one in items):
-            await self._execute(ReportNotifications(name=request.name, told=status.told))
+        channel = request.name
+        names = self._cluster_targets() if channel == CLUSTER else self._source_targets(channel)
+        why = f"requested by {caller.principal}"
+        notification = Notification(event="test", subject=label_of(channel), what="this is a test", why=why)
+        items = tuple(await asyncio.gather(*(self._send_to(name, channel, notification) for name in names)))
+        sent, former_error = stored_notifications(self._view(), channel)
+        if former_error and not any(one.error for one in items):
+            await self._execute(ReportNotifications(name=channel, told=sent))
         return sources.NotificationTestView(items=items)
+
+    def _cluster_targets(self) -> tuple[str, ...]:
+        cluster = self._view().cluster
+        if cluster is None or not cluster.notify:
+            hint = "run `stackd cluster update --notify NAME`, where NAME is a secret that contains the address"
+            raise NotFound("news.nobody", "the cluster has no notification targets", hint=hint)
+        return cluster.notify
+
+    def _source_targets(self, name: str) -> tuple[str, ...]:
+        if name not in self._view().sources:
+            raise NotFound("source.not_found", f'there is no source "{name}"', hint="run `stackd source ls` to list sources")
+        status = self._view().source_statuses.get(name)
+        recipients = status.outlets.recipients if status is not None else ()
+        if not (names := tuple(dict.fromkeys(secret for one in recipients for secret in one.secrets))):
+            hint = "add `notify: [NAME]` to the source's .stackd.yaml, where NAME is a secret that contains the address"
+            raise NotFound("news.nobody", f"source {name} has no notification targets", hint=hint)
+        return names
 
     async def _send_to(self, name: str, source: str, notification: Notification) -> sources.NotificationResultView:
         try:
             address = read_secret(self._view(), self._keys, source, name)
-            await guard_delivery(self._off_loop(deliver, address, source, (notification,)))
+            await guard_delivery(self._off_loop(deliver, address, label_of(source), (notification,)))
         except StackdError as error:
             return sources.NotificationResultView(name=name, error=error.message, error_code=error.code, hint=error.hint or "")
         return sources.NotificationResultView(name=name)

@@ -1,6 +1,7 @@
 """The leader's delivery of notifications and commit statuses.
 
-A notification is recorded in the store after it was sent. A failed delivery is retried every minute for an hour.
+A notification is recorded in the store after it was sent. A failed delivery is retried every minute: for an hour, or,
+if a problem has reached no target at all, for as long as it lasts.
 """
 
 from __future__ import annotations
@@ -9,29 +10,29 @@ import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
+from dataclasses import replace
 from typing import Protocol
 
 from stackd.base.errors import Retry, StackdError
 from stackd.base.ids import BlobDigest
+from stackd.base.levels import downgrade
 from stackd.base.time import HOUR, MINUTE, Clock, Instant, after
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.admit.isolation import may_share
-from stackd.engine.state.model import Revision, Service, Source
+from stackd.engine.state.model import Cluster, Revision, Service, Source
 from stackd.engine.state.ownership import is_foreign_secret
-from stackd.engine.state.status import Rollout, SourceStatus, TaskStatus
-from stackd.engine.state.values import NotificationSettings, SentNotification
+from stackd.engine.state.status import NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
+from stackd.engine.state.values import NodeState, NotificationSettings, SentNotification
 from stackd.engine.state.view import View
+from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import OffLoop
 from stackd.manager.core.writer import Writer
-from stackd.manager.notify.pending import (
-    DueNotifications,
-    current_problems,
-    due_notifications,
-    statuses_due,
-    with_statuses,
-    without_statuses,
-)
+from stackd.manager.notify.pending import statuses_due, with_statuses, without_statuses
+from stackd.manager.notify.schedule import DueNotifications, NotificationSchedule
+from stackd.manager.notify.topics import CLUSTER, Topic, channels_of, is_for_channel, targets_of, topics_of, unsettled_groups
 from stackd.manager.sources.handlers import unseal_credentials
+from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.problem_list import current_problems
 from stackd.notify.commit_status import CommitStatus, build_status_request, detect_forge, is_duplicate_status
 from stackd.notify.http_post import PostRequest, send
 from stackd.notify.message import Notification
@@ -45,9 +46,9 @@ events share one message.
 """
 
 NOTIFY_INTERVAL_SECONDS = 60.0
-"""Interval between notification checks while the state is unchanged, for retries and for reporting recurring failures."""
+"""Interval between notification checks while the state is unchanged, for retries and for problems that arise with time."""
 
-NOTIFY_WATCHES = (Source, SourceStatus, Revision, Service, Rollout, TaskStatus)
+NOTIFY_WATCHES = (Source, SourceStatus, Revision, Service, Rollout, TaskStatus, NodeStatus, Volume, Cluster)
 """Record types whose changes can trigger a notification."""
 
 _RETRY_DELAY = MINUTE
@@ -61,12 +62,13 @@ class Keys(Protocol):
 
 
 class _Attempts:
-    """Notification delivery attempts for one git source. `not_before` is the time of the next retry."""
+    """Notification delivery attempts on one channel. `not_before` is the time of the next retry."""
 
     def __init__(self) -> None:
         self.not_before = Instant(0)
         self._began: dict[str, Instant] = {}
         self._delivered: set[tuple[str, str]] = set()
+        self.schedule = NotificationSchedule()
 
     def begin(self, records: Iterable[SentNotification], now: Instant) -> None:
         """Start a delivery round for these notifications: note when each was first attempted, and forget the attempts of those
@@ -82,21 +84,24 @@ class _Attempts:
     def succeeded(self, target: str, key: str) -> None:
         self._delivered.add((target, key))
 
-    def finished(self, errors: Mapping[str, StackdError], now: Instant) -> set[str]:
+    def finished(self, errors: Mapping[str, StackdError], problems: Container[str], now: Instant) -> set[str]:
         """End a delivery round, given its `errors` by notification key. Return the keys that need no retry, because they were
-        delivered, failed permanently or have been retried for an hour. Schedule a retry for the rest.
+        delivered, failed permanently or have been retried for an hour. Schedule a retry for the rest, and for `problems` that
+        no target has received.
         """
+        received = {key for _, key in self._delivered}
         done = {
             key
             for key, began in self._began.items()
-            if key not in errors or errors[key].retry is Retry.NEVER or now - began >= _GIVE_UP
+            if key not in errors
+            or ((errors[key].retry is Retry.NEVER or now - began >= _GIVE_UP) and (key in received or key not in problems))
         }
         self.not_before = after(now, _RETRY_DELAY) if len(done) < len(self._began) else Instant(0)
         return done
 
 
 class NotificationSender:
-    """Sends notifications about deployment problems to users, and commit statuses to git forges. `deliver` and `send` do that
+    """Sends notifications about problems to users, and commit statuses to git forges. `deliver` and `send` do that
     with blocking calls, so `off_loop` runs them in threads.
     """
 
@@ -117,56 +122,69 @@ class NotificationSender:
         self._send = send
         self._off_loop = off_loop
         self._attempts: defaultdict[str, _Attempts] = defaultdict(_Attempts)
+        self.controller = Controller("notifications", self.reconcile, NOTIFY_WATCHES, NOTIFY_INTERVAL_SECONDS)
 
     async def reconcile(self) -> None:
         """Send all due notifications. Raises StackdError if the results cannot be stored."""
-        if not any(status.outlets != NotificationSettings() for status in self._view.source_statuses.values()):
+        if not self._channels():
             return
         await asyncio.sleep(DEBOUNCE_SECONDS)
-        for source in list(self._view.sources.values()):
-            status = self._view.source_statuses.get(source.name)
-            is_due = self._clock.now() >= self._attempts[source.name].not_before
-            if status is not None and status.outlets != NotificationSettings() and is_due:
-                await self._notify_source(source, status)
+        show = ContainedViews.of(self._writer)
+        troubles = show.conditions()
+        topics = topics_of(show.view, current_problems(show, troubles))
+        unsettled = unsettled_groups(show.view, troubles)
+        if any(troubles.values()):
+            self.controller.wake()  # the severity of a service's problem rises with time, without any change of state
+        for channel in self._channels():
+            if self._clock.now() >= self._attempts[channel].not_before:
+                await self._notify_channel(channel, topics, unsettled)
 
     @property
     def _view(self) -> View:
         return self._writer.view
 
-    async def _notify_source(self, source: Source, status: SourceStatus) -> None:
-        known, attempts = without_statuses(status.told), self._attempts[source.name]
-        found = DueNotifications((), known)
-        if status.outlets.recipients:
-            found = due_notifications(current_problems(self._view, source), known, self._clock.now())
-        statuses = statuses_due(self._view, source, status.told) if status.outlets.forge is not None else ()
-        attempts.begin([*(record for _, record in found.news), *(record for _, record in statuses)], self._clock.now())
-        errors = await self._notify_targets(source, status, found, attempts)
-        for one, record in statuses:
-            try:
-                await self._post_commit_status(source, status.outlets, one)
-            except StackdError as error:
-                errors[_key(record)] = error
-        sent = _records_to_store(status.told, found, statuses, attempts.finished(errors, self._clock.now()))
-        delivery_error = next(map(_error_text, errors.values()), "") if found.news or statuses else status.untold
-        if errors:
-            log.warning("notification failed: source=%s reason=%s", source.name, delivery_error)
-        if (sent, delivery_error) != (status.told, status.untold):
-            await self._writer.submit(ReportNotifications(name=source.name, told=sent, untold=delivery_error))
+    def _channels(self) -> list[str]:
+        forges = [status.name for status in self._view.source_statuses.values() if status.outlets.forge is not None]
+        return list(dict.fromkeys((*channels_of(self._view), *forges)))
 
-    async def _notify_targets(
-        self, source: Source, status: SourceStatus, found: DueNotifications, attempts: _Attempts
-    ) -> dict[str, StackdError]:
-        """Send a git source's due notifications, combined into one message per recipient. Return the delivery errors by
-        notification key.
+    async def _notify_channel(self, channel: str, topics: Iterable[Topic], unsettled: Container[str]) -> None:
+        view, attempts, now = self._view, self._attempts[channel], self._clock.now()
+        before, former_error = stored_notifications(view, channel)
+        known = without_statuses(before)
+        if view.nodes_in(NodeState.UNKNOWN):  # after an election, the nodes have yet to repeat what they had reported
+            unsettled = {one.subject for one in known}
+        own = [topic for topic in topics if is_for_channel(view, channel, topic)]
+        found = attempts.schedule.due(own, unsettled, known, now)
+        source, status = view.sources.get(channel), view.source_statuses.get(channel)
+        statuses = statuses_due(view, source, before) if source and status and status.outlets.forge is not None else ()
+        attempts.begin([record for _, record in (*found.news, *statuses)], now)
+        errors = await self._notify_targets(channel, found, attempts)
+        if source is not None and status is not None:
+            for one, record in statuses:
+                try:
+                    await self._post_commit_status(source, status.outlets, one)
+                except StackdError as error:
+                    errors[_key(record)] = error
+        problems = {_key(record) for _, record in found.news if not record.is_over}
+        sent = _records_to_store(before, found, statuses, attempts.finished(errors, problems, self._clock.now()))
+        sent = tuple(downgrade(one, view.cluster.feature_level if view.cluster is not None else 1) for one in sent)
+        delivery_error = next(map(_error_text, errors.values()), "") if found.news or statuses else former_error
+        if errors:
+            log.warning("notification failed: source=%s reason=%s", label_of(channel), delivery_error)
+        if (set(sent), delivery_error) != (set(before), former_error):
+            await self._writer.submit(ReportNotifications(name=channel, told=sent, untold=delivery_error))
+
+    async def _notify_targets(self, channel: str, found: DueNotifications, attempts: _Attempts) -> dict[str, StackdError]:
+        """Send a channel's due notifications, combined into one message per target. Return the delivery errors by notification
+        key.
         """
-        recipients = {one.stack: one.secrets for one in status.outlets.recipients}
         wanted: defaultdict[str, list[tuple[Notification, str]]] = defaultdict(list)
         for news, record in found.news:
-            for target in recipients.get(self._stack_of(news), recipients.get("", ())):
+            for target in self._targets(channel, news, record):
                 if attempts.lacks(target, _key(record)):
-                    wanted[target].append((news, _key(record)))
+                    wanted[target].append((_with_removal(self._view, news, record), _key(record)))
         results = await asyncio.gather(
-            *(self._notify_target(target, source.name, tuple(news for news, _ in items)) for target, items in wanted.items())
+            *(self._notify_target(target, channel, tuple(news for news, _ in items)) for target, items in wanted.items())
         )
         errors: dict[str, StackdError] = {}
         for (target, items), error in zip(wanted.items(), results, strict=True):
@@ -177,14 +195,16 @@ class NotificationSender:
                     errors[key] = error
         return errors
 
-    def _stack_of(self, news: Notification) -> str:
-        service = None if news.stack else self._view.service_named(news.subject)
-        return service.stack if service is not None else news.stack
+    def _targets(self, channel: str, news: Notification, record: SentNotification) -> tuple[str, ...]:
+        if record.what:
+            return targets_of(self._view, channel, record.stack, record.source)
+        service = self._view.service_named(news.subject)  # the record is from before feature level 6
+        return targets_of(self._view, channel, service.stack if service is not None else "", channel)
 
-    async def _notify_target(self, target: str, source: str, news: tuple[Notification, ...]) -> StackdError | None:
+    async def _notify_target(self, target: str, channel: str, news: tuple[Notification, ...]) -> StackdError | None:
         try:
-            address = read_secret(self._view, self._keys, source, target)
-            await guard_delivery(self._off_loop(self._deliver, address, source, news))
+            address = read_secret(self._view, self._keys, channel, target)
+            await guard_delivery(self._off_loop(self._deliver, address, label_of(channel), news))
         except StackdError as error:
             return StackdError(error.code, f"{target}: {error.message}", hint=error.hint, retry=error.retry)
         return None
@@ -206,6 +226,29 @@ class NotificationSender:
                 raise
 
 
+def stored_notifications(view: View, channel: str) -> tuple[tuple[SentNotification, ...], str]:
+    """Return the records of a channel's sent notifications, and its last delivery error."""
+    if channel == CLUSTER and view.cluster is not None:
+        return view.cluster.notified, view.cluster.notify_error
+    status = view.source_statuses.get(channel)
+    return (status.told, status.untold) if status is not None else ((), "")
+
+
+def label_of(channel: str) -> str:
+    """Return the name under which a channel's messages appear."""
+    return channel or "cluster"
+
+
+def _with_removal(view: View, news: Notification, record: SentNotification) -> Notification:
+    """Reword the recovery notification of a service or node if its problem ended because it was removed."""
+    kind, _, name = record.subject.rpartition(" ")
+    if not record.is_over or ":" in record.subject or kind == "source":
+        return news
+    hostnames = (status.description.hostname for status in view.node_statuses.values())
+    exists = name in hostnames if kind == "node" else view.service_named(name) is not None
+    return news if exists else replace(news, what=f"{record.subject} was removed")
+
+
 def _records_to_store(
     before: tuple[SentNotification, ...],
     found: DueNotifications,
@@ -216,8 +259,9 @@ def _records_to_store(
     retry. A problem whose recovery notice is undelivered keeps its old record, so that the notice is tried again.
     """
     new = [record for _, record in found.news if _key(record) in done]
-    waiting = {record.key for _, record in found.news if _key(record) not in done}
-    old = [one for one in without_statuses(before) if one.key in waiting]
+    waiting = {record.subject for _, record in found.news if _key(record) not in done}
+    stored = {(one.key, one.is_over) for one in (*found.kept, *new)}
+    old = [one for one in without_statuses(before) if one.subject in waiting and (one.key, one.is_over) not in stored]
     return (*found.kept, *new, *old, *with_statuses(before, [record for _, record in statuses if _key(record) in done]))
 
 
@@ -239,13 +283,13 @@ async def guard_delivery(sending: Awaitable[object]) -> None:
 
 def read_secret(view: View, keys: Keys, source: str, name: str) -> str:
     """Return the notification address or forge token in the secret `name`, which the settings of the git source `source` refer
-    to.
+    to, or those of the cluster if `source` is "".
 
     Raises StackdError if the secret does not exist or that source may not use it. This is checked at each use, because another
     git source can create the secret after the settings were read.
     """
     row = view.secrets.get(name)
-    if row is not None and is_foreign_secret(view, source, row) and not may_share(view, source=source):
+    if source and row is not None and is_foreign_secret(view, source, row) and not may_share(view, source=source):
         message = f'source "{source}" may not use the secret "{name}": it belongs to the stack "{row.stack}"'
         raise StackdError("policy.secret", message, hint="create a shared secret with `stackd secret create` and name that one")
     blob = view.blobs.get(row.digest) if row is not None else None

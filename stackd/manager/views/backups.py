@@ -1,14 +1,19 @@
-"""API representations of scheduled backups, and the problems that `stackd status` lists for failed ones."""
+"""API representations of scheduled backups, and the problems that `stackd status` lists for failed and overdue ones."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from stackd.api.views import BackupView, ProblemView, rfc3339
+from stackd.base.time import HOUR, Instant
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.view import View
-from stackd.manager.volumes.backup_policy import scheduled_backups
+from stackd.manager.volumes.backup_policy import next_due, scheduled_backups
 from stackd.manager.volumes.views import backup_view
+from stackd.spec.stack import BackupSettings
+
+OVERDUE_NS = HOUR
+"""Time after its scheduled start by which a backup must have finished."""
 
 
 def backup_views(view: View) -> tuple[BackupView, ...]:
@@ -18,32 +23,46 @@ def backup_views(view: View) -> tuple[BackupView, ...]:
     )
 
 
-def backup_problems(view: View) -> Iterator[ProblemView]:
-    """Yield a problem for `stackd status` for each failed latest backup attempt, of the cluster state or of a volume that is in
-    use.
-    """
-    cluster = view.cluster
-    if cluster is not None and cluster.backup is not None and cluster.last_backup is not None and cluster.last_backup.error:
-        yield ProblemView(
-            level="act",
-            kind="backup",
-            subject="cluster",
-            since=rfc3339(cluster.last_backup.failed_at),
-            what="the cluster state could not be backed up",
-            why=cluster.last_backup.error,
-            next="the backup will be retried; run `stackd cluster backup FILE` to write one to a file now",
-        )
+def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
+    """Yield a problem for the cluster state and for each volume in use if its last backup failed or its next one is overdue."""
+    if view.cluster is not None and view.cluster.backup is not None:
+        last = view.cluster.last_backup
+        due = _scheduled_at(view.cluster.backup, last) if last is not None and last.at else None
+        retry = "the backup will be retried; run `stackd cluster backup FILE` to write one to a file now"
+        yield from _problem("cluster", "the cluster state", last, due, now, retry)
+    schedules = {one.copy.key: one.settings for one in scheduled_backups(view)}
     for copy in view.volumes.values():
-        backup = copy.backup
-        if backup is None or not backup.error or not copy.holders:
-            continue
-        last = f"; the last successful backup was at {rfc3339(backup.at)}" if backup.at else "; no backup has succeeded yet"
-        yield ProblemView(
-            level="act",
-            kind="backup",
-            subject=copy.name,
-            since=rfc3339(backup.failed_at),
-            what=f"the volume {copy.name} on {copy.hostname} could not be backed up",
-            why=f"{backup.error}{last}",
-            next=f"run `stackd volume backup {copy.name}` to retry",
-        )
+        if copy.holders:
+            settings = schedules.get(copy.key)
+            due = _scheduled_at(settings, copy.backup, copy.since) if settings is not None and copy.since else None
+            service = view.service_named(copy.holders[0].service)
+            name, retry = f"the volume {copy.name} on {copy.hostname}", f"run `stackd volume backup {copy.name}` to retry"
+            yield from _problem(copy.name, name, copy.backup, due, now, retry, service.stack if service is not None else "")
+
+
+def _scheduled_at(settings: BackupSettings, last: VolumeBackup | None, since: Instant | None = None) -> Instant | None:
+    """Return the first scheduled time after the last successful backup, or after `since` if the data is newer."""
+    return next_due(settings, max(since or Instant(0), last.at if last is not None else Instant(0)), None)
+
+
+def _problem(
+    subject: str, name: str, last: VolumeBackup | None, due: Instant | None, now: Instant, then: str, stack: str = ""
+) -> Iterator[ProblemView]:
+    success = f"the last successful backup was at {rfc3339(last.at)}" if last and last.at else "no backup has succeeded yet"
+    if last is not None and last.error:
+        since, what, why = last.failed_at, f"{name} could not be backed up", f"{last.error}; {success}"
+    elif due is not None and now - due >= OVERDUE_NS:
+        since, what, why = due, f"the backup of {name} is overdue", success
+    else:
+        return
+    yield ProblemView(
+        level="act",
+        kind="backup",
+        subject=subject,
+        stack=stack,
+        since=rfc3339(since),
+        what=what,
+        why=why,
+        next=then,
+        remind_daily=True,
+    )

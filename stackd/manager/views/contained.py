@@ -25,6 +25,7 @@ from stackd.engine.state.routes import routes_from_labels
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.lookup import node_name
+from stackd.manager.core.writer import Writer
 from stackd.manager.views.nodes import node_view
 from stackd.manager.views.problems import ACT, KNOW, Troubles, service_problem
 from stackd.manager.views.revisions import history, revision_view
@@ -53,9 +54,15 @@ class ContainedViews:
     one raise, it records the error and substitutes a placeholder.
     """
 
-    def __init__(self, view: View, faults: FaultLog) -> None:
-        self._view = view
+    def __init__(self, view: View, faults: FaultLog, now: Instant | None = None) -> None:
+        self.view = view
+        self.now = now or view.now
         self._faults = faults
+
+    @classmethod
+    def of(cls, writer: Writer) -> ContainedViews:
+        """Return the builder for a manager's current state and time."""
+        return cls(writer.view, writer.faults, writer.now)
 
     def part(self, name: str, build: Callable[[], Iterable[T]]) -> tuple[T, ...]:
         """Return the items of one section of the cluster status, or none if building them raises."""
@@ -76,16 +83,19 @@ class ContainedViews:
             service,
             "the health of service",
             service.name,
-            lambda: service_condition(self._view, service),
+            lambda: service_condition(self.view, service),
             lambda error: ServiceCondition(DEGRADED, ConditionKind.FROZEN, "its health is unknown", error),
         )
+
+    def conditions(self) -> Troubles:
+        return {service.id: self.condition(service) for service in self.view.services.values()}
 
     def problem(self, service: Service, trouble: ServiceCondition | None) -> ProblemView | None:
         return self._of(
             service,
             "the problem of service",
             service.name,
-            lambda: service_problem(self._view, service, trouble),
+            lambda: service_problem(self.view, service, trouble, self.now),
             lambda _: None,
         )
 
@@ -103,20 +113,20 @@ class ContainedViews:
                 spec_digest=service.spec,
             )
 
-        return self._of(service, "service", service.name, lambda: service_view(self._view, service, troubles), instead)
+        return self._of(service, "service", service.name, lambda: service_view(self.view, service, troubles, self.now), instead)
 
     def why(self, service: Service, task: Task | None) -> WhyView:
         return self._of(
             service,
             "the explanation of service",
             service.name,
-            lambda: why_view(self._view, service, task),
+            lambda: why_view(self.view, service, task, self.now),
             lambda error: WhyView(name=service.name, service=service.name, health=DEGRADED, sentence=error),
         )
 
     def task(self, task: Task) -> TaskView:
         def instead(error: str) -> TaskView:
-            service = self._view.services.get(task.service_id)
+            service = self.view.services.get(task.service_id)
             return placeholder(
                 TaskView,
                 id=task.id,
@@ -124,28 +134,28 @@ class ContainedViews:
                 service=service.name if service is not None else task.service_id,
                 slot=task.slot,
                 desired_state=task.desired.word,
-                state=self._view.status_of(task.id).state.word,
+                state=self.view.status_of(task.id).state.word,
                 error=error,
             )
 
-        return self._of(task, "task", task.id, lambda: task_view(self._view, task), instead)
+        return self._of(task, "task", task.id, lambda: task_view(self.view, task), instead)
 
     def stacks(self, troubles: Troubles | None = None) -> tuple[StackView, ...]:
         """Return the API representations of the stacks to list. `troubles` has each service's health diagnosis, if the caller
         has already computed them.
         """
         work = Work(AREA, "select the stacks to show", "cluster")
-        stacks = self._faults.attempt(work, lambda: shown_stacks(self._view), lambda _: list(self._view.stacks.values()))
+        stacks = self._faults.attempt(work, lambda: shown_stacks(self.view), lambda _: list(self.view.stacks.values()))
         return tuple(self._stack(stack, troubles) for stack in stacks)
 
     def _stack(self, stack: Stack, troubles: Troubles | None) -> StackView:
-        services = self._view.services_of_stack(stack.name)
+        services = self.view.services_of_stack(stack.name)
         found = [self.condition(service) if troubles is None else troubles[service.id] for service in services]
         return self._of(
             stack,
             "stack",
             stack.name,
-            lambda: stack_view(self._view, stack, found),
+            lambda: stack_view(self.view, stack, found),
             lambda error: placeholder(
                 StackView,
                 name=stack.name,
@@ -162,19 +172,19 @@ class ContainedViews:
             source,
             "source",
             source.name,
-            lambda: source_view(self._view, source, stacks, looked_at),
+            lambda: source_view(self.view, source, stacks, looked_at),
             lambda error: placeholder(
                 SourceView, name=source.name, kind=source.kind.value, standing="error", error=error, error_code=FAULT
             ),
         )
 
     def node(self, node: Node, leader: NodeId) -> NodeView:
-        name = node_name(self._view, node.id)
+        name = node_name(self.view, node.id)
         return self._of(
             node,
             "node",
             name,
-            lambda: node_view(self._view, node, leader=leader),
+            lambda: node_view(self.view, node, leader=leader),
             lambda error: placeholder(
                 NodeView,
                 id=node.id,
@@ -190,7 +200,7 @@ class ContainedViews:
         """Convert a stored event to its API form with `build`, or return a placeholder with its basic fields if that raises."""
         return self.whole(
             f"event {event.seq}",
-            lambda: build(self._view, event),
+            lambda: build(self.view, event),
             lambda _: placeholder(
                 EventView,
                 seq=event.seq,
@@ -204,7 +214,7 @@ class ContainedViews:
         )
 
     def history(self, source: str = "", limit: int = 0, *, passed: bool = False) -> tuple[RevisionView, ...]:
-        return self.part("the history", lambda: history(self._view, source, limit, passed=passed, show=self._revision))
+        return self.part("the history", lambda: history(self.view, source, limit, passed=passed, show=self._revision))
 
     def _revision(self, view: View, row: Revision) -> RevisionView:
         return self._of(
@@ -221,9 +231,9 @@ class ContainedViews:
         """Return a problem for `stackd status` for each active internal error of this manager. Call this after building the
         rest of the status, which may add or clear errors.
         """
-        for service in self._view.services.values():
+        for service in self.view.services.values():
             work = Work("labels", f"read the routing labels of service {service.name}", service.name, (Service, service.id))
-            if error := label_fault(routes_from_labels(self._view, service)):
+            if error := label_fault(routes_from_labels(self.view, service)):
                 self._faults.record(work, error)
             else:
                 self._faults.clear(work)
@@ -238,7 +248,7 @@ class ContainedViews:
                 why=f"internal error: {fault.error}",
                 next=("change or remove it, and " if fault.work.row else "") + "report a bug with the leader's log",
             )
-            for fault in self._faults.current(self._view)
+            for fault in self._faults.current(self.view)
         ]
 
 

@@ -76,6 +76,7 @@ def cluster_view(view: View) -> ClusterView:
         acme_challenge=cluster.acme.challenge if cluster.acme is not None else "",
         acme_eab_kid=cluster.acme.eab_key_id if cluster.acme is not None else "",
         acme_hook=cluster.acme.hook if cluster.acme is not None else "",
+        notify=cluster.notify,
     )
 
 

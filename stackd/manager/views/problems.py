@@ -16,12 +16,14 @@ from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.ownership import source_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState, RolloutState, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.hints import advice_on, advice_on_node, format_advice
+from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
 from stackd.manager.views.placement import change_for
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.revisions import change_position, revision_label
@@ -52,6 +54,9 @@ _NEXT_FOR_NO_NODE = {
 }
 """Generic fix for an unschedulable task, by reason code. Used when nodes are not compared individually."""
 
+_EXPECTED = ("suspended", "held", "window")
+"""Kinds of warnings about a git source that only reflect an operator's decision."""
+
 _NEXT_FOR_NODE = "run `stackd node inspect {}` for details"
 _NEXT_FOR_DOWN = "restart the node or its stackd; if it is gone for good, run `stackd node rm {}`"
 
@@ -70,7 +75,9 @@ def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
 # Services.
 
 
-def service_problem(view: View, service: Service, trouble: ServiceCondition | None) -> ProblemView | None:
+def service_problem(
+    view: View, service: Service, trouble: ServiceCondition | None, now: Instant | None = None
+) -> ProblemView | None:
     """Return the problem to report for a service that is unhealthy or stuck, was rolled back, or was changed by hand. `trouble`
     is its health diagnosis, which is None if it has converged.
 
@@ -78,15 +85,23 @@ def service_problem(view: View, service: Service, trouble: ServiceCondition | No
     """
     if service.removing:
         return None
-    if trouble is not None and trouble.health == PROGRESSING and trouble.kind is ConditionKind.UNDERWAY:
-        trouble = _stuck_task(view, service)
-    if trouble is None or (trouble.health == PROGRESSING and trouble.kind is not ConditionKind.PAUSED):
+    if trouble is None:
+        return _drift_problem(view, service)
+    now, shortfall = now or view.now, find_shortfall(view, service)
+    if trouble.health == PROGRESSING and trouble.kind is ConditionKind.UNDERWAY:
+        trouble = _stuck_task(view, service) or trouble
+    if trouble.health == PROGRESSING and trouble.kind is not ConditionKind.PAUSED:
+        if shortfall is not None and now - shortfall.since >= SLOW_START_NS:
+            return _shortfall_problem(view, service, trouble, shortfall, now)
         return _drift_problem(view, service)
     task = trouble.task
     file, line = change_position(view, service.revision, service.name)
     is_persistent = trouble.kind is ConditionKind.FAILING and task is not None and task.failures + 1 >= PERSISTENT_FAILURES
     needs_action = is_persistent or trouble.health == FAILED or find_stuck_task(view, service) is not None
     needs_action = needs_action or (trouble.kind is ConditionKind.UNDERWAY and advice_on(trouble.why) is not None)
+    needs_action = needs_action or (
+        shortfall is not None and shortfall.needs_action(now, has_error=trouble.health != PROGRESSING)
+    )
     return ProblemView(
         level=ACT if needs_action else KNOW,
         kind=trouble.kind.value,
@@ -102,6 +117,27 @@ def service_problem(view: View, service: Service, trouble: ServiceCondition | No
         file=file,
         line=line,
         effect=describe_task_counts(view, service),
+        source=source_of(view, service.stack),
+        expected=trouble.health == PROGRESSING and not needs_action,  # a user has paused the update
+    )
+
+
+def _shortfall_problem(
+    view: View, service: Service, trouble: ServiceCondition, shortfall: Shortfall, now: Instant
+) -> ProblemView:
+    """Return the problem of a service whose tasks have been missing for a while although nothing has failed."""
+    return ProblemView(
+        level=ACT if shortfall.needs_action(now, has_error=False) else KNOW,
+        kind="unavailable",
+        subject=service.name,
+        stack=service.stack,
+        since=rfc3339(shortfall.since),
+        what=f"{service.name} has {'no running task' if shortfall.is_outage else 'too few running tasks'}",
+        why=trouble.message,
+        next=f"run `stackd why {service.name}` to see what its tasks are waiting for",
+        revision=revision_label(view, service.revision),
+        effect=describe_task_counts(view, service),
+        source=source_of(view, service.stack),
     )
 
 
@@ -228,6 +264,8 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
         next=then,
         revision=revision_label(view, service.revision),
         effect=describe_task_counts(view, service),
+        source=source_of(view, service.stack),
+        expected=kind == "by-hand",
     )
 
 
@@ -286,6 +324,8 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             next=then,
             revision=source.seen,
             effect=effect,
+            source=source.name,
+            expected=level == KNOW and kind in _EXPECTED,
         )
 
     if source.suspended is not None:
@@ -339,6 +379,14 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         yield problem("news", KNOW, f"notifications for source {source.name} are failing", source.untold)
     for warning in source.warnings:
         yield problem("source", KNOW, f"source {source.name}", warning)
+
+
+def notification_problems(view: View) -> Iterator[ProblemView]:
+    """Yield a warning if notifications to the cluster-wide targets cannot be delivered."""
+    if view.cluster is not None and view.cluster.notify_error:
+        then = "correct the target, then run `stackd cluster notify` to test it"
+        what = "cluster-wide notifications are failing"
+        yield ProblemView(level=KNOW, kind="news", subject="cluster", what=what, why=view.cluster.notify_error, next=then)
 
 
 def stack_problems(stack: StackView) -> Iterator[ProblemView]:

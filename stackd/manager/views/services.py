@@ -7,6 +7,7 @@ from typing import Any
 
 from stackd.api.views import PortView, RefusalView, RolloutView, ServiceView, rfc3339
 from stackd.base.ids import SpecDigest
+from stackd.base.time import Instant
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import HEALTHY, service_condition
 from stackd.engine.slots.job_runs import runs_of
@@ -23,7 +24,7 @@ from stackd.spec.redact import redact_values
 from stackd.spec.stack import TaskSpec
 
 
-def service_view(view: View, service: Service, troubles: Troubles | None = None) -> ServiceView:
+def service_view(view: View, service: Service, troubles: Troubles | None = None, now: Instant | None = None) -> ServiceView:
     """Return the API representation of a service. `troubles` has each service's health diagnosis, if the caller has already
     computed them.
     """
@@ -58,7 +59,7 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None)
         iteration=service.iteration,
         refused=_refusal_view(view, service) if trouble else None,
         failures=sum(task.failures for task in live) if trouble else 0,
-        problem=service_problem(view, service, trouble),
+        problem=service_problem(view, service, trouble, now),
         has_previous=service.previous is not None,
     )
 

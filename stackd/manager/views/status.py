@@ -10,10 +10,11 @@ from stackd.engine.state.model import Event
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog
-from stackd.manager.views.backups import backup_problems, backup_views
+from stackd.manager.views.backups import backup_views
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.ingress import name_problems, name_views
-from stackd.manager.views.problems import Troubles, by_urgency, node_problems, source_problems, stack_problems
+from stackd.manager.views.ingress import name_views
+from stackd.manager.views.problem_list import list_problems
+from stackd.manager.views.problems import Troubles
 from stackd.manager.views.revisions import change_position, revision_label
 from stackd.manager.views.stacks import worst_health
 
@@ -26,6 +27,7 @@ def status_view(
     looks: Mapping[str, Instant],
     troubles: Troubles | None = None,
     faults: FaultLog | None = None,
+    now: Instant | None = None,
 ) -> StatusView:
     """Return the cluster summary that `stackd status` shows. `looks` has the time of each git repository's last poll, and
     `troubles` the services' health diagnoses if they are already computed.
@@ -33,19 +35,18 @@ def status_view(
     An exception while building one object or section is recorded in `faults` and shown as a problem. Without `faults`, it is
     raised.
     """
-    show = ContainedViews(view, faults or FaultLog(strict=True))
+    show = ContainedViews(view, faults or FaultLog(strict=True), now)
     if troubles is None:
-        troubles = {service.id: show.condition(service) for service in view.services.values()}
+        troubles = show.conditions()
     stacks = show.stacks(troubles)
     sources = tuple(
         show.source(source, [one for one in stacks if one.source == source.name], looks.get(source.name))
         for source in view.sources.values()
     )
     held_back = tuple(stack for source in sources for stack in source.held_prune)
-    of_nodes = show.part("the problems of nodes", lambda: node_problems(view))
-    of_services = (show.problem(service, troubles[service.id]) for service in view.services.values())
-    found_at = {status.name: rfc3339(status.at) for status in view.source_statuses.values()}
     names = show.part("the host names", lambda: name_views(view))
+    backups = show.part("the backups", lambda: backup_views(view))
+    problems = list_problems(show, troubles, sources, stacks)
     return StatusView(
         cluster_id=view.cluster.id if view.cluster else "",
         version=version,
@@ -58,19 +59,9 @@ def status_view(
         nodes=len(view.nodes),
         nodes_ready=sum(status.state is NodeState.READY for status in view.node_statuses.values()),
         held_back=held_back,
-        backups=show.part("the backups", lambda: backup_views(view)),
-        troubles=tuple(f"{one.what}: {one.why}" for one in of_nodes),
-        problems=by_urgency(
-            (
-                *of_nodes,
-                *show.part("the problems of host names", lambda: name_problems(view)),
-                *(problem for source in sources for problem in source_problems(source, found_at.get(source.name))),
-                *filter(None, of_services),
-                *show.part("the problems of backups", lambda: backup_problems(view)),
-                *(problem for stack in stacks for problem in stack_problems(stack)),
-                *show.fault_problems(),
-            )
-        ),
+        backups=backups,
+        troubles=tuple(f"{one.what}: {one.why}" for one in problems if one.kind == "node"),
+        problems=problems,
         names=names,
     )
 

@@ -9,6 +9,7 @@ import msgspec
 
 from stackd.api.control.why import StepView, WaitingView, WhyView
 from stackd.api.views import rfc3339
+from stackd.base.time import Instant
 from stackd.engine.slots.health import HEALTHY, explain_task, service_condition
 from stackd.engine.slots.slots import is_live, slots_of
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
@@ -30,7 +31,7 @@ group, and usually there is only one.
 STEPS_SHOWN = 30
 
 
-def why_view(view: View, service: Service, task: Task | None = None) -> WhyView:
+def why_view(view: View, service: Service, task: Task | None = None, now: Instant | None = None) -> WhyView:
     """Return the output of `stackd why`: the health of a service, why its tasks are pending, and its recent task history. With
     `task`, cover only that task's slot.
     """
@@ -52,7 +53,7 @@ def why_view(view: View, service: Service, task: Task | None = None) -> WhyView:
         service=service.name,
         health=trouble.health if trouble is not None else HEALTHY,
         sentence=sentence,
-        problem=service_problem(view, service, trouble),
+        problem=service_problem(view, service, trouble, now),
         waiting=tuple(_waiting(view, service, [one for slot in slots for one in slot.live], is_whole=task is None)),
         steps=tuple(reversed(steps[-STEPS_SHOWN:])),
     )

@@ -25,6 +25,7 @@ from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.watermark import Watermark
+from stackd.manager.views.contained import ContainedViews
 from stackd.web.server import LOOPBACK, DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
 from tests.support.builders.engine import TEST_USER, ToyCluster
@@ -65,6 +66,10 @@ class DashboardServer:
     @property
     def view(self) -> Any:
         return self.cluster.view
+
+    @property
+    def now(self) -> Instant:
+        return self.cluster.now
 
     def listen(self, listener: Callable[[Changes], None]) -> None:
         self._listener = listener
@@ -119,7 +124,7 @@ class DashboardServer:
     async def _run(self) -> None:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         pictures = DashboardHandlers(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # only needs a changing view
-        calls = RpcRouter(handlers_of(self, pictures, WhyHandlers(lambda: self.view)))
+        calls = RpcRouter(handlers_of(self, pictures, WhyHandlers(lambda: ContainedViews(self.view, self.faults))))
         self._client = _DirectClient(calls)
         async with serve_tcp(LOOPBACK, self.port, DashboardApp(self._signin)) as self.port:
             self._ready.set()

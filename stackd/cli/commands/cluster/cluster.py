@@ -37,6 +37,7 @@ _NO_CLUSTER_INFO_CODES = ("daemon.no_cluster", "daemon.not_a_manager", "daemon.l
         "leave": "stackd.cli.commands.cluster.join:leave",
         "info": "stackd.cli.commands.cluster.cluster:info",
         "update": "stackd.cli.commands.cluster.cluster:update",
+        "notify": "stackd.cli.commands.cluster.notify:notify",
         "ca": "stackd.cli.commands.cluster.ca:ca",
         "unlock": "stackd.cli.commands.cluster.unlock:unlock",
         "unlock-key": "stackd.cli.commands.cluster.unlock:unlock_key",
@@ -85,6 +86,7 @@ def info(invocation: Invocation) -> None:
         "stackd cluster update --rebalance 2",
         "stackd cluster update --autolock",
         "stackd cluster update --backup-to nas",
+        "stackd cluster update --notify ops_chat",
         "stackd cluster update --default-addr-pool 10.64.0.0/12 --default-addr-pool-mask-length 22",
         "stackd cluster update --allow-rm host --allow-add /srv --allow-add /dev/dri",
         "stackd cluster update --acme-email ops@example.com",
@@ -116,6 +118,12 @@ def info(invocation: Invocation) -> None:
     "--backup-to", metavar="TARGET", help="Backup target for scheduled backups of the cluster state (`off` to disable)."
 )
 @click.option("--backup-schedule", metavar="CRON", help='Backup schedule, in UTC (default: "0 4 * * *").')
+@click.option(
+    "--notify",
+    multiple=True,
+    metavar="SECRET",
+    help="Send all problems to the URL in this secret (repeatable; replaces the current targets; `off` to disable).",
+)
 @click.option("--allow-rm", "disallow", multiple=True, metavar="PATH", help="Remove an allowed host path (repeatable).")
 @click.option(
     "--acme-email",
@@ -160,6 +168,7 @@ def update(
     acme_hook: str | None,
     backup_to: str | None,
     backup_schedule: str | None,
+    notify: tuple[str, ...],
 ) -> None:
     """Update the cluster settings and print them."""
     if acme_email is None and (acme_directory or acme_roots):
@@ -183,6 +192,7 @@ def update(
         acme_hook="" if acme_hook == "off" else acme_hook,
         backup_to="" if backup_to == "off" else backup_to,
         backup_schedule=backup_schedule,
+        notify=() if notify == ("off",) else notify or None,
     )
     with invocation.daemon() as daemon:
         settings = daemon.call(UPDATE_CLUSTER, request)
@@ -192,6 +202,9 @@ def update(
         if acme_eab_kid and acme_email != "off" and settings.acme_eab_kid != acme_eab_kid:
             hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
             raise Refused("cluster.upgrading", "cannot set --acme-eab-kid: the leader runs an older version", hint=hint)
+        if request.notify and not settings.notify:
+            hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
+            raise Refused("cluster.upgrading", "cannot set --notify: the leader runs an older version", hint=hint)
         if cert_expiry is not None:
             daemon.call(CHANGE_CERTIFICATES, ChangeCertificatesRequest(life_seconds=cert_expiry // SECOND))
         key = _set_autolock(daemon, autolock)

@@ -8,69 +8,26 @@ from typing import Any
 
 import pytest
 
-from stackd.api.control.service import CREATE_SECRET, STATUS, FileRequest
+from stackd.api.control.service import CREATE_SECRET, STATUS, UPDATE_CLUSTER, ClusterRequest, FileRequest
 from stackd.api.control.sources import SEND_TEST_NOTIFICATION, NotificationTestRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Problem, Retry, StackdError
-from stackd.base.time import HOUR, MINUTE, Instant
-from stackd.engine.admit.inputs import DeployRevision, PutSource, ReportNotifications, UpdateCluster
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import DeployRevision, PutSource, RaiseLevel, ReportNode, ReportNotifications, UpdateCluster
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SYSTEM, Owner, SentNotification, SourceKind
+from stackd.engine.state.values import SYSTEM, NodeState, Owner, SourceKind
 from stackd.gitops.settings import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.notify.pending import SourceProblems, Topic, due_notifications
 from stackd.manager.notify.sender import NotificationSender
 from stackd.notify.http_post import PostRequest
 from stackd.notify.message import Notification
 from stackd.simulation.loop import VirtualClock
+from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.commits import FaultyNode, Repository
-from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
 from tests.support.servers.recording_http import recording_server
-
-
-def a_topic(subject: str = "shop_web", commit: str = "aaaa") -> Topic:
-    return Topic(
-        f"failing:{subject}:{commit}", subject, Notification(event="problem", subject=subject, what=f"{subject} fails")
-    )
-
-
-def notify(
-    records: tuple[SentNotification, ...], now: int, *topics: Topic, unsettled: tuple[str, ...] = ()
-) -> tuple[list[str], tuple[SentNotification, ...]]:
-    """Return the notifications that are due and the records stored afterwards."""
-    found = due_notifications(SourceProblems(topics, frozenset(unsettled)), records, Instant(now))
-    return [news.what for news, _ in found.news], (*found.kept, *(record for _, record in found.news))
-
-
-def test_failure_and_its_recovery_are_each_notified_once() -> None:
-    sent, records = notify((), 0, a_topic())
-    assert sent == ["shop_web fails"]
-    sent, records = notify(records, 5 * HOUR, a_topic())
-    assert sent == []
-    sent, records = notify(records, 5 * HOUR, unsettled=("shop_web",))
-    assert sent == [], "it is on its way, and nobody knows yet"
-    sent, records = notify(records, 5 * HOUR)
-    assert sent == ["shop_web has recovered"]
-    assert notify(records, 5 * HOUR) == ([], ())
-
-
-def test_recurring_failure_is_notified_at_most_once_an_hour() -> None:
-    _, records = notify((), 0, a_topic())
-    for minute in range(1, 59, 2):
-        sent, records = notify(records, minute * MINUTE)
-        assert sent == (["shop_web has recovered"] if minute == 1 else [])
-        sent, records = notify(records, (minute + 1) * MINUTE, a_topic())
-        assert sent == []
-    assert notify(records, HOUR, a_topic())[0] == ["shop_web fails"]
-
-
-def test_each_failing_commit_is_notified_with_a_single_recovery() -> None:
-    _, records = notify((), 0, a_topic())
-    sent, records = notify(records, MINUTE, a_topic(commit="bbbb"))
-    assert sent == ["shop_web fails"]
-    assert notify(records, 2 * MINUTE)[0] == ["shop_web has recovered"]
 
 
 class Targets:
@@ -266,3 +223,90 @@ def test_notifications_may_use_another_git_repositorys_secret_only_with_the_host
         assert shown.warnings == ('.stackd.yaml names the secret "db_pw" of the stack "db", which is not from this source',)
 
     play_with_targets(story)
+
+
+async def lose_node(manager: LiveManager) -> None:
+    await manager.submit(ReportNode(id=NODE, state=NodeState.DOWN, message="heartbeat expired"))
+    await asyncio.sleep(15)
+
+
+def test_cluster_without_a_git_source_notifies_a_lost_node_and_its_service_each_time() -> None:
+    async def story(manager: LiveManager) -> None:
+        targets = Targets()
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await manager.calls.call(CREATE_SECRET, FileRequest(name="chat", data=b"chat"), ANN)
+        await manager.calls.call(UPDATE_CLUSTER, ClusterRequest(notify=("chat",)), ANN)
+        await manager.apply(a_stack("shop", a_service()))
+        await manager.settle()
+        for _ in range(2):
+            targets.received.clear()
+            await lose_node(manager)
+            await targets.telling(manager).reconcile()
+            await targets.telling(manager).reconcile()
+            assert sorted(what for _, what in targets.received) == ["node host1 is down", "shop_web.1 can't be placed"]
+            await manager.submit(manager.registration())
+            await manager.settle()
+            sender = targets.telling(manager)
+            await sender.reconcile()
+            await asyncio.sleep(300)
+            await sender.reconcile()
+            assert sorted(what for _, what in targets.received[2:]) == ["node host1 has recovered", "shop_web has recovered"]
+
+    play(story)
+
+
+def test_git_source_gets_cluster_problems_but_not_those_of_other_stacks_and_no_target_gets_one_twice() -> None:
+    async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
+        repository.settings = read_settings(b"notify: [chat, forge]")
+        await repository.push("aaaa1111", shop="v1")
+        await manager.apply(a_stack("other", a_service()))
+        await manager.calls.call(UPDATE_CLUSTER, ClusterRequest(notify=("phone", "forge")), ANN)
+        await manager.settle()
+        await lose_node(manager)
+        await targets.telling(manager).reconcile()
+        node, shop, other = "node host1 is down", "shop_web.1 can't be placed", "other_web.1 can't be placed"
+        for target, expected in {"chat": [node, shop], "phone": [node, other, shop], "forge": [node, other, shop]}.items():
+            assert sorted(what for address, what in targets.received if address == target) == expected
+
+    play_with_targets(story)
+
+
+def test_problem_that_reached_no_target_is_retried_for_as_long_as_it_lasts() -> None:
+    async def story(manager: LiveManager, _: Repository, targets: Targets) -> None:
+        await manager.calls.call(UPDATE_CLUSTER, ClusterRequest(notify=("chat",)), ANN)
+        await lose_node(manager)
+        sender, targets.broken = targets.telling(manager), {"chat"}
+        for _attempt in range(3):
+            await sender.reconcile()
+            await asyncio.sleep(3600)
+        problems = (await manager.calls.call(STATUS, Empty(), ANN)).problems or ()
+        assert [one.why for one in problems if one.kind == "news"] == ["chat: nobody answers"]
+        targets.broken = set()
+        await sender.reconcile()
+        assert targets.received == [("chat", "node host1 is down")]
+
+    play_with_targets(story)
+
+
+def test_removed_service_is_not_reported_as_recovered() -> None:
+    async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
+        repository.settings = read_settings(b"notify: [chat]")
+        await repository.push("aaaa1111", shop="bad", blog="v1", wiki="v1", settle=False)
+        await asyncio.sleep(60)
+        await targets.telling(manager).reconcile()
+        await repository.push("bbbb2222", blog="v1", wiki="v1")
+        await asyncio.sleep(60)
+        await targets.telling(manager).reconcile()
+        assert targets.received[1:] == [("chat", "shop_web was removed")]
+
+    play_with_targets(story)
+
+
+@pytest.mark.parametrize(("name", "message"), [("pager", 'no secret "pager"'), ("https://chat.test/t0ken", "not a URL$")])
+def test_cluster_notification_target_must_be_an_existing_secret(name: str, message: str) -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        with pytest.raises(StackdError, match=message):
+            await manager.calls.call(UPDATE_CLUSTER, ClusterRequest(notify=(name,)), ANN)
+
+    play(story)

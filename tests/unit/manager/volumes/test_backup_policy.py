@@ -68,7 +68,7 @@ def test_failed_backup_is_a_problem_until_one_succeeds() -> None:
     cluster = a_shop(AT_THREE, "shop_data")
     ((copy, service, _),) = scheduled_backups(cluster.view)
     assert (copy.name, service.name) == ("shop_data", "shop_web")
-    assert list(backup_problems(cluster.view)) == []
+    assert list(backup_problems(cluster.view, cluster.now)) == []
     cluster.put(replace(copy, backup=VolumeBackup(target="nas", failed_at=Instant(9), error="no route to host")))
-    (problem,) = backup_problems(cluster.view)
+    (problem,) = backup_problems(cluster.view, cluster.now)
     assert (problem.level, problem.why) == ("act", "no route to host; no backup has succeeded yet")

@@ -1,0 +1,28 @@
+"""`stackd cluster notify`: test the cluster-wide notification targets."""
+
+from __future__ import annotations
+
+import click
+
+from stackd.api.control.sources import SEND_TEST_NOTIFICATION, NotificationTestRequest
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.render.formats import list_document, table
+
+
+@click.command(epilog=example("stackd cluster update --notify ops_chat", "stackd cluster notify"))
+@output_option("table", "json")
+@host_option
+@pass_invocation
+@click.pass_context
+def notify(ctx: click.Context, invocation: Invocation) -> None:
+    """Send a test notification to the cluster's targets.
+
+    The targets are set with `stackd cluster update --notify`. Exits with 1 if any notification fails.
+    """
+    with invocation.daemon() as daemon:
+        found = daemon.call(SEND_TEST_NOTIFICATION, NotificationTestRequest(name="")).items
+    rows = [(one.name, f"{one.error}{f' ({one.hint})' if one.hint else ''}" or "sent") for one in found]
+    click.echo(list_document("ToldList", found) if invocation.as_json else table(("TARGET", "RESULT"), rows))
+    if any(one.error for one in found):
+        ctx.exit(1)

@@ -1,0 +1,151 @@
+"""Conversion of the cluster's problems into notification topics, and the choice of their targets. Pure."""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from stackd.api.views import ProblemView
+from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.slots.health import ConditionKind
+from stackd.engine.state.ownership import source_of
+from stackd.engine.state.values import NodeState, RevisionState, WaitReason
+from stackd.engine.state.view import View
+from stackd.manager.views.problems import ACT, Troubles
+from stackd.notify.message import Notification
+
+CLUSTER = ""
+"""The channel of the cluster-wide targets. Other channels are named after the git source that lists their targets."""
+
+DECISIONS = ("approval", "held-back")
+"""Problem kinds that ask a user for a decision. They get no recovery notification."""
+
+_SERVICE_KINDS = frozenset({*ConditionKind, "rolled-back", "unavailable"})
+_SOURCE_KINDS = frozenset({"source", "held", *DECISIONS})
+_NUMBER = re.compile(r"\b\d+")
+
+
+class Topic(NamedTuple):
+    """A current problem and the notification that reports it.
+
+    `key` identifies the problem while it lasts. Problems that turn into each other, such as the ways in which one service can
+    be down, share a `group`, which is resolved when none of them is left. A problem that `is_urgent` is notified at once.
+    """
+
+    key: str
+    group: str
+    news: Notification
+    is_urgent: bool = True
+    remind_daily: bool = False
+    source: str = ""
+
+
+def topics_of(view: View, problems: Iterable[ProblemView]) -> list[Topic]:
+    """Return the notification topics of the cluster's problems, except those that an operator has caused on purpose."""
+    return [_topic(one) for problem in problems if not problem.expected for one in _per_stack(view, problem)]
+
+
+def unsettled_groups(view: View, troubles: Troubles) -> frozenset[str]:
+    """Return the groups of problems that must not be reported as resolved yet: services that have not converged, git sources
+    that are deploying or suspended, and nodes that are not ready.
+    """
+    groups = {service.name for service in view.services.values() if troubles[service.id] is not None}
+    groups |= {f"node {one.description.hostname}" for one in view.node_statuses.values() if one.state is not NodeState.READY}
+    for source in view.sources.values():
+        latest = latest_revision(view, source.name)
+        if source.suspension is not None or (latest is not None and latest.state is RevisionState.ROLLING):
+            groups.add(f"source {source.name}")
+    return frozenset(groups)
+
+
+def channels_of(view: View) -> list[str]:
+    """Return the channels that have notification targets, in the order in which they claim a target that several list."""
+    sources = sorted(status.name for status in view.source_statuses.values() if status.outlets.recipients)
+    return [*sources, CLUSTER] if view.cluster is not None and view.cluster.notify else sources
+
+
+def is_for_channel(view: View, channel: str, topic: Topic) -> bool:
+    """Return True if a channel has targets for a topic. Its own delivery failures are left to the other channels."""
+    is_own_failure = topic.news.kind == "news" and topic.source == channel
+    return not is_own_failure and bool(targets_of(view, channel, topic.news.stack, topic.source))
+
+
+def targets_of(view: View, channel: str, stack: str, source: str = "") -> tuple[str, ...]:
+    """Return the names of the secrets to which a channel sends a problem of `stack` or of the git source `source`. Both are ""
+    for a problem of the whole cluster.
+
+    A git source gets its own problems and those of the whole cluster, but not those of other stacks, whose notifications
+    contain log lines. The cluster-wide targets get everything. A target that an earlier channel serves is left out.
+    """
+    source = source or source_of(view, stack)
+    served: set[str] = set()
+    for name in channels_of(view):
+        targets = _listed_targets(view, name, stack, source)
+        if name == channel:
+            return tuple(target for target in targets if target not in served)
+        served.update(targets)
+    return ()
+
+
+def _listed_targets(view: View, channel: str, stack: str, source: str) -> tuple[str, ...]:
+    if channel == CLUSTER:
+        return view.cluster.notify if view.cluster is not None else ()
+    status = view.source_statuses.get(channel)
+    if status is None or ((stack or source) and source != channel):
+        return ()
+    recipients = {one.stack: one.secrets for one in status.outlets.recipients}
+    return recipients.get(stack, recipients.get("", ()))
+
+
+def _per_stack(view: View, problem: ProblemView) -> Iterator[ProblemView]:
+    """Yield a problem as it is notified. One about approval is split by stack, because each stack has its own targets."""
+    status = view.source_statuses.get(problem.source) if problem.kind == "approval" else None
+    waiting = [wait.stack for wait in status.waits if wait.reason is WaitReason.APPROVAL] if status is not None else []
+    for stack in waiting or ("",):
+        yield (
+            msgspec.structs.replace(problem, stack=stack, what=f"changes to {stack} are awaiting approval")
+            if stack
+            else problem
+        )
+
+
+def _topic(problem: ProblemView) -> Topic:
+    news = Notification(
+        event="approval" if problem.kind in DECISIONS else "problem",
+        subject=problem.subject,
+        what=problem.what,
+        stack=problem.stack,
+        why=problem.why,
+        evidence=problem.evidence,
+        next=problem.next,
+        commit=problem.revision,
+        since=problem.since,
+        level=problem.level,
+        kind=problem.kind,
+        effect=problem.effect,
+    )
+    is_urgent = problem.level == ACT or problem.kind == "rolled-back"
+    key, group = _identity(problem)
+    return Topic(key if is_urgent else f"warning:{key}", group, news, is_urgent, problem.remind_daily, problem.source)
+
+
+def _identity(problem: ProblemView) -> tuple[str, str]:
+    """Return the key and the group of a problem. Keys are stored, so a change of their form repeats notifications."""
+    if problem.kind in _SERVICE_KINDS:
+        return f"{problem.kind}:{problem.subject}:{problem.revision}", problem.subject
+    if problem.level == ACT and problem.kind in _SOURCE_KINDS:
+        group = f"source {problem.subject}"
+        return f"{problem.kind}:{problem.code}{problem.stack}:{group}:{problem.revision}", group
+    if problem.level == ACT and problem.kind == "node":
+        return f"node:{problem.subject}:{_checksum(problem.what)}", f"node {problem.subject}"
+    group = f"{problem.kind}:{problem.code}:{problem.subject}"
+    return f"{group}:{_checksum(problem.what)}", group
+
+
+def _checksum(summary: str) -> str:
+    """Return a short checksum of a problem's summary without its numbers, which may change while the problem lasts."""
+    return f"{zlib.crc32(_NUMBER.sub('', summary).encode(errors='replace')):08x}"

@@ -1,0 +1,84 @@
+"""Problems of certificates: those of host names and nodes that are about to expire, and orders that fail."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from stackd.api.views import ProblemView, rfc3339
+from stackd.base.time import Instant
+from stackd.engine.state.model import Certificate, CertificateOrder
+from stackd.engine.state.routes import routes_of
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+from stackd.manager.views.problems import ACT, KNOW
+
+NODE_LIFETIME_LEFT = 0.1
+"""Share of a node certificate's lifetime below which its renewal is overdue."""
+
+
+def certificate_problems(view: View, now: Instant) -> Iterator[ProblemView]:
+    """Yield a problem for each certificate that is near its expiry or cannot be obtained."""
+    yield from _host_name_problems(view, now)
+    yield from _node_problems(view, now)
+
+
+def _host_name_problems(view: View, now: Instant) -> Iterator[ProblemView]:
+    hosts = {order.host for order in view.name_orders.values() if order.trouble}
+    hosts |= {one.host for one in view.certificates.values() if one.host and _is_near_expiry(one, now)}
+    if not hosts:
+        return
+    stacks = {route.host: one.stack for one in view.services.values() if not one.removing for route in routes_of(view, one)}
+    for host in sorted(hosts & stacks.keys()):
+        yield _host_name_problem(host, stacks[host], view.certificates.get(host), view.name_orders.get(host), now)
+
+
+def _is_near_expiry(certificate: Certificate, now: Instant) -> bool:
+    """Return True if half of the time between a certificate's planned renewal and its expiry has passed."""
+    return now >= (certificate.renew_at + certificate.until) // 2
+
+
+def _host_name_problem(
+    host: str, stack: str, certificate: Certificate | None, order: CertificateOrder | None, now: Instant
+) -> ProblemView:
+    is_urgent = certificate is not None and _is_near_expiry(certificate, now)
+    if certificate is None:
+        what, effect = f"{host} has no certificate", "it is served over HTTP only"
+    elif is_urgent:
+        what, effect = f"the certificate of {host} {_expiry(certificate.until, now)}", "clients refuse an expired certificate"
+    else:
+        what, effect = f"the certificate of {host} could not be renewed", f"it {_expiry(certificate.until, now)}"
+    return ProblemView(
+        level=ACT if is_urgent else KNOW,
+        kind="certificate",
+        subject=host,
+        stack=stack,
+        since=rfc3339(certificate.renew_at) if certificate is not None and certificate.renew_at <= now else None,
+        what=what,
+        why=order.trouble if order is not None and order.trouble else "it has not been renewed",
+        effect=effect,
+        next="fix the cause; check that the name leads to an entry node, and the ACME settings in `stackd cluster info`",
+        remind_daily=is_urgent,
+    )
+
+
+def _node_problems(view: View, now: Instant) -> Iterator[ProblemView]:
+    if view.authority is None:
+        return
+    for status in view.nodes_in(NodeState.READY):
+        if status.certificate and status.certificate.until - now < NODE_LIFETIME_LEFT * view.authority.certificate_life_ns:
+            name = node_name(view, status.id)
+            yield ProblemView(
+                level=KNOW if status.certificate.until > now else ACT,
+                kind="certificate",
+                subject=name,
+                what=f"the certificate of node {name} {_expiry(status.certificate.until, now)}",
+                why="the node has not renewed it",
+                effect="a node with an expired certificate cannot reconnect",
+                next=f"check the clock and the stackd log on {name}",
+                remind_daily=True,
+            )
+
+
+def _expiry(until: Instant, now: Instant) -> str:
+    return f"{'expires' if until > now else 'expired'} on {(rfc3339(until) or '')[:10]}"

@@ -1,0 +1,88 @@
+"""The cluster's one list of problems, which `stackd status`, the dashboard, notifications and metrics all read.
+
+To report a new kind of problem, write a function that derives it from the cluster state, and add it to `FINDERS`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
+
+from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
+from stackd.base.time import Instant
+from stackd.engine.state.ownership import source_of
+from stackd.engine.state.view import View
+from stackd.manager.views.backups import backup_problems
+from stackd.manager.views.certificates import certificate_problems
+from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.ingress import name_problems
+from stackd.manager.views.problems import (
+    Troubles,
+    by_urgency,
+    node_problems,
+    notification_problems,
+    source_problems,
+    stack_problems,
+)
+
+
+class Finder(NamedTuple):
+    """A pure function that finds one family of problems, given the cluster state and the time. `name` appears in the internal
+    error that is reported if it raises.
+    """
+
+    name: str
+    find: Callable[[View, Instant], Iterable[ProblemView]]
+
+
+FINDERS = (
+    Finder("nodes", lambda view, _now: node_problems(view)),
+    Finder("host names", lambda view, _now: name_problems(view)),
+    Finder("certificates", certificate_problems),
+    Finder("backups", backup_problems),
+    Finder("notifications", lambda view, _now: notification_problems(view)),
+)
+
+
+def list_problems(
+    show: ContainedViews, troubles: Troubles, sources: Sequence[SourceView], stacks: Sequence[StackView]
+) -> tuple[ProblemView, ...]:
+    """Return all problems of the cluster, the most urgent first. `troubles` has the condition of every service."""
+    view = show.view
+    found_at = {status.name: rfc3339(status.at) for status in view.source_statuses.values()}
+    found = (
+        *(one for name, find in FINDERS for one in show.part(f"the problems of {name}", partial(find, view, show.now))),
+        *(
+            _with_evidence(view, source, one)
+            for source in sources
+            for one in source_problems(source, found_at.get(source.name))
+        ),
+        *filter(None, (show.problem(service, troubles[service.id]) for service in view.services.values())),
+        *(one for stack in stacks for one in stack_problems(stack)),
+        *show.fault_problems(),
+    )
+    return by_urgency(_with_source(view, one) for one in found)
+
+
+def current_problems(show: ContainedViews, troubles: Troubles) -> tuple[ProblemView, ...]:
+    """Return the problems that `stackd status` lists, for a caller that doesn't need the rest of the status."""
+    sources = [show.source(source, (), None) for source in show.view.sources.values()]
+    return list_problems(show, troubles, sources, show.stacks(troubles))
+
+
+def _with_source(view: View, problem: ProblemView) -> ProblemView:
+    source = problem.source or source_of(view, problem.stack)
+    return problem if source == problem.source else msgspec.structs.replace(problem, source=source)
+
+
+def _with_evidence(view: View, source: SourceView, problem: ProblemView) -> ProblemView:
+    """Add the task errors and last log lines of the failed commit to the problem of a git source that was rolled back."""
+    if problem.kind != "held" or source.hold is None:
+        return problem
+    failed = [row for row in view.revisions.values() if row.label == source.hold.commit]
+    evidence = max(failed, key=lambda row: row.created_at).evidence if failed else ()
+    lines = tuple(line for one in evidence for line in (f"{one.task}: {one.message}", *one.last_lines))
+    return msgspec.structs.replace(problem, evidence=lines)
