@@ -18,7 +18,7 @@ from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
-from stackd.engine.schedule.filters import FETCHES_FILES
+from stackd.engine.schedule.filters import FETCHES_FILES, PROVIDES_API_SOCKET
 from stackd.engine.state.values import NodeCondition, NodeDescription
 
 log = logging.getLogger(__name__)
@@ -79,7 +79,7 @@ class NodeDescriber:
         self.is_stale = False
         features = [*description.features, EXEC_FEATURE, TASK_REQUESTS_FEATURE]
         if self._fetches_files:
-            features.append(FETCHES_FILES)
+            features += (FETCHES_FILES, PROVIDES_API_SOCKET)
         if self._has_backup_cache and is_installed():
             features.append(BACKUP_FEATURE)
         description = msgspec.structs.replace(description, features=tuple(features))

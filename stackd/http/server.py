@@ -86,16 +86,23 @@ async def serve_tcp(
 @asynccontextmanager
 async def serve_unix(path: Path, handler: HttpHandler, *, limits: Limits = DEFAULT) -> AsyncIterator[None]:
     """Serve HTTP on a Unix socket that only its owner can access. A stale socket file is replaced."""
-    listener = _Listener(handler, limits)
     endpoint = _bind_unix_socket(path)
-    server = await asyncio.get_running_loop().create_unix_server(
-        lambda: Stream(listener.serve, None), sock=endpoint, backlog=limits.connections
-    )
     try:
-        async with listener.serving(server):
+        async with serve_socket(endpoint, handler, limits=limits):
             yield
     finally:
         path.unlink(missing_ok=True)
+
+
+@asynccontextmanager
+async def serve_socket(endpoint: socket.socket, handler: HttpHandler, *, limits: Limits = DEFAULT) -> AsyncIterator[None]:
+    """Serve HTTP on a bound stream socket, and close the descriptor afterwards. The socket's file is left in place."""
+    listener = _Listener(handler, limits)
+    server = await asyncio.get_running_loop().create_server(
+        lambda: Stream(listener.serve, None), sock=endpoint, backlog=limits.connections
+    )
+    async with listener.serving(server):
+        yield
 
 
 def _bind_unix_socket(path: Path) -> socket.socket:

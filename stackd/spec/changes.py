@@ -29,6 +29,7 @@ _SECTIONS = {
     "each_deploy": "x-stackd.run",
     "backup": "x-stackd.backup",
     "routes": "x-stackd.route",
+    "docker_socket": "x-stackd.docker_socket",
     "container.env": "environment",
     "container.mounts": "volumes",
     "container.stop_grace_ns": "stop_grace_period",

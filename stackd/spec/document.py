@@ -218,6 +218,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     run: str = ""
     backup: BackupSettings | None = None
     routes: tuple[Located[Route], ...] = ()
+    docker_socket: str = ""
 
 
 class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):

@@ -133,6 +133,7 @@ def _extension(section: Extension) -> dict[str, Any]:
         "fence": section.fence,
         "drain": section.drain,
         "drain_time": None if section.drain_time is None else duration_text(section.drain_time),
+        "docker_socket": section.docker_socket,
         "volumes": volumes,
         "update": deadline,
         "run": section.run,

@@ -289,6 +289,8 @@ class TaskSpec(Record):
     executor: str = ""
     fence: bool = False
     drain_time_ns: Annotated[Duration, since(4)] = DEFAULT_DRAIN_TIME
+    docker_socket: Annotated[str, since(6)] = ""
+    """What a mount of `/var/run/docker.sock` leads to (`spec.docker_socket`). In a stored spec, "" is the Docker Engine."""
 
 
 class UpdateOrder(enum.StrEnum):

@@ -12,8 +12,10 @@ import os
 from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
+from stackd.api.transport.paths import task_socket_path
 from stackd.base.errors import TaskFault
 from stackd.engine.state.host_policy import HOST, HostAccess, denied_access, host_access_of, is_within
+from stackd.spec.docker_socket import USUAL_PATHS
 
 
 async def check_host_access(context: TaskContext, hidden: Path) -> None:
@@ -31,6 +33,8 @@ def _check(context: TaskContext, hidden: Path) -> None:
     directories = [os.path.realpath(entry) for entry in outermost_allowed_paths(context.assignment.allowed)]
     data = os.path.realpath(hidden)
     for access in host_access_of(context.spec):
+        if access.path == str(task_socket_path(hidden.absolute())):
+            access = access._replace(path=USUAL_PATHS[0])  # stackd's socket needs the same permission as the engine's
         real = os.path.realpath(access.path) if access.path else ""
         if ".." in access.path.split("/") or denied_access([access._replace(path=real)], directories):
             raise _forbidden(access, real)

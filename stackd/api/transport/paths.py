@@ -8,6 +8,7 @@ from pathlib import Path
 
 SOCKET_NAME = "stackd.sock"
 DOCKER_SOCKET_NAME = "docker.sock"
+TASK_SOCKET_NAME = "task-api/docker.sock"
 
 
 def default_data_dir(environment: Mapping[str, str] | None = None) -> Path:
@@ -31,3 +32,8 @@ def socket_path(data_dir: Path) -> Path:
 def docker_socket_path(data_dir: Path) -> Path:
     """Return the path of the Docker-compatible API socket in `data_dir`."""
     return data_dir / DOCKER_SOCKET_NAME
+
+
+def task_socket_path(data_dir: Path) -> Path:
+    """Return the path of the Docker-compatible API socket that tasks mount."""
+    return data_dir / TASK_SOCKET_NAME

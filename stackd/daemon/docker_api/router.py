@@ -2,7 +2,7 @@
 Engine.
 
 Access to the API's Unix socket gives full access to the Docker Engine, so only the daemon's own user may open it, and browsers
-are always rejected.
+are rejected.
 """
 
 from __future__ import annotations
@@ -95,13 +95,16 @@ class DockerApi:
         caller: Callable[[Request], Caller],
         authorizer: Callable[[], Authorizer] | None = None,
         own: RpcRouter | None = None,
+        *,
+        allows_browsers: bool = False,
     ) -> None:
         """Create the Docker API handler. `caller` authenticates a request or raises Refused. `authorizer` is None if every
         caller is an admin. `own` makes RPC calls that act on this daemon, such as joining a cluster, and is None if clients may
-        not make them.
+        not make them. `allows_browsers` is for the tasks' socket, where programs such as Portainer relay a browser's headers.
         """
         self._access = DockerAccess(authorizer)
         self._audit = EngineAudit(lambda: self._role().calls, node_id)
+        self._allows_browsers = allows_browsers
         self._role = role
         self._node_id = node_id
         self._engine_address = engine_address
@@ -131,7 +134,7 @@ class DockerApi:
         return Response(response.status, response.body, headers)
 
     async def _route(self, request: Request) -> HandlerResult:
-        if not _BROWSER_HEADERS.isdisjoint(request.head.headers):
+        if not (self._allows_browsers or _BROWSER_HEADERS.isdisjoint(request.head.headers)):
             raise HttpError(403, "requests from browsers are not allowed")
         found = _PATH.match(request.head.path)
         if found is None:

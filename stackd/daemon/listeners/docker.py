@@ -1,15 +1,17 @@
-"""Listeners of the Docker-compatible API: a Unix socket for the daemon's owner, and an optional TLS port."""
+"""Listeners of the Docker-compatible API: Unix sockets for the daemon's owner and for tasks, and an optional TLS port."""
 
 from __future__ import annotations
 
 import socket
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 
+from stackd.agent.tasks.api_socket import TaskApiSocket
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.transport.paths import docker_socket_path
+from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.daemon.docker_api.router import LIMITS, DockerApi
 from stackd.daemon.executors import docker_address_of
@@ -18,7 +20,8 @@ from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.base import NOT_A_MANAGER
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
-from stackd.http.server import serve_tcp, serve_unix
+from stackd.engine.state.values import Principal, PrincipalKind
+from stackd.http.server import serve_socket, serve_tcp, serve_unix
 from stackd.manager.manager import Manager
 
 _WILDCARD_HOSTS = ("", "0.0.0.0", "::")  # wildcard addresses
@@ -45,7 +48,10 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
         return role.manager
 
     local_api = DockerApi(lambda: supervisor.role, node_id, engine_address, lambda _: owner, own=own)
-    async with serve_unix(docker_socket_path(options.data_dir), local_api.handle, limits=LIMITS):
+    task = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name=f"task@{socket.gethostname()}"))
+    task_api = DockerApi(lambda: supervisor.role, node_id, engine_address, lambda _: task, own=own, allows_browsers=True)
+    local = serve_unix(docker_socket_path(options.data_dir), local_api.handle, limits=LIMITS)
+    async with _serving_tasks(supervisor.api_socket, task_api), local:
         if not (address := options.docker_address):
             yield
             return
@@ -60,4 +66,16 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
         port = DockerPort(lambda: manager().issuer, lambda: manager().access, node_id, host_names, supervisor.clock)
         remote_api = DockerApi(lambda: supervisor.role, node_id, engine_address, port.caller, lambda: manager().access)
         async with serve_tcp(listen_address.host, listen_address.port, remote_api.handle, tls=port.context, limits=LIMITS):
+            yield
+
+
+@asynccontextmanager
+async def _serving_tasks(api_socket: TaskApiSocket, api: DockerApi) -> AsyncIterator[None]:
+    """Serve the socket that tasks mount for the duration of the block. Raises Refused("api.listen.failed")."""
+    try:
+        endpoint = api_socket.open().dup()
+    except OSError as error:
+        raise Refused("api.listen.failed", f"can't listen on {api_socket.path}: {error}") from error
+    with closing(api_socket):
+        async with serve_socket(endpoint, api.handle, limits=LIMITS):
             yield

@@ -19,6 +19,7 @@ import msgspec
 from stackd.agent.agent import Agent
 from stackd.agent.executor.base import Executor
 from stackd.agent.routing_mesh import RoutingMeshNode
+from stackd.agent.tasks.api_socket import FilesWithApiSocket, TaskApiSocket
 from stackd.agent.tasks.mounted_files import FetchedFiles
 from stackd.agent.tasks.state_store import FileTaskStateStore
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, NodeConfig
@@ -89,6 +90,7 @@ class Supervisor:
         self._agent: Agent | None = None
         self.contents = ContentFetcher(ContentStore(data_dir.contents), self._fetch)
         """Downloads large files that are stored outside Raft, such as image archives, from the managers to this node."""
+        self.api_socket = TaskApiSocket(data_dir.path)
         self.executor: Executor | None = None
         """The component that runs this node's tasks, with or without Docker, or None while the node is in no cluster."""
         self._background_tasks: list[asyncio.Task[None]] = []
@@ -362,7 +364,7 @@ class Supervisor:
                 certificate=self._certificate,
                 on_config=self._apply_config,
                 on_goodbye=self._on_goodbye,
-                files=FetchedFiles(self.data_dir.files, self.contents, self._is_manager),
+                files=FilesWithApiSocket(FetchedFiles(self.data_dir.files, self.contents, self._is_manager), self.api_socket),
                 mesh=RoutingMeshNode(self.data_dir.path),
                 cache=self.data_dir.cache,
             )

@@ -17,6 +17,7 @@ from stackd.base.time import after
 from stackd.engine.admit.changes import ChangeCollector
 from stackd.engine.admit.content_updates import update_content_users
 from stackd.engine.admit.dependency_checks import check_dependencies
+from stackd.engine.admit.docker_socket import with_docker_socket
 from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
 from stackd.engine.admit.isolation import checked_isolation
@@ -208,9 +209,9 @@ class _Deployment:
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}
         wrote = manifest.name in self._changed_objects
         for one in manifest.services:
-            one = self._resolved(manifest, one)
             name = self._name_of(manifest.name, one.name, present)
             service = present.pop(name, None)
+            one = self._resolved(manifest, one, service)
             if service is not None and service.settings.mode is not one.settings.mode:
                 self._drop(service, "the service is recreated because its mode changed")
                 service = None
@@ -266,7 +267,7 @@ class _Deployment:
         principal, revision = self._given.principal, self.revision_id
         self._draft.event(kind, subject, message, stack=stack, principal=principal, revision=revision)
 
-    def _resolved(self, stack: StackManifest, one: ServiceManifest) -> ServiceManifest:
+    def _resolved(self, stack: StackManifest, one: ServiceManifest, present: Service | None) -> ServiceManifest:
         """Return the service manifest with its external configs and secrets resolved to their current content.
 
         Raises Refusal if the service uses a network that does not exist.
@@ -274,7 +275,7 @@ class _Deployment:
         draft, name = self._draft, f"{stack.name}_{one.name}"
         spec = existing_spec(draft, one.spec)
         check_networks(draft, name, spec)
-        resolved = with_contents(draft, name, spec)
+        resolved = with_docker_socket(draft, with_contents(draft, name, spec), one.settings, present)
         if resolved == spec:
             return one
         digest = spec_digest(resolved)

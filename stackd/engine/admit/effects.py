@@ -193,13 +193,13 @@ def _unscaled(settings: ServiceSettings) -> ServiceSettings:
 
 
 def _unresolved(spec: TaskSpec) -> TaskSpec:
-    """Return a task spec as the user wrote it, without the force-update counter and the digests and template drivers of its
-    configs and secrets.
+    """Return a task spec as the user wrote it, without the force-update counter, the choice of Docker socket, and the digests
+    and template drivers of its configs and secrets.
     """
     replace, container = msgspec.structs.replace, spec.container
     configs = tuple(replace(ref, digest=BlobDigest(""), template="") for ref in container.configs)
     secrets = tuple(replace(ref, digest=BlobDigest(""), template="") for ref in container.secrets)
-    return replace(spec, force=0, container=replace(container, configs=configs, secrets=secrets))
+    return replace(spec, force=0, docker_socket="", container=replace(container, configs=configs, secrets=secrets))
 
 
 def _has_templates(spec: TaskSpec) -> bool:

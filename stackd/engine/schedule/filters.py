@@ -27,6 +27,9 @@ ON_ONE_ADDRESS = "ports-on-one-address"
 FETCHES_FILES = "side-files"
 """Feature flag of nodes that can download files of a git repository from the managers, for tasks that mount those files."""
 
+PROVIDES_API_SOCKET = "api-socket"
+"""Feature flag of nodes that can give a task stackd's Docker-compatible API in place of the Docker Engine's socket."""
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Filter:
@@ -161,6 +164,12 @@ FILTERS = (
         "stackd is too old to mount files from git on {}",
         _has_feature(FETCHES_FILES),
         of="side_files",
+    ),
+    Filter(
+        "schedule.api_socket",
+        "stackd is too old to provide the cluster's Docker socket on {}",
+        _has_feature(PROVIDES_API_SOCKET),
+        of="api_socket",
     ),
     # A released volume copy stays on its node, and a new task there would mistake the stale data for its own.
     Filter(

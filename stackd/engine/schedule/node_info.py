@@ -16,6 +16,7 @@ from stackd.engine.state.ledger import Listener, listeners
 from stackd.engine.state.model import Node
 from stackd.engine.state.resources import NOTHING, Generic, beyond, claim, minus, returned, still_offered
 from stackd.engine.state.status import NodeStatus
+from stackd.spec.docker_socket import CLUSTER
 from stackd.spec.mounts import LOCAL_DRIVER, contents_of
 from stackd.spec.stack import MountType, PublishMode, Resources, TaskSpec
 from stackd.spec.templating import uses_task_port
@@ -56,6 +57,7 @@ class TaskRequirements:
     cluster_volumes: bool = False
     avoids: frozenset[NodeId] = frozenset()
     side_files: bool = False
+    api_socket: bool = False
 
     @classmethod
     def of(
@@ -80,6 +82,7 @@ class TaskRequirements:
             cluster_volumes=any(mount.type is MountType.CLUSTER for mount in spec.container.mounts),
             avoids=avoids,
             side_files=any(contents_of(spec)),
+            api_socket=spec.docker_socket == CLUSTER,
         )
 
 

@@ -66,6 +66,9 @@ UPDATE_ORDER_LEVEL = 4
 `depends_on`. Below it, every change is applied at once.
 """
 
+DOCKER_API_LEVEL = 6
+"""Cluster feature level from which a service's choice of Docker socket and the spelling of its Docker spec are stored."""
+
 AUDIT_LEVEL = 6
 """Cluster feature level (the set of features that all managers support) from which audit events are kept after they drop out of
 the buffer of recent events.

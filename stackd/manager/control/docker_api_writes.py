@@ -30,6 +30,7 @@ from stackd.docker_api.spec_from_json import (
 from stackd.docker_api.spec_merge import merge_spec
 from stackd.docker_api.spec_to_json import service_spec
 from stackd.docker_api.validation import validation_errors
+from stackd.engine.admit.docker_socket import with_docker_socket
 from stackd.engine.admit.inputs import (
     CreateNetwork,
     CreateService,
@@ -53,6 +54,7 @@ from stackd.manager.core.interfaces import Execute
 from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.digest import spec_digest
 from stackd.spec.docker.body import NAMESPACE_LABEL
+from stackd.spec.docker_socket import SOCKET_LABEL
 from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
 from stackd.takeover import swarm_types
 
@@ -113,7 +115,8 @@ class DockerWrites:
         with _as_bad_request():
             check_stack_name(self._view, wanted.stack)
             check_service(self._view, name, wanted.spec, wanted.settings, None)
-        spec = await self._tags.pin_spec(wanted.spec)
+            spec = with_docker_socket(self._view, wanted.spec, wanted.settings, None)
+        spec = await self._tags.pin_spec(spec)
         command = CreateService(
             name=name,
             stack=wanted.stack,
@@ -239,6 +242,10 @@ def _changes(view: View, service: Service, sent: ParsedService, caller: Caller, 
         raise HttpError(400, f"cannot move a service to another stack: leave the label {NAMESPACE_LABEL} unchanged")
     shown = replace(shown, spec=with_digest(shown.spec, row.spec.container.digest))
     spec, settings = merge_spec(row.spec, shown.spec, sent.spec), merge_spec(current.settings, shown.settings, sent.settings)
+    if dict(settings.labels).get(SOCKET_LABEL) != dict(current.settings.labels).get(SOCKET_LABEL):
+        spec = msgspec.structs.replace(spec, docker_socket="")
+    with _as_bad_request():
+        spec = with_docker_socket(view, spec, settings, service)
     common: dict[str, Any] = {"name": service.name, "principal": caller.principal, "version": service.version}
     if spec == row.spec:
         if settings == current.settings:

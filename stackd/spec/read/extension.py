@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import Duration
+from stackd.spec.docker_socket import DOCKER_SOCKETS
 from stackd.spec.document import Extension, Located
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
@@ -46,6 +47,7 @@ def _common(fields: Fields) -> Extension:
         fence=fields.read("fence", Value.boolean, None),
         drain=fields.read("drain", lambda field: field.choice(_DRAIN_ORDERS), ""),
         drain_time=fields.read("drain_time", duration, None),
+        docker_socket=fields.read("docker_socket", lambda field: field.choice(DOCKER_SOCKETS), ""),
         when_lost=fields.read("volumes", _when_lost, ""),
     )
 

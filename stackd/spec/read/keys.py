@@ -137,11 +137,16 @@ _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condi
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
 STACK_EXTENSION = _keys(
-    "executor fence drain drain_time volumes", approval=_APPROVAL, health_gate=_ORDER, hooks=_JOBS, prune=_PRUNE, wave=_ORDER
+    "executor fence drain drain_time docker_socket volumes",
+    approval=_APPROVAL,
+    health_gate=_ORDER,
+    hooks=_JOBS,
+    prune=_PRUNE,
+    wave=_ORDER,
 )
 
 SERVICE_EXTENSION = _keys(
-    "executor fence drain drain_time volumes update run backup route",
+    "executor fence drain drain_time docker_socket volumes update run backup route",
     moved_from="remove it: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,

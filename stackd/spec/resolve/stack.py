@@ -20,6 +20,7 @@ from stackd.spec.check.stack import check
 from stackd.spec.contents import Contents
 from stackd.spec.deploy import enum_or_default, limits_of, placement_of, reservations_of, restart_of, settings_of
 from stackd.spec.digest import blob_digest
+from stackd.spec.docker_socket import mounts_usual_socket
 from stackd.spec.document import FileObjectDocument, NetworkDocument, PortDocument, ServiceDocument, StackDocument
 from stackd.spec.load_context import LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of
@@ -134,6 +135,7 @@ class _Resolver:
             executor=service.extension.executor,
             fence=bool(service.extension.fence),
             drain_time_ns=DEFAULT_DRAIN_TIME if service.extension.drain_time is None else service.extension.drain_time,
+            docker_socket=service.extension.docker_socket if mounts_usual_socket(container.mounts) else "",
         )
         return ServiceSpec(name=service.name, task=task, settings=settings_of(service))
 

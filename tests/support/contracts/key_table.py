@@ -718,6 +718,11 @@ def _task() -> tuple[Key, ...]:
             **both(Note("maximum time that open connections delay the stop signal")),
         ),
         Key(
+            "TaskSpec.docker_socket",
+            "x-stackd.docker_socket",
+            **both(Note("with `cluster`, a mount of `/var/run/docker.sock` leads to stackd's Docker-compatible API")),
+        ),
+        Key(
             "TaskSpec.fence",
             "x-stackd.fence",
             **both(Note("the task is stopped when the node is disconnected for longer than its lease")),

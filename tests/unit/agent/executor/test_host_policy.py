@@ -84,3 +84,9 @@ def test_no_allowlisted_path_permits_mounting_the_daemons_data_directory(host: H
 def test_privileged_container_is_rejected_if_its_deployer_may_use_only_allowlisted_paths(host: Host) -> None:
     with pytest.raises(TaskFault, match="requests privileged mode"):
         host.check(host.open, privileged=True)
+
+
+def test_tasks_api_socket_needs_the_same_permission_as_the_engines_socket(host: Host) -> None:
+    host.check(host.data / "task-api/docker.sock", "/var/run/docker.sock")
+    with pytest.raises(TaskFault):
+        host.check(host.data / "task-api/docker.sock", host.data)

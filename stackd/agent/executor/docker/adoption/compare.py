@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from stackd.agent.executor.docker.engine.container_config import Body
+from stackd.api.transport.paths import TASK_SOCKET_NAME
+from stackd.spec.docker_socket import USUAL_PATHS
 
 _SYSTEM_LABEL_PREFIXES = ("com.docker.", "stackd.")
 """Prefixes of the labels that Compose, Swarm and stackd add to containers."""
@@ -70,8 +72,16 @@ def _host_config_differences(body: Body, container: Body) -> Iterator[str]:
     modes = {network["NetworkMode"] if network["NetworkMode"] in ("host", "none") else "" for network in (wanted, present)}
     if len(modes) > 1:
         yield "network_mode"
-    if _wanted_mounts(wanted) != _present_mounts(container, wanted):
+    if _any_socket(_wanted_mounts(wanted)) != _any_socket(_present_mounts(container, wanted)):
         yield "volumes"
+
+
+def _any_socket(mounts: set[tuple[str, str, str, bool]]) -> set[tuple[str, str, str, bool]]:
+    """Treat stackd's Docker socket as the engine's, which an adopted container keeps until it is replaced."""
+    return {
+        (kind, USUAL_PATHS[0] if source in USUAL_PATHS or source.endswith(f"/{TASK_SOCKET_NAME}") else source, target, writable)
+        for kind, source, target, writable in mounts
+    }
 
 
 def _wanted_mounts(wanted: Body) -> set[tuple[str, str, str, bool]]:

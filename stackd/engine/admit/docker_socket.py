@@ -1,0 +1,45 @@
+"""Decides whether a service that mounts `/var/run/docker.sock` gets stackd's Docker-compatible API or the bare Docker Engine.
+
+The decision is stored in the task spec, so that it doesn't change under a service. Both sockets give control of the host, and
+the host policy treats them alike, as a bind mount of that path.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.schedule.filters import PROVIDES_API_SOCKET
+from stackd.engine.state.model import DOCKER_API_LEVEL, Service
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+from stackd.spec.docker_socket import CLUSTER, DOCKER_SOCKETS, SOCKET_LABEL, mounts_usual_socket
+from stackd.spec.stack import ServiceSettings, TaskSpec
+
+
+def with_docker_socket(view: View, spec: TaskSpec, settings: ServiceSettings, present: Service | None) -> TaskSpec:
+    """Return a submitted task spec with its `docker_socket` decided. `present` is the service that it updates, if any.
+
+    The default is the cluster's socket, except for a service that already has the engine's, and while a node is too old to
+    provide it. Raises Refusal if the service's label asks for an unknown or unavailable socket.
+    """
+    if not mounts_usual_socket(spec.container.mounts):
+        return msgspec.structs.replace(spec, docker_socket="") if spec.docker_socket else spec
+    if spec.docker_socket:
+        return spec
+    can_store = view.cluster is not None and view.cluster.feature_level >= DOCKER_API_LEVEL
+    if label := dict(settings.labels).get(SOCKET_LABEL):
+        if label not in DOCKER_SOCKETS:
+            hint = f"use one of: {', '.join(DOCKER_SOCKETS)}"
+            raise Refusal("service.docker_socket", f'invalid value "{label}" of the label {SOCKET_LABEL}', hint)
+        if not can_store:
+            hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
+            raise Refusal("cluster.upgrading", f"{SOCKET_LABEL} needs a version of stackd that not every manager has yet", hint)
+        return msgspec.structs.replace(spec, docker_socket=label)
+    row = view.specs.get(present.submitted.spec) if present is not None else None
+    if row is not None and mounts_usual_socket(row.spec.container.mounts):
+        is_cluster = bool(row.spec.docker_socket)
+    else:
+        nodes = (status for status in view.node_statuses.values() if status.state is NodeState.READY)
+        is_cluster = can_store and all(PROVIDES_API_SOCKET in status.description.features for status in nodes)
+    return msgspec.structs.replace(spec, docker_socket=CLUSTER) if is_cluster else spec

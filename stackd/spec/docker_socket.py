@@ -1,0 +1,28 @@
+"""The choice of what answers on a mounted `/var/run/docker.sock`: stackd's Docker-compatible API, or the bare Docker Engine."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterable
+
+from stackd.spec.stack import Mount, MountType
+
+CLUSTER, ENGINE = "cluster", "engine"
+DOCKER_SOCKETS = (CLUSTER, ENGINE)
+"""The values of `x-stackd.docker_socket`."""
+
+SOCKET_LABEL = "stackd.docker_socket"
+"""Service label with the same meaning, for Docker clients, which drop `x-stackd`."""
+
+USUAL_PATHS = ("/var/run/docker.sock", "/run/docker.sock")
+
+
+def is_usual_socket(mount: Mount) -> bool:
+    """Return True if a mount's source is the usual path of Docker's socket."""
+    return (
+        mount.type is MountType.BIND and not mount.content and posixpath.normpath("/" + mount.source.lstrip("/")) in USUAL_PATHS
+    )
+
+
+def mounts_usual_socket(mounts: Iterable[Mount]) -> bool:
+    return any(map(is_usual_socket, mounts))
