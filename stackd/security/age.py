@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from stackd.base.errors import StackdError
 
 _PRIVATE_KEY_PREFIX = "AGE-SECRET-KEY-1"
+_UNSUPPORTED_KEY_PREFIXES = ("AGE-SECRET-KEY-PQ-", "AGE-PLUGIN-")
 
 
 def new_identity() -> str:
@@ -41,6 +42,9 @@ def parse_identities(text: str) -> tuple[str, ...]:
     identities = tuple(line.strip() for line in text.splitlines() if line.strip().upper().startswith(_PRIVATE_KEY_PREFIX))
     for identity in identities:
         recipient_of(identity)
+    if not identities and any(prefix in text.upper() for prefix in _UNSUPPORTED_KEY_PREFIXES):
+        hint = "run `age-keygen` without -pq to create an X25519 key"
+        raise StackdError("security.age.key", "post-quantum and plugin keys of age are not supported", hint=hint)
     if not identities:
         hint = f"run `age-keygen` to create a key; the key line begins with {_PRIVATE_KEY_PREFIX}"
         raise StackdError("security.age.key", "no age private key found in the input", hint=hint)
@@ -56,7 +60,7 @@ def encrypt(data: bytes, recipient: str) -> str:
         message: bytes = pyrage.encrypt(data, [kind.Recipient.from_str(recipient)], armored=True)
         return message.decode()
     except pyrage.RecipientError as exc:
-        hint = "use a key that begins with age1, or a line from an SSH .pub file"
+        hint = "use an X25519 key (age1..., not a post-quantum or plugin key), or a line from an SSH .pub file"
         raise StackdError("security.age.recipient", f'"{recipient}" is not a valid age public key', hint=hint) from exc
 
 

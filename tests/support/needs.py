@@ -88,6 +88,7 @@ _CHECKS = {
     "chromium": _chromium,
     "certutil": partial(_program, "certutil"),
     "restic": partial(_program, "restic"),
+    "sops": partial(_program, "sops"),
     "postgres": _postgres,
     "applications": _applications,
     "apparmor": partial(_program, "apparmor_parser"),

@@ -23,7 +23,7 @@ from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy import plan
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.deploy.sops import SopsDecryptor
+from stackd.manager.deploy.sops import SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
 from stackd.spec.mounts import contents_of
 from stackd.spec.stack import StackSpec
@@ -112,9 +112,13 @@ class DeployHandlers:
             before, copy = self._writer.store.freeze().view, self._writer.store.fork()
             abandoned, options = threading.Event(), plan.PlanOptions(values=caller.sees_values, brief=request.brief)
             try:
-                return await self._off_loop(plan.make_plan, before, copy, prepared, command, abandoned.is_set, options)
+                made: PlanView = await self._off_loop(
+                    plan.make_plan, before, copy, prepared, command, abandoned.is_set, options
+                )
             finally:
                 abandoned.set()
+        warnings = encrypted_env_warnings(request.stacks, self._files.decrypt(request.stacks))
+        return msgspec.structs.replace(made, warnings=(*made.warnings, *warnings))
 
     def _planned_owner(self, stack: StackSpec, file: str) -> Owner:
         known = self._view.stacks.get(stack.name)

@@ -6,27 +6,32 @@ The plaintext is immediately sealed with the cluster key. It is never written to
 from __future__ import annotations
 
 import hashlib
+import re
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
+from stackd.api.views import WarningView
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.ids import BlobDigest
 from stackd.engine.state.values import FileKey
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.security.keys import Purpose
+from stackd.security.sops.env_warnings import env_file_warnings
 from stackd.security.sops.file import EncryptedFile
 from stackd.spec.encrypted import split_key
 from stackd.spec.files import MAX_SECRET_BYTES
 from stackd.spec.nodes import nearest
-from stackd.spec.stack import SecretSpec, StackSpec
+from stackd.spec.stack import ContainerSpec, SecretSpec, StackSpec
 
 CACHE_SIZE = 4096
 """Maximum number of cached SOPS secrets, which are kept re-encrypted with the cluster's key. Decrypting a SOPS file takes about
 1 ms and would otherwise repeat at every poll of the git repository.
 """
+
+_VARIABLE_TEMPLATE = re.compile(r'\{\{ variable "([^"]+)" ')
 
 
 class SopsDecryptor:
@@ -75,6 +80,24 @@ class SopsDecryptor:
         if len(self._cache) > CACHE_SIZE:
             self._cache.popitem(last=False)
         return data
+
+
+def encrypted_env_warnings(stacks: Iterable[StackSpec], decrypted: Iterable[StackSpec]) -> Iterator[WarningView]:
+    """Yield the likely mistakes in the encrypted env files of `stacks`, which clients can't check. `decrypted` are the same
+    stacks after decryption.
+    """
+    for stack, plain in zip(stacks, decrypted, strict=True):
+        used = {name for service in stack.services for name in env_file_secrets(service.task.container)}
+        for secret, opened in zip(stack.secrets, plain.secrets, strict=True):
+            if secret.encrypted and secret.name in used:
+                for one in env_file_warnings(opened.data, secret.encrypted):
+                    yield WarningView(message=f"{one.position}: {one.message}", hint=one.hint or "")
+
+
+def env_file_secrets(container: ContainerSpec) -> set[str]:
+    """Return the names of the secrets from which a container's environment variables are filled in."""
+    targets = {found[1] for variable in container.env if (found := _VARIABLE_TEMPLATE.search(variable))}
+    return {ref.source for ref in container.secrets if ref.target in targets}
 
 
 def file_keys(view: View) -> tuple[FileKey, ...]:

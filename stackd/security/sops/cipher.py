@@ -43,6 +43,10 @@ def is_encrypted_value(text: str) -> bool:
     return _ENCRYPTED_VALUE.fullmatch(text) is not None
 
 
+def is_encrypted_comment(text: str) -> bool:
+    return text.endswith(",type:comment]") and is_encrypted_value(text)
+
+
 def associated_data(path: tuple[str, ...]) -> str:
     """Return the AES-GCM associated data for the SOPS value under the nested keys in `path`, so that its ciphertext cannot be
     moved to another key.
@@ -105,6 +109,13 @@ def canonical_bytes(value: Value) -> bytes:
             return format_float(value).encode()
         case _:
             return value.encode(errors="surrogateescape")
+
+
+def secret_bytes(value: Value) -> bytes:
+    """Return a decrypted SOPS value as the bytes that an application receives as its secret. Booleans become `true` or
+    `false`.
+    """
+    return str(value).lower().encode() if isinstance(value, bool) else canonical_bytes(value)
 
 
 def format_float(number: float) -> str:

@@ -43,12 +43,15 @@ class Leaf:
 class Comment:
     """A comment in a SOPS file, without its leading `#` or `;`. SOPS binds an encrypted comment to the key path of the
     enclosing mapping; `parent_paths` lists the candidates, most likely first.
+
+    SOPS stores a comment in a YAML list as an item of that list. The offsets of such a comment include the item's dash.
     """
 
     text: str
     start: int
     end: int
     parent_paths: tuple[tuple[str, ...], ...] = ((),)
+    is_list_item: bool = False
 
 
 @dataclass(frozen=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from stackd.security.sops.cipher import Value
@@ -9,6 +10,8 @@ from stackd.security.sops.document import PREFIX, Comment, FileFormat, Leaf, Sop
 from stackd.spec.nodes import SourceText
 
 _METADATA_PREFIX = f"{PREFIX}_"
+_LINE = re.compile(r"[^\r\n]*(?:\r*\n|\r|)")
+"""Matches one line. `str.splitlines` would also split a value at characters such as U+2028."""
 
 
 def _read(source: SourceText) -> SopsDocument:
@@ -17,7 +20,7 @@ def _read(source: SourceText) -> SopsDocument:
     section: dict[str, str] = {}
     section_spans: list[tuple[int, int]] = []
     at = 0
-    for line in source.text.splitlines(keepends=True):
+    for line in filter(None, _LINE.findall(source.text)):
         start, at, text = at, at + len(line), line.rstrip("\r\n")
         name, equals, value = text.partition("=")
         if not text.strip():

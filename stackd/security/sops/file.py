@@ -24,11 +24,14 @@ from stackd.security.sops.cipher import (
     ValueDecryptionError,
     associated_data,
     canonical_bytes,
+    is_encrypted_comment,
     is_encrypted_value,
+    secret_bytes,
     type_of,
 )
 from stackd.security.sops.document import PREFIX, Comment, FileFormat, Leaf, SopsDocument
 from stackd.security.sops.dotenv_format import DOTENV
+from stackd.security.sops.fidelity import check_values_survive, written_values
 from stackd.security.sops.ini_format import INI
 from stackd.security.sops.json_format import JSON
 from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, VERSION, EncryptionRules, SopsMetadata, parse_metadata
@@ -91,9 +94,9 @@ class EncryptedFile:
         decrypted = self._decrypt_parts(key)
         found = [(part.path, value) for part, value in decrypted if isinstance(part, Leaf) and value is not None]
         if self._is_binary:
-            return DecryptedFile(_value_bytes(found[0][1]), {})
+            return DecryptedFile(secret_bytes(found[0][1]), {})
         times = Counter(path for path, _ in found)
-        values = {".".join(path): _value_bytes(value) for path, value in found if times[path] == 1}
+        values = {".".join(path): secret_bytes(value) for path, value in found if times[path] == 1}
         return DecryptedFile(self._plaintext(decrypted).encode(errors="surrogateescape"), values)
 
     def with_content(self, key: bytes, content: bytes, now: str) -> bytes:
@@ -101,17 +104,21 @@ class EncryptedFile:
         ciphertext, so a diff shows only real changes.
 
         `now` is an RFC 3339 timestamp in whole seconds. Raises StackdError with secret.file.changed if the existing file was
-        tampered with, .unsupported, or .damaged if `content` is not in the file's format.
+        tampered with, .unsupported, .damaged if `content` is not in the file's format, or .lossy.
         """
         if self.metadata.by_comments:
             message = "stackd cannot edit a SOPS file that selects its encrypted values by comments"
             raise StackdError("secret.file.unsupported", message, position=Position(self.name), hint="edit it with SOPS")
         known: dict[tuple[str, str, bytes], str] = {}
-        for part, value in self._decrypt_parts(key):
+        decrypted = self._decrypt_parts(key)
+        for part, value in decrypted:
             stored = self._stored_text(part)
             if value is not None and is_encrypted_value(stored):
                 known.setdefault(_ciphertext_cache_key(_associated_data_candidates(part)[0], part, value), stored)
         new = _binary_document(content) if self._is_binary else _parse_plaintext(content, self.name, self._format)
+        if not self._is_binary:
+            former = self._format.read(SourceText(self.name, self._plaintext(decrypted)))
+            check_values_survive(new, self._format, self.metadata.rules, written_values(former))
         body, checksum = _encrypt_document(new, self._format, ValueCipher(key), self.metadata, now, known)
         section = self._document.section_text.replace(self.metadata.checksum, checksum)
         modified = re.compile(r"(lastmodified[\"']?\s*[:=]\s*[\"']?)" + re.escape(self.metadata.modified))
@@ -129,7 +136,7 @@ class EncryptedFile:
             )
             hint = "use SOPS: `sops updatekeys FILE`"
             raise StackdError("secret.file.unsupported", message, position=Position(self.name), hint=hint)
-        return encrypt(self.open(key).content, self.name, recipients, now, self.metadata.rules)
+        return _encrypt_new(*_parse_new(self.open(key).content, self.name), recipients, now, self.metadata.rules)
 
     def _decrypt_parts(self, key: bytes) -> list[tuple[Leaf | Comment, Value | None]]:
         """Decrypt every value and comment of the SOPS file and verify the file's MAC. Return each value or comment paired with
@@ -140,7 +147,7 @@ class EncryptedFile:
         decrypted: list[tuple[Leaf | Comment, Value | None]] = []
         for part in self._document.parts:
             if isinstance(part, Comment):
-                decrypted.append((part, _decrypt_comment(cipher, part)))
+                decrypted.append((part, self._comment(cipher, part)))
                 continue
             value, was_sealed = self._value(cipher, part)
             if value is not None and (was_sealed or not self.metadata.rules.mac_only_encrypted):
@@ -148,6 +155,15 @@ class EncryptedFile:
             decrypted.append((part, value))
         self._verify_mac(cipher, checksum.hexdigest().upper())
         return decrypted
+
+    def _comment(self, cipher: ValueCipher, comment: Comment) -> str | None:
+        """Return the plaintext of a comment, or None to leave it as it is. The MAC does not cover comments, so one that is
+        stored as a list item must not stay in the list.
+        """
+        text = _decrypt_comment(cipher, comment)
+        if text is None and comment.is_list_item:
+            raise self._tampered_error(comment, "a comment in a list was changed or moved since it was encrypted")
+        return text
 
     def _value(self, cipher: ValueCipher, leaf: Leaf) -> tuple[Value | None, bool]:
         """Return the plaintext of one value in a SOPS file, and whether it is stored encrypted."""
@@ -198,7 +214,10 @@ class EncryptedFile:
         changes = []
         for part, value in decrypted:
             if value is not None and is_encrypted_value(self._stored_text(part)):
-                text = str(value) if isinstance(part, Comment) else self._format.plain(self._document, part, value)
+                if isinstance(part, Comment):
+                    text = f"#{value}" if part.is_list_item else str(value)
+                else:
+                    text = self._format.plain(self._document, part, value)
                 changes.append((part.start, part.end, text))
         return self._document.rewrite(changes)
 
@@ -206,26 +225,40 @@ class EncryptedFile:
         stored = part.text if isinstance(part, Comment) else part.value
         return stored if isinstance(stored, str) else ""
 
-    def _tampered_error(self, leaf: Leaf, message: str) -> StackdError:
+    def _tampered_error(self, part: Leaf | Comment, message: str) -> StackdError:
         hint = "edit the file only with `stackd secret edit` or SOPS, or restore it from the repository"
-        return StackdError("secret.file.changed", message, position=self._document.position(leaf), hint=hint)
+        return StackdError("secret.file.changed", message, position=self._document.position(part), hint=hint)
 
 
 def encrypt(content: bytes, name: str, recipients: Sequence[str], now: str, rules: EncryptionRules | None = None) -> bytes:
     """Encrypt `content` as a SOPS file for the age public keys in `recipients`.
 
     `name` determines the format, and `now` is an RFC 3339 timestamp in whole seconds. Raises StackdError with
-    secret.file.damaged, secret.file.encrypted (it is already encrypted) or security.age.recipient.
+    secret.file.damaged, secret.file.encrypted (it is already encrypted), secret.file.lossy (a value would change) or
+    security.age.recipient.
     """
     if ENCRYPTED_PREFIX.encode() in content:
         raise StackdError("secret.file.encrypted", "the file is already encrypted", position=Position(name), hint=_EDIT_HINT)
-    file_format = _format_from_name(name)
-    document = _binary_document(content) if file_format is None else _parse_plaintext(content, name, file_format)
-    file_format = (
-        file_format if file_format is not None and not (file_format is YAML and _is_json(document.source.text)) else JSON
-    )
-    key = os.urandom(DATA_KEY_BYTES)
+    document, file_format = _parse_new(content, name)
     rules = rules or EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX)
+    check_values_survive(document, file_format, rules)
+    return _encrypt_new(document, file_format, recipients, now, rules)
+
+
+def _parse_new(content: bytes, name: str) -> tuple[SopsDocument, FileFormat]:
+    """Parse the plaintext of a new SOPS file, and return it with the format in which it is stored."""
+    file_format = _format_from_name(name)
+    if file_format is None:
+        return _binary_document(content), JSON
+    document = _parse_plaintext(content, name, file_format)
+    return document, JSON if file_format is YAML and _is_json(document.source.text) else file_format
+
+
+def _encrypt_new(
+    document: SopsDocument, file_format: FileFormat, recipients: Sequence[str], now: str, rules: EncryptionRules
+) -> bytes:
+    """Encrypt a plaintext document with a new data key."""
+    key = os.urandom(DATA_KEY_BYTES)
     metadata = SopsMetadata((), (), "", now, rules)
     body, checksum = _encrypt_document(document, file_format, ValueCipher(key), metadata, now, {})
     keys = [{"enc": age.encrypt(key, recipient), "recipient": recipient} for recipient in dict.fromkeys(recipients)]
@@ -320,25 +353,16 @@ def _decrypt_comment(cipher: ValueCipher, comment: Comment) -> str | None:
     """Decrypt a comment in a SOPS file, or return None if it is not a valid encrypted comment. The file's MAC does not cover
     comments.
 
-    An encrypted value that was pasted into a comment is not decrypted, because it could contain several lines.
+    The type of an encrypted value is not authenticated, so text with several lines is rejected: all but the first would become
+    content.
     """
-    for associated in (
-        _associated_data_candidates(comment)
-        if is_encrypted_value(comment.text) and comment.text.endswith(",type:comment]")
-        else ()
-    ):
+    for associated in _associated_data_candidates(comment) if is_encrypted_comment(comment.text) else ():
         try:
-            return str(cipher.decrypt(comment.text, associated))
+            text = str(cipher.decrypt(comment.text, associated))
         except ValueDecryptionError:
             continue
+        return text if len(text.splitlines()) <= 1 else None
     return None
-
-
-def _value_bytes(value: Value) -> bytes:
-    """Return a decrypted SOPS value as the bytes that an application receives as its secret. Booleans become `true` or
-    `false`.
-    """
-    return str(value).lower().encode() if isinstance(value, bool) else canonical_bytes(value)
 
 
 def _dotted_path(leaf: Leaf) -> str:

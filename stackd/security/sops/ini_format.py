@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from stackd.security.sops.cipher import Value
 from stackd.security.sops.document import PREFIX, Comment, FileFormat, Leaf, SopsDocument, damaged_error, flatten
@@ -19,7 +20,7 @@ def _read(source: SourceText) -> SopsDocument:
     leaves: list[Leaf] = []
     comments: list[Comment] = []
     section: dict[str, str] = {}
-    section_start, section_spans = 0, []
+    section_start, section_spans, content_end = 0, [], -1
     while at < len(text):
         end = _line_end(text, at)
         line = text[at:end].strip()
@@ -28,6 +29,8 @@ def _read(source: SourceText) -> SopsDocument:
             if heading == PREFIX:
                 section_spans.append((section_start, at))
             heading = line[1 : line.index("]")]
+            _attach_to_section(comments, content_end, heading)
+            content_end = end
             section_start = at - 1 if text[:at].endswith("\n\n") else at  # include the preceding blank line
         elif line.startswith((";", "#")):
             comment = line.lstrip(";# ")
@@ -39,6 +42,7 @@ def _read(source: SourceText) -> SopsDocument:
                 raise damaged_error(source, at, "invalid INI line: missing =", "write NAME = VALUE, or [SECTION]")
             name, remainder = text[start : min(separators)].rstrip(), text[min(separators) + 1 : end]
             value, first, end = _parse_value(source, end - len(remainder.lstrip(" \t")))
+            content_end = _line_end(text, end)
             if heading == PREFIX:
                 section[name] = value.replace("\\n", "\n")
             else:
@@ -49,6 +53,14 @@ def _read(source: SourceText) -> SopsDocument:
     comments = [one for one in comments if not any(start <= one.start < stop for start, stop in section_spans)]
     section_text = "".join(text[start:stop].lstrip("\n") for start, stop in section_spans)
     return SopsDocument(source, tuple(leaves), tuple(comments), section, tuple(section_spans), section_text)
+
+
+def _attach_to_section(comments: list[Comment], since: int, heading: str) -> None:
+    """Assign the comments after offset `since` to the section that follows them, as SOPS does."""
+    index = len(comments) - 1
+    while index >= 0 and comments[index].start > since:
+        comments[index] = replace(comments[index], parent_paths=((heading,), *comments[index].parent_paths))
+        index -= 1
 
 
 def _line_end(text: str, start: int) -> int:
@@ -73,7 +85,20 @@ def _parse_value(source: SourceText, start: int) -> tuple[str, int, int]:
 
 
 def _format_plain(document: SopsDocument, leaf: Leaf, value: Value) -> str:
-    return _quoted(str(value).lower() if isinstance(value, bool) else str(value))
+    text, quote = str(value).lower() if isinstance(value, bool) else str(value), _quote_of(document, leaf)
+    return f"{quote}{text}{quote}" if quote else _quoted(text)
+
+
+def _format_encrypted(document: SopsDocument, leaf: Leaf, text: str) -> str:
+    """Format an encrypted value inside the quotes of its plaintext, so that decryption restores them."""
+    quote = _quote_of(document, leaf)
+    return f"{quote}{text}{quote}"
+
+
+def _quote_of(document: SopsDocument, leaf: Leaf) -> str:
+    """Return the quote that encloses a value in the file, or ""."""
+    written = document.source.text[leaf.start : leaf.end]
+    return next((quote for quote in _QUOTES if written == f"{quote}{leaf.value}{quote}"), "")
 
 
 def _quoted(text: str) -> str:
@@ -83,12 +108,9 @@ def _quoted(text: str) -> str:
 
 
 def _format_section(values: Mapping[str, object]) -> str:
-    lines = (f"{name} = {_quoted(_escape_newlines(value))}\n" for name, value in sorted(flatten(values).items()))
+    """Format the metadata. Line breaks are written as they are, because SOPS 3.13.1 doesn't read `\\n` there."""
+    lines = (f"{name} = {_quoted(value)}\n" for name, value in sorted(flatten(values).items()))
     return f"[{PREFIX}]\n{''.join(lines)}"
-
-
-def _escape_newlines(value: str) -> str:
-    return value.replace("\n", "\\n")
 
 
 def _append_section(text: str, section: str) -> str:
@@ -96,4 +118,4 @@ def _append_section(text: str, section: str) -> str:
     return f"{text}{gap}{section}"
 
 
-INI = FileFormat("ini", _read, _format_plain, lambda document, leaf, text: text, _format_section, _append_section)
+INI = FileFormat("ini", _read, _format_plain, _format_encrypted, _format_section, _append_section)

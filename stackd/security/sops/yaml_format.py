@@ -7,7 +7,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from stackd.security.sops.cipher import Timestamp, Value
+from stackd.security.sops.cipher import Timestamp, Value, is_encrypted_comment
 from stackd.security.sops.document import LIST, MAP, MAX_DEPTH, PREFIX, Comment, FileFormat, Leaf, SopsDocument, damaged_error
 from stackd.spec.load import scan
 from stackd.spec.nodes import SourceText
@@ -18,6 +18,7 @@ from stackd.spec.yaml_writer import quoted_text, scalar_text
 INDENT = 4
 """Indentation width that SOPS uses for YAML."""
 
+_DASH = "- "
 _COMMENT = re.compile(r"(?:^|(?<=\s))#([^\r\n]*)", re.MULTILINE)
 _TIMESTAMP = re.compile(
     r"\d{4}-\d\d?-\d\d?(?:(?:[Tt]|[ \t]+)\d\d?:\d\d?:\d\d?(?:\.\d*)?(?:[ \t]*(?:Z|[-+]\d\d?(?::?\d\d)?))?)?"
@@ -38,19 +39,20 @@ class _OpenCollection:
     name: str
     column: int
     in_flow_style: bool
+    parent: _OpenCollection | None = None
     key: str | None = None
     items: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class _Token:
-    """The text offsets of a YAML key or value, with the key path of the mapping that contains it (`within`). It is used to work
-    out which mapping a nearby comment belongs to.
+    """The text offsets of a YAML key or value, with the collection that contains it (`within`). It is used to work out which
+    mapping a nearby comment belongs to.
     """
 
     start: int
     end: int
-    within: tuple[str, ...]
+    within: _OpenCollection
 
 
 class _Reader:
@@ -62,6 +64,9 @@ class _Reader:
         self._open: list[_OpenCollection] = []
         self._tokens: list[_Token] = []
         self._leaves: list[Leaf] = []
+        self._list_comments: list[Comment] = []
+        self.document_ends: list[int] = []
+        """The offset at which each YAML document's top-level mapping ends."""
         self._section: dict[str, str] = {}
         self._section_start: int | None = None
         self._section_spans: list[tuple[int, int]] = []
@@ -75,7 +80,12 @@ class _Reader:
             one for one in self._comments() if not any(start <= one.start < stop for start, stop in self._section_spans)
         )
         return SopsDocument(
-            self._source, tuple(self._leaves), comments, self._section, tuple(self._section_spans), section_text
+            self._source,
+            tuple(self._leaves),
+            (*comments, *self._list_comments),
+            self._section,
+            tuple(self._section_spans),
+            section_text,
         )
 
     def _handle_event(self, event: Event) -> None:
@@ -87,7 +97,8 @@ class _Reader:
                 self._begin(event, start)
             case Kind.END:
                 if len(self._open) == 1:
-                    self._close_section(self._lines[min(event.line, len(self._lines) - 1)])
+                    self.document_ends.append(self._lines[min(event.line, len(self._lines) - 1)])
+                    self._close_section(self.document_ends[-1])
                 self._open.pop()
             case Kind.ALIAS:
                 hint = "replace the alias with its value, because each value is encrypted separately"
@@ -105,7 +116,7 @@ class _Reader:
         if len(self._open) >= MAX_DEPTH:
             raise damaged_error(self._source, start, f"values are nested more than {MAX_DEPTH} levels deep")
         path, name, around = self._next_node_path(start)
-        self._open.append(_OpenCollection(is_mapping, path, name, event.column, in_flow_style or around))
+        self._open.append(_OpenCollection(is_mapping, path, name, event.column, in_flow_style or around, self._open[-1]))
 
     def _scalar(self, event: Event, start: int) -> None:
         if not self._open:
@@ -114,18 +125,23 @@ class _Reader:
             return
         parent = self._open[-1]
         end = self._end(event, start)
-        self._tokens.append(_Token(start, end, parent.path))
+        self._tokens.append(_Token(start, end, parent))
         if parent.is_mapping and parent.key is None:
             self._key(event, parent, start)
             return
         path, name, in_flow_style = self._next_node_path(start)
         value = self._value(event, start)
-        if path[0] != PREFIX:
+        if path[0] != PREFIX and not parent.is_mapping and not in_flow_style and self._is_comment_item(event, start):
+            self._list_comments.append(Comment(event.text, start - len(_DASH), end, (path,), is_list_item=True))
+        elif path[0] != PREFIX:
             # Continuation lines must be indented past the parent's column: that of a mapping's keys or a list's dashes.
             indent = None if in_flow_style else parent.column + INDENT
             self._leaves.append(Leaf(path, value, start, end, indent))
         elif value is not None:
             self._section[name] = event.text
+
+    def _is_comment_item(self, event: Event, start: int) -> bool:
+        return is_encrypted_comment(event.text) and self._source.text.endswith(_DASH, 0, start)
 
     def _key(self, event: Event, parent: _OpenCollection, start: int) -> None:
         if event.plain and not isinstance(resolve(event.text), str):
@@ -188,11 +204,24 @@ class _Reader:
                 continue  # the # is inside a value
             is_trailing = bool(before) and "\n" not in text[before[0].end : comment.start()]
             nearest = (*before, *after) if is_trailing else (*after, *before)
-            parent_paths = dict.fromkeys(
-                token.within[:length] for token in nearest for length in range(len(token.within), -1, -1)
-            )
-            found.append(Comment(comment[1], comment.start(1), comment.end(1), tuple(parent_paths) or ((),)))
+            paths = [token.within.path[:length] for token in nearest for length in range(len(token.within.path), -1, -1)]
+            if before and not is_trailing:
+                column = comment.start() - self._lines[bisect_right(self._lines, comment.start()) - 1]
+                paths[:0] = _closed_by_comment(column, before[0].within, after[0].within if after else None)
+            found.append(Comment(comment[1], comment.start(1), comment.end(1), tuple(dict.fromkeys(paths)) or ((),)))
         return found
+
+
+def _closed_by_comment(column: int, previous: _OpenCollection, following: _OpenCollection | None) -> list[tuple[str, ...]]:
+    """Return, in a list, the key path of the collection that a comment ends, or nothing if it belongs to the next key.
+
+    `previous` and `following` contain the tokens around the comment. As in SOPS, its indentation (`column`) decides.
+    """
+    if following is not None and column <= following.column:
+        return []
+    while previous.parent is not None and previous.column > column:
+        previous = previous.parent
+    return [previous.path]
 
 
 def _normalize_timestamp(text: str) -> str:
@@ -261,7 +290,12 @@ def _lines(values: Mapping[str, object], column: int) -> list[str]:
 
 
 def _append_section(text: str, section: str) -> str:
-    return f"{text}{'' if text.endswith(chr(10)) else chr(10)}{section}"
+    """Add the `sops` section to every YAML document in the text, as SOPS requires."""
+    source = SourceText("", text if text.endswith("\n") else f"{text}\n")
+    reader = _Reader(source)
+    scan(source, reader.read)
+    ends = reader.document_ends
+    return section.join(source.text[start:stop] for start, stop in zip((0, *ends), (*ends, None), strict=True))
 
 
 YAML = FileFormat("yaml", _read, _format_plain, _format_encrypted, _format_section, _append_section)

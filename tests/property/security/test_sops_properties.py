@@ -22,7 +22,9 @@ NOW = "2026-05-01T12:00:00Z"
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs", "Cc"]) | st.sampled_from("\n\t \"'#:{}[],&*|>%@`"), max_size=20)
 NAMES = TEXTS.filter(lambda name: name not in ("", "sops", "<<"))
-VALUES = TEXTS | st.integers(-(2**53), 2**53) | st.floats(allow_nan=False, allow_infinity=False) | st.booleans() | st.none()
+FLOATS = st.integers(-(10**14), 10**14).map(lambda number: (number + 0.5) / 100)
+"""Floats that are written as SOPS spells them. Other spellings are refused."""
+VALUES = TEXTS | st.integers(-(2**53), 2**53) | FLOATS | st.booleans() | st.none()
 TREES = st.recursive(
     VALUES, lambda inner: st.lists(inner, max_size=3) | st.dictionaries(NAMES, inner, max_size=3), max_leaves=8
 )
@@ -61,6 +63,17 @@ def test_sops_json_round_trip_preserves_values(tree: dict[str, Any], indent: int
     file = opened(encrypt(text, "a.json", RECIPIENTS, NOW), "a.json")
     found = file.open(key_of(file)).content
     assert json.loads(found, parse_int=float) == json.loads(text, parse_int=float)
+
+
+@settings(max_examples=60, deadline=None)
+@given(st.from_regex(r"[-+]?(0[xob])?[0-9_]{1,24}(\.[0-9]{0,20})?(e[-+]?[0-9]{1,3})?", fullmatch=True) | st.floats().map(repr))
+def test_value_that_looks_like_a_number_is_refused_or_decrypts_to_the_same_text(text: str) -> None:
+    try:
+        file = opened(encrypt(f"a: {text}\n".encode(), "a.yaml", RECIPIENTS, NOW), "a.yaml")
+    except StackdError as error:
+        assert error.code == "secret.file.lossy"  # noqa: PT017  # refusal is also a valid outcome
+        return
+    assert file.open(key_of(file)).values["a"] == text.encode()
 
 
 @settings(max_examples=20, deadline=None)

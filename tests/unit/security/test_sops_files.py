@@ -263,3 +263,51 @@ def test_sops_parser_rejects_pathological_input_quickly(name: str, text: str) ->
     with pytest.raises(StackdError):
         EncryptedFile(text.encode(), name)
     assert time.process_time() - began < 5, "some of these once took minutes"
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        *(("a.yaml", f"pin: {text}\n") for text in ("0123", "1.10", "12e345", "1_000", "0x1F", "True", "2024-01-31", "9" * 23)),
+        ("a.yaml", f"pin: {2**63}\n"),
+        ("a.json", '{"pin": 1e3}'),
+        ("a.json", f'{{"pin_unencrypted": {2**53 + 1}}}'),
+        ("a.env", "pin=one\npin=two\n"),
+        ("a.ini", "[db]\npin = one\npin = two\n"),
+        ("a.ini", "[db]\npin = one#two\n"),
+    ],
+)
+def test_value_that_would_change_is_refused_without_being_shown(name: str, content: str) -> None:
+    with pytest.raises(StackdError, match=r'cannot encrypt ".*pin') as refused:
+        encrypt(content.encode(), name, [age.recipient_of(ME)], NOW)
+    assert refused.value.code == "secret.file.lossy"
+    assert refused.value.position is not None
+    assert (refused.value.position.line > 0, refused.value.position.text) == (True, "")
+
+
+def test_edit_refuses_a_value_that_would_change() -> None:
+    file = EncryptedFile(encrypted("a.yaml", b"pin: 83\n"), "a.yaml")
+    with pytest.raises(StackdError, match="spelled differently"):
+        file.with_content(file.data_key([ME]) or b"", b"pin: 0123\n", LATER)
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("a.ini", b'[db]\na = "x # y"\nb = \'x\'\nc = ""\nd = """x\ny"""\n'),
+        ("a.env", "A=x\u2028y\r\nB=\x0c\r\n".encode()),
+        ("a.yaml", b"mode_unencrypted: 0644\na: x\n---\nb: z\n...\n"),
+    ],
+)
+def test_quotes_separators_and_documents_survive_encryption(name: str, content: bytes) -> None:
+    assert decrypted(encrypted(name, content), name) == content
+
+
+def test_comment_item_cannot_add_an_item_to_a_list() -> None:
+    """SOPS stores a comment in a list as an item that the MAC doesn't cover."""
+    data = encrypted("a.yaml", b"hosts:\n  # a comment\n  - |\n    x\n    - injected\n")
+    comment, value = re.findall(rb"ENC\[.*?\]", data)[:2]
+    assert decrypted(data.replace(b"#" + comment, b"- " + comment), "a.yaml").startswith(b"hosts:\n  # a comment\n")
+    for forged in (value.replace(b"type:str", b"type:comment"), comment.replace(b"data:", b"data:AAAA")):
+        with pytest.raises(StackdError, match="comment in a list was changed"):
+            decrypted(data.replace(b"#" + comment, b"- " + forged), "a.yaml")

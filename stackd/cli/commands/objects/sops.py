@@ -74,11 +74,13 @@ def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str
     value is encrypted separately; other files are encrypted as a whole. If the repository has a .sops.yaml, it determines the
     recipients and which values are encrypted.
 
+    A value that would change, such as an unquoted 0123, is refused.
+
     A file that is already encrypted is re-encrypted if its recipients have changed.
 
     Use it in a stack like any other file: `secrets: {db: {file: ./db.yaml}}`, or `./db.yaml#password` for a single value.
     """
-    from stackd.cli.commands.objects.sops_files import encrypt_for_recipients, replace_file
+    from stackd.cli.commands.objects.sops_files import encrypt_for_recipients, print_env_warnings, replace_file
 
     if path == "-" and to is None:
         raise click.UsageError("--to is required when reading from stdin")
@@ -87,6 +89,7 @@ def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str
     data, recipients = encrypt_for_recipients(invocation, content, target, others)
     if data != content or to is not None:
         replace_file(target, data)
+    print_env_warnings(content, target)
     click.echo(f"{target}: encrypted for {', '.join(recipients)}", err=True)
 
 
@@ -101,7 +104,14 @@ def edit(invocation: Invocation, path: Path) -> None:
     decrypted with your own age key ($SOPS_AGE_KEY, $SOPS_AGE_KEY_FILE or ~/.config/sops/age/keys.txt), or else by the cluster
     if you are an admin.
     """
-    from stackd.cli.commands.objects.sops_files import data_key, encryption_policy, replace_file, run_editor, sops_timestamp
+    from stackd.cli.commands.objects.sops_files import (
+        data_key,
+        encryption_policy,
+        print_env_warnings,
+        replace_file,
+        run_editor,
+        sops_timestamp,
+    )
     from stackd.security.sops import file as sops
 
     if path.exists():
@@ -132,4 +142,5 @@ def edit(invocation: Invocation, path: Path) -> None:
             click.echo(str(error), err=True)
             if not click.confirm("Edit again? Otherwise your changes are lost", default=True, err=True):
                 raise
+    print_env_warnings(text, path)
     click.echo(f"{path}: saved", err=True)

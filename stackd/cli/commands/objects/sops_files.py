@@ -25,6 +25,7 @@ from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.invocation import Invocation
 from stackd.security import age
+from stackd.security.sops.env_warnings import env_file_warnings, escaped_newline_warnings
 from stackd.security.sops.file import EncryptedFile, encrypt
 from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, EncryptionRules
 from stackd.security.sops.policy import FILE, CreationRule, find_creation_rule
@@ -75,6 +76,15 @@ def encrypt_for_recipients(
     if set(recipients) == set(file.metadata.recipients):
         return content, recipients
     return file.reencrypt_for(data_key(invocation, file), recipients, sops_timestamp(invocation)), recipients
+
+
+def print_env_warnings(plaintext: bytes, path: Path) -> None:
+    """Print the likely mistakes in an env file that has just been encrypted. Do nothing for other formats."""
+    if path.name.lower().endswith(".env") and not is_encrypted(plaintext):
+        for one in (*env_file_warnings(plaintext, str(path)), *escaped_newline_warnings(plaintext, str(path))):
+            click.echo(f"{one.position}: warning[{one.code}]: {one.message}", err=True)
+            if one.hint:
+                click.echo(f"  hint: {one.hint} (`stackd secret edit {shlex.quote(str(path))}`)", err=True)
 
 
 def cluster_key(invocation: Invocation) -> str:

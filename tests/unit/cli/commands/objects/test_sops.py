@@ -187,3 +187,21 @@ def test_secret_edit_creates_a_missing_file(keeper: CliRunner, tmp_path: Path) -
     keeper.environment["EDITOR"] = an_editor(tmp_path, 'echo "a: 1" > "$1"')
     assert keeper("secret", "edit", str(file)).code == 0
     assert opened(file) == "a: 1\n"
+
+
+def test_secret_encrypt_leaves_the_file_alone_if_a_value_would_change(keeper: CliRunner, tmp_path: Path) -> None:
+    path = tmp_path / "db.yaml"
+    path.write_text("pin: 0123\nkey: 12e345\n")
+    ended = keeper("secret", "encrypt", str(path))
+    assert ended.code != 0
+    assert (ended.err.count("error[secret.file.lossy]"), "12e345" in ended.err) == (2, False)
+    assert path.read_text() == "pin: 0123\nkey: 12e345\n"
+
+
+def test_secret_encrypt_warns_about_likely_mistakes_in_an_env_file(keeper: CliRunner, tmp_path: Path) -> None:
+    path = tmp_path / "app.env"
+    path.write_text('A="hunter2"\nB=hunter2 # old\nC=hunter\\n2\n')
+    ended = keeper("secret", "encrypt", str(path))
+    assert (ended.code, "hunter" in ended.err) == (0, False)
+    for text in (":1:1: warning[spec.env_file.literal]: the quotes", "comment becomes part of the value of B", "line break"):
+        assert text in ended.err

@@ -1,0 +1,47 @@
+"""Applies the checks of plain `env_file` files to the plaintext of encrypted ones. Messages never include a value."""
+
+from __future__ import annotations
+
+from stackd.base.errors import Position, Problem, StackdError
+from stackd.spec import environment
+from stackd.spec.decoding import decoded, lines_of
+from stackd.spec.load_context import FileText
+from stackd.spec.nodes import shortened
+from stackd.spec.problems import Problems
+
+_CODE = "spec.env_file.literal"
+
+
+def env_file_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]:
+    """Return the likely mistakes in the content of an encrypted `env_file`.
+
+    All are warnings, because the file may instead be mounted as a secret, for a program with other parsing rules.
+    """
+    problems = Problems()
+    try:
+        environment.parse(FileText(plaintext, name), {}, problems)
+        lines = lines_of(decoded(plaintext, name))
+    except StackdError as error:
+        problems.warning(error.code, f"as an env_file, the file {error.message}", Position(name), error.hint)
+        return problems.warnings()
+    seen: set[str] = set()
+    for number, line in enumerate(lines, 1):
+        variable, equals, _ = line.partition("=")
+        if equals and not line.startswith("#") and variable in seen:
+            message = f"{shortened(variable)} is set twice, and in an encrypted file the first value counts"
+            problems.warning(_CODE, message, Position(name, number, 1), "remove one of the lines")
+        seen.add(variable)
+    return problems.warnings()
+
+
+def escaped_newline_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]:
+    """Return a warning for each value in an env file that contains `\\n`, which is a line break once the file is encrypted."""
+    hint = "if the backslash is part of the value, store the value in an encrypted YAML file or in a file of its own"
+    return tuple(
+        Problem(
+            _CODE, f"\\n becomes a line break in the value of {shortened(variable)}", Position(name, number, 1), hint, "warning"
+        )
+        for number, line in enumerate(lines_of(decoded(plaintext, name)), 1)
+        for variable, _, value in [line.partition("=")]
+        if "\\n" in value and not line.startswith("#")
+    )

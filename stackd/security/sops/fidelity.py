@@ -1,0 +1,91 @@
+"""Checks that encrypting a file in SOPS format preserves every value, and that SOPS itself can read the result.
+
+SOPS stores a parsed value, not its text, so `0123` would be decrypted as `83`. Files are encrypted in place and nobody sees the
+values afterwards, so such a value is refused. Messages never include a value.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Container, Iterator
+
+from stackd.base.errors import Position, Problem, SpecErrors
+from stackd.security.sops.cipher import Timestamp, secret_bytes
+from stackd.security.sops.document import FileFormat, Leaf, SopsDocument
+from stackd.security.sops.dotenv_format import DOTENV
+from stackd.security.sops.ini_format import INI
+from stackd.security.sops.json_format import JSON
+from stackd.security.sops.metadata import EncryptionRules
+from stackd.spec.problems import MAX_SHOWN
+
+WrittenValue = tuple[tuple[str, ...], str]
+"""The key path of a value, and its text in the file."""
+
+_QUOTE_HINT = "put the value in quotes to keep it as it is written"
+_SPELLING_HINT = f"{_QUOTE_HINT}, or use the plain spelling, such as 1.5, 420 or true"
+_INT64 = range(-(2**63), 2**63)
+
+
+def written_values(document: SopsDocument) -> set[WrittenValue]:
+    """Return the key path and the text of every value in a plaintext document."""
+    return {_written(document, leaf) for leaf in document.leaves}
+
+
+def check_values_survive(
+    document: SopsDocument, file_format: FileFormat, rules: EncryptionRules, accepted: Container[WrittenValue] = ()
+) -> None:
+    """Raise SpecErrors (secret.file.lossy) for the values of a plaintext document that encryption would change. `accepted` are
+    the values that were just decrypted from an earlier version of the file.
+    """
+    problems = [
+        Problem("secret.file.lossy", f'cannot encrypt "{".".join(leaf.path)}": {reason}', _without_text(document, leaf), hint)
+        for leaf, reason, hint in _lossy_values(document, file_format, rules)
+        if _written(document, leaf) not in accepted
+    ]
+    if problems:
+        raise SpecErrors(problems[:MAX_SHOWN])
+
+
+def _lossy_values(document: SopsDocument, file_format: FileFormat, rules: EncryptionRules) -> Iterator[tuple[Leaf, str, str]]:
+    """Yield each value that can't be encrypted faithfully, with the reason and a hint."""
+    seen: set[tuple[str, ...]] = set()
+    for leaf in document.leaves:
+        if file_format in (DOTENV, INI) and leaf.path in seen:
+            yield leaf, "the key occurs twice, and programs disagree about which value counts", "remove one of them"
+        elif file_format is INI and leaf.value and document.source.text.startswith(("#", ";"), leaf.end):
+            yield leaf, "its # or ; starts a comment", f"{_QUOTE_HINT}, or add a space before the comment"
+        elif _is_unreadable_number(leaf, file_format, rules):
+            yield leaf, "the number is too large for SOPS", _QUOTE_HINT
+        elif rules.encrypts(leaf.path) and _is_normalized(document, leaf):
+            kind = "date" if isinstance(leaf.value, Timestamp) else "boolean" if isinstance(leaf.value, bool) else "number"
+            yield leaf, f"it is read as a {kind}, and would be spelled differently after decryption", _SPELLING_HINT
+        seen.add(leaf.path)
+
+
+def _is_unreadable_number(leaf: Leaf, file_format: FileFormat, rules: EncryptionRules) -> bool:
+    """Return True if SOPS would fail on a number, or compute another MAC for it. SOPS parses JSON numbers as floats."""
+    if isinstance(leaf.value, float):
+        return math.isinf(leaf.value)
+    if not isinstance(leaf.value, int):
+        return False
+    return leaf.value not in _INT64 or (
+        file_format is JSON and not rules.encrypts(leaf.path) and float(leaf.value) != leaf.value
+    )
+
+
+def _is_normalized(document: SopsDocument, leaf: Leaf) -> bool:
+    """Return True if a number, boolean or date is not written in the one spelling that SOPS stores."""
+    if leaf.value is None or type(leaf.value) is str:
+        return False
+    text = _written(document, leaf)[1].split()[-1].strip("\"'")  # after any YAML tag or anchor
+    return text.encode() != secret_bytes(leaf.value)
+
+
+def _written(document: SopsDocument, leaf: Leaf) -> WrittenValue:
+    return leaf.path, document.source.text[leaf.start : leaf.end]
+
+
+def _without_text(document: SopsDocument, leaf: Leaf) -> Position:
+    """Return the position of a value without its line, which an error would print."""
+    position = document.position(leaf)
+    return Position(position.file, position.line, position.column)

@@ -1,0 +1,71 @@
+"""stackd and the real `sops` program read each other's files. `make test-current` installs that program."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from stackd.security import age
+from stackd.security.sops.file import EncryptedFile, encrypt
+
+pytestmark = pytest.mark.needs("sops")
+
+NOW = "2026-05-01T12:00:00Z"
+IDENTITY = age.new_identity()
+RECIPIENT = age.recipient_of(IDENTITY)
+
+FILES = {
+    "types.yaml": 'a: b c\npin: "0123"\nport: 5432\nratio: 0.5\nflag: true\nbig: 9223372036854775807\nkey: |\n    a\n    b\n',
+    "list.yaml": "hosts:\n    # first\n    - a\n    # second\n    - name: b\n      # inner\n      port: 1\nnext: x\n",
+    "list-end.yaml": "hosts:\n    - a\n    # last\nnext: x\n",
+    "file-end.yaml": "db:\n    user: a\n# last\n",
+    "nested-end.yaml": "db:\n    user: a\n    # last\n",
+    "mapping-end.yaml": "db:\n    user: a\n    # last\nnext: x\n",
+    "deep-end.yaml": "a:\n    b:\n        c: x\n        # of b\n    d:\n        e: y\n    # of a\nnext: x\n",
+    "items-end.yaml": "a:\n    - b: x\n      # of the item\n    - c: y\n    # of the list\nnext: x\n",
+    "documents.yaml": "a: one\n---\n# second\nb:\n    c: two\n",
+    "types.json": '{\n\t"text": "a\\nb",\n\t"port": 5432,\n\t"list": [\n\t\ttrue,\n\t\t0.5\n\t]\n}\n',
+    "app.env": '# comment\nA=one two\nB="quoted"\nC=a\\nb\nD=\u2028\n',
+    "app.ini": "; about db\n[db]\n; about user\nuser = a\n\n; about web\n[web]\nhost = `b;c`\n",
+    "key.bin": "any\x00thing\n",
+}
+
+
+def sops(*arguments: str | Path) -> str:
+    environment = {"PATH": os.environ["PATH"], "SOPS_AGE_KEY": IDENTITY, "HOME": "/nonexistent"}
+    done = subprocess.run(["sops", *arguments], capture_output=True, text=True, env=environment, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    return done.stdout
+
+
+def test_sops_reads_a_quoted_ini_value(tmp_path: Path) -> None:
+    (tmp_path / "a.ini").write_bytes(encrypt(b'[db]\npassword = "a b"\n', "a.ini", [RECIPIENT], NOW))
+    assert sops("decrypt", "--extract", '["db"]["password"]', tmp_path / "a.ini") == "a b"
+
+
+def words(text: str) -> tuple[list[str], list[str]]:
+    """Return the words of a file and its comments, without their layout, which SOPS regenerates."""
+    return re.sub("#.*", "", text).split(), sorted(comment.strip() for comment in re.findall("#(.*)", text))
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_sops_decrypts_a_file_that_stackd_encrypted(tmp_path: Path, name: str) -> None:
+    (tmp_path / name).write_bytes(encrypt(FILES[name].encode(), name, [RECIPIENT], NOW))
+    assert words(sops("decrypt", tmp_path / name)) == words(FILES[name])
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_stackd_decrypts_and_edits_a_file_that_sops_encrypted(tmp_path: Path, name: str) -> None:
+    path = tmp_path / name
+    path.write_text(FILES[name])
+    file = EncryptedFile(sops("encrypt", "--age", RECIPIENT, path).encode(), name)
+    key = file.data_key([IDENTITY])
+    assert key is not None
+    content = file.open(key).content
+    assert words(content.decode()) == words(FILES[name])
+    path.write_bytes(file.with_content(key, content, NOW))
+    assert words(sops("decrypt", path)) == words(FILES[name])
