@@ -39,7 +39,6 @@ class _OpenCollection:
     name: str
     column: int
     in_flow_style: bool
-    parent: _OpenCollection | None = None
     key: str | None = None
     items: int = 0
 
@@ -116,7 +115,7 @@ class _Reader:
         if len(self._open) >= MAX_DEPTH:
             raise damaged_error(self._source, start, f"values are nested more than {MAX_DEPTH} levels deep")
         path, name, around = self._next_node_path(start)
-        self._open.append(_OpenCollection(is_mapping, path, name, event.column, in_flow_style or around, self._open[-1]))
+        self._open.append(_OpenCollection(is_mapping, path, name, event.column, in_flow_style or around))
 
     def _scalar(self, event: Event, start: int) -> None:
         if not self._open:
@@ -203,25 +202,15 @@ class _Reader:
             if before and comment.start() < before[0].end:
                 continue  # the # is inside a value
             is_trailing = bool(before) and "\n" not in text[before[0].end : comment.start()]
-            nearest = (*before, *after) if is_trailing else (*after, *before)
+            column = comment.start() - self._lines[bisect_right(self._lines, comment.start()) - 1]
+            # As in SOPS, a comment that is indented deeper than the next key belongs to the collection before it.
+            ends_collection = is_trailing or column > (after[0].within.column if after else 0)
+            nearest = (*before, *after) if ends_collection else (*after, *before)
             paths = [token.within.path[:length] for token in nearest for length in range(len(token.within.path), -1, -1)]
-            if before and not is_trailing:
-                column = comment.start() - self._lines[bisect_right(self._lines, comment.start()) - 1]
-                paths[:0] = _closed_by_comment(column, before[0].within, after[0].within if after else None)
-            found.append(Comment(comment[1], comment.start(1), comment.end(1), tuple(dict.fromkeys(paths)) or ((),)))
+            if not paths or not (after or ends_collection):
+                paths.insert(0, ())  # the top-level `sops` key will follow
+            found.append(Comment(comment[1], comment.start(1), comment.end(1), tuple(dict.fromkeys(paths))))
         return found
-
-
-def _closed_by_comment(column: int, previous: _OpenCollection, following: _OpenCollection | None) -> list[tuple[str, ...]]:
-    """Return, in a list, the key path of the collection that a comment ends, or nothing if it belongs to the next key.
-
-    `previous` and `following` contain the tokens around the comment. As in SOPS, its indentation (`column`) decides.
-    """
-    if following is not None and column <= following.column:
-        return []
-    while previous.parent is not None and previous.column > column:
-        previous = previous.parent
-    return [previous.path]
 
 
 def _normalize_timestamp(text: str) -> str:
