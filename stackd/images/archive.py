@@ -35,6 +35,9 @@ _REFERENCE = "org.opencontainers.image.ref.name"
 tool.
 """
 
+_REFERRER_ANNOTATIONS = {"io.containerd.manifest.subject", "vnd.docker.reference.digest"}
+"""Annotations of an index entry that describes another image, such as a signature or an attestation."""
+
 
 class _DockerManifestEntry(msgspec.Struct, frozen=True, rename="pascal"):
     """An entry in the manifest.json of a `docker save` archive."""
@@ -107,8 +110,7 @@ class ImageArchive:
     def images(self, platform: Platform, name: str = "") -> Iterator[ImageSource]:
         """Yield the images in the archive, ready to be added to the image store."""
         if "index.json" in self._members:
-            top = parse_json(self._read("index.json"), Manifest, "the archive's index")
-            for one in top.manifests:
+            for one in self._indexed_images():
                 yield self._read_oci_image(one, platform, normalize_image_name(name or _annotated_name(one)))
         elif "manifest.json" in self._members:
             for saved in parse_json(
@@ -122,7 +124,7 @@ class ImageArchive:
     def names(self, name: str = "") -> Iterator[tuple[str, tuple[str, ...]]]:
         """Yield each image's name with its image IDs for all platforms. `name` overrides the name in the archive."""
         if "index.json" in self._members:
-            for one in parse_json(self._read("index.json"), Manifest, "the archive's index").manifests:
+            for one in self._indexed_images():
                 yield normalize_image_name(name or _annotated_name(one)), tuple(self._ids(one))
         elif "manifest.json" in self._members:
             for saved in parse_json(
@@ -145,6 +147,20 @@ class ImageArchive:
             listing = parse_json(self._read("manifest.json"), tuple[_DockerManifestEntry, ...], "the archive's manifest.json")
             for saved in listing:
                 yield from saved.repo_tags or ()
+
+    @property
+    def has_docker_manifest(self) -> bool:
+        """Return True if the archive has the manifest.json that `docker save` writes."""
+        return "manifest.json" in self._members
+
+    def read_config(self, image_id: str) -> bytes:
+        """Return the config of an image in an OCI layout."""
+        return self._read(f"blobs/sha256/{image_id}")
+
+    def _indexed_images(self) -> list[Descriptor]:
+        """Return the entries of index.json that are images, as opposed to their signatures and attestations."""
+        entries = parse_json(self._read("index.json"), Manifest, "the archive's index").manifests
+        return [one for one in entries if not _REFERRER_ANNOTATIONS & (one.annotations or {}).keys()]
 
     def _ids(self, top: Descriptor) -> Iterator[str]:
         manifest = parse_json(self._read(_blob_path(top)), Manifest, "the image manifest")

@@ -111,6 +111,7 @@ def _build_config(image: Image, digests: list[str]) -> dict[str, object]:
             "Interval": check.interval_ns or 0,
             "Timeout": check.timeout_ns or 0,
             "StartPeriod": check.start_period_ns or 0,
+            "StartInterval": check.start_interval_ns or 0,
             "Retries": check.retries or 0,
         }
     return {

@@ -179,6 +179,9 @@ _MACHINES = {
 }
 """Image platforms by kernel machine name (`uname -m`)."""
 
+_DEFAULT_VARIANTS = {"amd64": "v1", "arm64": "v8", "arm": "v7"}
+"""The CPU variant that a platform without one stands for, as in containerd."""
+
 
 def parse_platform(text: str, machine: str) -> Platform:
     """Parse `os/architecture[/variant]`. Omitted parts default to those of `machine` (`uname -m`)."""
@@ -198,10 +201,11 @@ def select_manifest(manifests: Iterable[Descriptor], wanted: Platform, name: str
     variant. Raises StackdError("image.platform").
     """
     known = [(one.platform, one) for one in manifests if one.platform is not None and one.platform.os != "unknown"]
+    newest = wanted.variant or _DEFAULT_VARIANTS.get(wanted.architecture, "")
     compatible = [
         (platform.variant, one)
         for platform, one in known
-        if (platform.os, platform.architecture) == (wanted.os, wanted.architecture) and platform.variant <= wanted.variant
+        if (platform.os, platform.architecture) == (wanted.os, wanted.architecture) and platform.variant <= newest
     ]
     if not compatible:
         available = ", ".join(sorted({str(platform) for platform, _ in known})) or "nothing"

@@ -1,47 +1,38 @@
 """Registry client for pulling images (OCI distribution-spec), built on the standard library.
 
-Interrupted layer downloads are resumed. All content is verified against its digest.
+Interrupted layer downloads are resumed. All content is verified against its digest. Registries count each GET of a manifest as
+a pull, so tags are resolved with HEAD and manifests are cached.
 """
 
 from __future__ import annotations
 
 import hashlib
 import http.client
-import ipaddress
-import json
+import logging
 import re
-import ssl
+import threading
 import time
-import urllib.error
-import urllib.parse
-import urllib.request
-from collections.abc import Iterator
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, TypeVar
+from urllib.error import HTTPError
 
 from stackd.base.errors import Retry, StackdError
 from stackd.base.formatting import format_binary_size
-from stackd.images.credentials import RegistryCredentials, docker_config_dir, find_credentials, registry_tls_context
+from stackd.images.credentials import docker_config_dir
 from stackd.images.disk_space import DiskSpaceGuard
+from stackd.images.endpoints import endpoints_of
 from stackd.images.logins import RegistryLogin
 from stackd.images.manifests import MAX_MANIFEST_BYTES, copy_verified, resolve_image
 from stackd.images.model import Descriptor, Image, Platform
-from stackd.images.reference import DEFAULT_REGISTRY, ImageReference, normalize_image_name, parse_reference
+from stackd.images.rate_limit import RateLimitError
+from stackd.images.reference import ImageReference, normalize_image_name, parse_reference
+from stackd.images.session import DENIED, RegistrySession
 from stackd.images.store import ImageStore, ProgressCallback
-from stackd.util.http import Redirects, opener
 
-_ADDRESSES = {DEFAULT_REGISTRY: f"registry-1.{DEFAULT_REGISTRY}"}
-"""Host names to connect to for registries whose API is not served at the name used in image references, such as Docker Hub."""
-
-_MANIFEST_MEDIA_TYPES = ", ".join(
-    (
-        "application/vnd.oci.image.index.v1+json",
-        "application/vnd.oci.image.manifest.v1+json",
-        "application/vnd.docker.distribution.manifest.list.v2+json",
-        "application/vnd.docker.distribution.manifest.v2+json",
-    )
-)
+log = logging.getLogger(__name__)
 
 TIMEOUT_SECONDS = 60.0
 """Socket timeout for registry requests."""
@@ -55,10 +46,17 @@ ATTEMPTS = 5
 CONCURRENT_DOWNLOADS = 3
 """Number of concurrent layer downloads, the same as Docker's default."""
 
+MANIFEST_CACHE_BYTES = 4 << 20
+"""Total size of the manifests that are kept for retries. A manifest takes a few KiB."""
+
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
-_DENIED = "image.registry.denied"
+_ANY_MANIFEST = "manifest"
+"""Stands for the media type of a manifest or index that has not been fetched yet."""
+_FINAL_STATUSES = (http.client.UNAUTHORIZED, http.client.NOT_FOUND)
 _CHUNK = 1 << 18
 _PROGRESS_INTERVAL_BYTES = 32 << 20
+
+T = TypeVar("T")
 
 
 def pull(
@@ -69,108 +67,147 @@ def pull(
     folder: Path | None = None,
     login: RegistryLogin | None = None,
 ) -> Image:
-    """Pull an image from its registry into this node's image store.
+    """Pull an image from its registry, or from a mirror, into this node's image store.
 
     `login` holds the credentials stored in the cluster for that registry, if any. `folder` is the node's Docker configuration
     directory, by default the current user's. Raises StackdError with image.registry.*, and the errors of `resolve_image` and
     `ImageStore.add`.
     """
-    name, reference = normalize_image_name(name), parse_reference(name)
-    folder = folder or docker_config_dir()
-    with store.scratch(name) as scratch:
-        tls = registry_tls_context(reference.registry, folder, login.authority if login is not None else "")
-        registry = RegistryClient(reference, find_credentials(reference.registry, folder, login), tls)
-        space_guard = DiskSpaceGuard(str(scratch))
+    name = normalize_image_name(name)
 
-        def copy(layer: Descriptor, file: BinaryIO) -> None:
-            copy_verified(
-                registry.download_layer(layer, lambda text: on_progress(f"{name}: {text}")), file, layer, name, space_guard
-            )
+    def pull_from(registry: RegistryClient) -> Image:
+        on_progress(f"{name}: contacting {registry.name}")
+        root, known = Descriptor(digest=registry.digest(), media_type=_ANY_MANIFEST), store.find(name)
+        if known is not None and _is_current(known, name, root, platform):
+            return known
+        with store.scratch(name) as scratch:
+            space_guard = DiskSpaceGuard(str(scratch))
 
-        on_progress(f"{name}: contacting {reference.registry}")
-        return store.add(
-            replace(
-                resolve_image(name, registry.fetch_root_descriptor(), platform, registry.read, copy),
-                concurrency=CONCURRENT_DOWNLOADS,
-            ),
-            on_progress,
-        )
+            def copy(layer: Descriptor, file: BinaryIO) -> None:
+                chunks = registry.download_layer(layer, lambda text: on_progress(f"{name}: {text}"))
+                copy_verified(chunks, file, layer, name, space_guard)
+
+            source = resolve_image(name, root, platform, registry.read, copy)
+            return store.add(replace(source, concurrency=CONCURRENT_DOWNLOADS), on_progress)
+
+    return _try_endpoints(parse_reference(name), folder or docker_config_dir(), login, TIMEOUT_SECONDS, pull_from)
 
 
 def resolve_digest(name: str, login: RegistryLogin | None = None, timeout_seconds: float = TIMEOUT_SECONDS) -> str:
     """Return the current digest (`sha256:...`) of an image name without pulling it. Raises StackdError with
     image.registry.*.
     """
-    reference, folder = parse_reference(normalize_image_name(name)), docker_config_dir()
-    tls = registry_tls_context(reference.registry, folder, login.authority if login is not None else "")
-    return RegistryClient(reference, find_credentials(reference.registry, folder, login), tls, timeout_seconds).digest()
+    reference = parse_reference(normalize_image_name(name))
+    return _try_endpoints(reference, docker_config_dir(), login, timeout_seconds, RegistryClient.digest)
 
 
 def verify_login(login: RegistryLogin, folder: Path | None = None) -> None:
-    """Check that the registry accepts a login. Raises StackdError with image.registry.*."""
-    tls = registry_tls_context(login.registry, folder or docker_config_dir(), login.authority)
-    registry = RegistryClient(
-        ImageReference(login.registry, "", ""),
-        RegistryCredentials(login.user, login.password, login.token),
-        tls,
-        LOGIN_TIMEOUT_SECONDS,
-    )
-    registry.ping()
+    """Check that the registry accepts a login. Without a password or token, check only that it can be reached. Raises
+    StackdError with image.registry.*.
+    """
+    folder = folder or docker_config_dir()
+    endpoint = endpoints_of(login.registry, folder)[-1]
+    try:
+        RegistrySession(endpoint, ImageReference(login.registry, "", ""), folder, login, LOGIN_TIMEOUT_SECONDS).request(
+            ""
+        ).close()
+    except StackdError as error:
+        if error.code != DENIED or login.user or login.token:
+            raise
+
+
+def _try_endpoints(
+    reference: ImageReference,
+    folder: Path,
+    login: RegistryLogin | None,
+    timeout_seconds: float,
+    operation: Callable[[RegistryClient], T],
+) -> T:
+    """Run an operation on each mirror until it succeeds, and at last on the registry. `login` goes to no mirror."""
+    *mirrors, registry = endpoints_of(reference.registry, folder)
+    failures = []
+    for mirror in mirrors:
+        try:
+            return operation(RegistryClient(reference, RegistrySession(mirror, reference, folder, None, timeout_seconds)))
+        except StackdError as error:
+            if not error.code.startswith(("image.registry.", "image.damaged")):
+                raise
+            log.info("registry mirror failed, trying the next server: mirror=%s error=%s", mirror.name, error.message)
+            failures.append(error.message)
+    try:
+        return operation(RegistryClient(reference, RegistrySession(registry, reference, folder, login, timeout_seconds)))
+    except StackdError as error:
+        error.message += "".join(f" (mirror: {failure})" for failure in failures)
+        raise
+
+
+def _is_current(image: Image, name: str, root: Descriptor, platform: Platform) -> bool:
+    """Return True if a pull of `name`, which now points to `root`, would give the stored `image` again."""
+    platforms = (str(platform), f"{platform.os}/{platform.architecture}")
+    return (image.name, image.digest) == (name, root.digest) and image.platform in platforms and not image.is_loaded
+
+
+class _ManifestCache:
+    """The most recently fetched manifests of all pulls, by digest. It is thread-safe."""
+
+    def __init__(self) -> None:
+        self._manifests: OrderedDict[str, bytes] = OrderedDict()
+        self._lock = threading.Lock()
+
+    def get(self, digest: str) -> bytes | None:
+        with self._lock:
+            return self._manifests.get(digest)
+
+    def put(self, data: bytes) -> str:
+        """Store a manifest, and return its digest."""
+        digest = f"sha256:{hashlib.sha256(data).hexdigest()}"
+        with self._lock:
+            self._manifests[digest] = data
+            while sum(map(len, self._manifests.values())) > MANIFEST_CACHE_BYTES:
+                self._manifests.popitem(last=False)
+        return digest
+
+
+_manifests = _ManifestCache()
 
 
 class RegistryClient:
-    """Client for one repository in an image registry."""
+    """Client for one image in an image registry."""
 
-    def __init__(
-        self,
-        reference: ImageReference,
-        login: RegistryCredentials,
-        tls: ssl.SSLContext,
-        timeout_seconds: float = TIMEOUT_SECONDS,
-    ) -> None:
+    def __init__(self, reference: ImageReference, session: RegistrySession) -> None:
+        self.name = session.endpoint.name
         self._reference = reference
-        self._timeout_seconds = timeout_seconds
-        self._login = login
-        self._authorization = ""
-        self._manifest_cache: dict[str, bytes] = {}
-        self._is_loopback = _is_loopback(reference.registry)
-        self._scheme = "https"
-        self._opener = opener(tls=tls, use_proxy=not self._is_loopback, redirects=Redirects.NO_DOWNGRADE)
-
-    def ping(self) -> None:
-        """Check that the image registry accepts this client's credentials by requesting `/v2/`. Without credentials, only check
-        that the registry is reachable.
-        """
-        try:
-            self._get("").close()
-        except StackdError as error:
-            if error.code != _DENIED or self._login.basic or self._login.token:
-                raise
-
-    def fetch_root_descriptor(self) -> Descriptor:
-        """Fetch the manifest or multi-platform index that the image's tag or digest currently points to, and return its OCI
-        descriptor.
-        """
-        with self._get(f"{self._reference.repository}/manifests/{self._reference.version}") as response:
-            data = response.read(MAX_MANIFEST_BYTES + 1)
-        digest = f"sha256:{hashlib.sha256(data).hexdigest()}"
-        self._manifest_cache[digest] = data
-        wanted = self._reference.version if ":" in self._reference.version else digest
-        return Descriptor(digest=wanted) if wanted in self._manifest_cache else self._raise_digest_mismatch(wanted)
+        self._session = session
 
     def digest(self) -> str:
-        """Return the image's current manifest digest using a HEAD request, which registries don't count as a pull."""
-        with self._get(f"{self._reference.repository}/manifests/{self._reference.version}", method="HEAD") as response:
-            reported: str = response.headers.get("Docker-Content-Digest", "")
-        return reported if _DIGEST.fullmatch(reported) else self.fetch_root_descriptor().digest
+        """Return the digest of the manifest or index that the image's tag or digest currently points to.
+
+        It uses HEAD, and GET only if the registry doesn't report the digest that way.
+        """
+        version, reported = self._reference.version, ""
+        try:
+            with self._request(f"manifests/{version}", method="HEAD") as response:
+                reported = version if ":" in version else response.headers.get("Docker-Content-Digest", "")
+        except StackdError as error:
+            # Some registries don't support HEAD, and only the response to a GET explains an error.
+            if not isinstance(error.__cause__, HTTPError) or error.__cause__.code in _FINAL_STATUSES:
+                raise
+        if _DIGEST.fullmatch(reported):
+            return reported
+        fetched = _manifests.put(self._fetch(f"manifests/{version}"))
+        if ":" in version and version != fetched:
+            text = f"{self.name} returned content that does not match digest {version[:19]}"
+            raise StackdError("image.damaged", text, retry=Retry.LATER)
+        return fetched
 
     def read(self, wanted: Descriptor) -> bytes:
-        """Fetch a manifest or an image config."""
-        if wanted.digest in self._manifest_cache:
-            return self._manifest_cache[wanted.digest]
-        kind = "manifests" if "manifest" in wanted.media_type or "index" in wanted.media_type else "blobs"
-        with self._get(f"{self._reference.repository}/{kind}/{wanted.digest}") as response:
-            data: bytes = response.read(MAX_MANIFEST_BYTES + 1)
+        """Fetch a manifest or an image config. The caller verifies it."""
+        if "manifest" not in wanted.media_type and "index" not in wanted.media_type:
+            return self._fetch(f"blobs/{wanted.digest}")
+        data = _manifests.get(wanted.digest)
+        if data is None:
+            data = self._fetch(f"manifests/{wanted.digest}")
+            _manifests.put(data)
         return data
 
     def download_layer(self, wanted: Descriptor, on_progress: ProgressCallback) -> Iterator[bytes]:
@@ -178,7 +215,7 @@ class RegistryClient:
         received = reported = 0
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                with self._get(f"{self._reference.repository}/blobs/{wanted.digest}", received) as response:
+                with self._request(f"blobs/{wanted.digest}", start=received) as response:
                     if received and response.status != http.client.PARTIAL_CONTENT:
                         _skip(response, received)
                     while chunk := response.read(_CHUNK):
@@ -189,145 +226,31 @@ class RegistryClient:
                             on_progress(f"{format_binary_size(received)} of {format_binary_size(wanted.size)}")
             except (OSError, http.client.HTTPException) as error:
                 if attempt == ATTEMPTS:
-                    raise self._unreachable(error) from error
+                    raise self._session.unreachable(error) from error
             except StackdError as error:
-                if attempt == ATTEMPTS or error.retry is Retry.NEVER:
+                if attempt == ATTEMPTS or error.retry is Retry.NEVER or _asks_to_wait(error):
                     raise
             if received >= wanted.size:
                 return
             time.sleep(min(attempt - 1, 3))
 
-    def _raise_digest_mismatch(self, wanted: str) -> Descriptor:
-        text = f"{self._reference.registry} returned content that does not match digest {wanted[:19]}"
-        raise StackdError("image.damaged", text, retry=Retry.LATER)
+    def _fetch(self, path: str) -> bytes:
+        with self._request(path) as response:
+            try:
+                data: bytes = response.read(MAX_MANIFEST_BYTES + 1)
+            except (OSError, http.client.HTTPException) as error:
+                raise self._session.unreachable(error) from error
+        return data
 
-    # HTTP
+    def _request(self, path: str, *, method: str = "GET", start: int = 0) -> Any:
+        return self._session.request(f"{self._reference.repository}/{path}", method=method, start=start)
 
-    def _get(self, path: str, start: int = 0, method: str = "GET") -> Any:
-        """Request `/v2/PATH` from the image registry, authenticating and retrying after a 401, and return the response. `start`
-        is the first byte of a Range request.
-        """
-        try:
-            return self._open(path, start, method)
-        except urllib.error.HTTPError as http_error:
-            if http_error.code != http.client.UNAUTHORIZED:
-                raise self._convert_http_error(http_error) from http_error
-            challenge = http_error.headers.get("WWW-Authenticate", "")
-        except OSError as error:
-            raise self._unreachable(error) from error
-        self._authorization = self._authorize(challenge)  # first request, or the token has expired
-        try:
-            return self._open(path, start, method)
-        except urllib.error.HTTPError as http_error:
-            raise self._convert_http_error(http_error) from http_error
-        except OSError as error:
-            raise self._unreachable(error) from error
 
-    def _open(self, path: str, start: int, method: str) -> Any:
-        host = _ADDRESSES.get(self._reference.registry, self._reference.registry)
-        headers = {"Accept": _MANIFEST_MEDIA_TYPES, "User-Agent": "stackd"} | ({"Range": f"bytes={start}-"} if start else {})
-        request = urllib.request.Request(f"{self._scheme}://{host}/v2/{path}", headers=headers, method=method)
-        if self._authorization:
-            request.add_unredirected_header("Authorization", self._authorization)  # never forward credentials to blob storage
-        try:
-            return self._opener.open(request, timeout=self._timeout_seconds)
-        except urllib.error.URLError as error:
-            if not self._should_retry_without_tls(error):
-                raise
-        self._scheme = "http"
-        return self._open(path, start, method)
-
-    def _should_retry_without_tls(self, error: urllib.error.URLError) -> bool:
-        """Return True if the error indicates a loopback registry without TLS. Like Docker, allow plain HTTP only on
-        loopback.
-        """
-        reason = error.reason
-        is_tls = isinstance(reason, ssl.SSLError) and not isinstance(reason, ssl.SSLCertVerificationError)
-        return self._is_loopback and self._scheme == "https" and is_tls
-
-    def _authorize(self, challenge: str) -> str:
-        """Return the `Authorization` header that answers a registry's `WWW-Authenticate` challenge: Basic credentials, or a
-        bearer token fetched from the server that the challenge names.
-        """
-        bearer = re.search(r"(?i)\bbearer\s+(.*)", challenge)
-        if bearer is None:
-            if not self._login.basic:
-                raise self._denied()
-            return self._login.basic
-        challenge_params = dict(re.findall(r'(\w+)="([^"]*)"', bearer[1]))
-        realm = challenge_params.get("realm", "")
-        if not realm.startswith(f"{self._scheme}://") and not realm.startswith("https://"):
-            raise self._denied()  # never downgrade to plain HTTP to send a password
-        params = {"service": challenge_params.get("service", "")}
-        if self._reference.repository:
-            params["scope"] = challenge_params.get("scope") or f"repository:{self._reference.repository}:pull"
-        try:
-            with self._opener.open(self._build_token_request(realm, params), timeout=self._timeout_seconds) as response:
-                reported = json.loads(response.read(MAX_MANIFEST_BYTES))
-            return f"Bearer {reported.get('token') or reported['access_token']}"
-        except urllib.error.HTTPError as http_error:
-            raise self._convert_http_error(http_error) from http_error
-        except OSError as error:
-            raise self._unreachable(error) from error
-        except (ValueError, KeyError, AttributeError) as error:
-            raise self._unreachable(error) from error
-
-    def _build_token_request(self, realm: str, params: dict[str, str]) -> urllib.request.Request:
-        if self._login.token:
-            form = params | {"grant_type": "refresh_token", "client_id": "stackd", "refresh_token": self._login.token}
-            return urllib.request.Request(realm, urllib.parse.urlencode(form).encode())
-        request = urllib.request.Request(f"{realm}{'&' if '?' in realm else '?'}{urllib.parse.urlencode(params)}")
-        if self._login.basic:
-            request.add_unredirected_header("Authorization", self._login.basic)
-        return request
-
-    # Errors
-
-    def _convert_http_error(self, http_error: urllib.error.HTTPError) -> StackdError:
-        http_error.close()
-        where = f"{self._reference.registry}/{self._reference.repository}"
-        if http_error.code in (http.client.UNAUTHORIZED, http.client.FORBIDDEN):
-            return self._denied()
-        if http_error.code == http.client.NOT_FOUND:
-            return StackdError(
-                "image.registry.missing",
-                f"{where} has no tag or digest {self._reference.version}",
-                hint="check the image name and tag",
-            )
-        text = f"cannot pull {where}: {http_error.code} {http_error.reason}"
-        return StackdError("image.registry.unreachable", text, retry=Retry.LATER)
-
-    def _denied(self) -> StackdError:
-        if not self._reference.repository:
-            return StackdError(
-                _DENIED, f"{self._reference.registry} rejected the login", hint="check the user name and password"
-            )
-        who = f"for user {self._login.user}" if self._login.user else "without a login"
-        hint = f"run `stackd registry login {self._reference.registry}` to store a login in the cluster"
-        text = f"pull access to {self._reference.registry}/{self._reference.repository} denied {who}"
-        lookup_error = f" ({self._login.error})" if self._login.error else ""
-        return StackdError(_DENIED, f"{text}{lookup_error}", hint=hint)
-
-    def _unreachable(self, error: Exception) -> StackdError:
-        reason = error.reason if isinstance(error, urllib.error.URLError) else error
-        if isinstance(reason, ssl.SSLCertVerificationError):
-            text = f"{self._reference.registry} has a certificate that this node doesn't trust: {reason.verify_message}"
-            hint = f"run `stackd registry login {self._reference.registry} --ca FILE` to trust the registry's CA"
-            return StackdError("image.registry.certificate", text, hint=hint)
-        text = f"{self._reference.registry} can't be reached: {reason}"
-        return StackdError("image.registry.unreachable", text, retry=Retry.LATER)
+def _asks_to_wait(error: StackdError) -> bool:
+    return isinstance(error, RateLimitError) and error.after_seconds > 0
 
 
 def _skip(response: Any, size: int) -> None:
     """Discard the first `size` bytes of a response, for a registry that ignores Range requests."""
     while size and (chunk := response.read(min(size, _CHUNK))):
         size -= len(chunk)
-
-
-def _is_loopback(registry: str) -> bool:
-    """Return True if the registry is at a loopback address."""
-    host = urllib.parse.urlsplit(f"//{registry}").hostname or ""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

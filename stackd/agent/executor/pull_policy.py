@@ -12,10 +12,23 @@ import re
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
+from dataclasses import dataclass
 
 import msgspec
 
+from stackd.base.errors import Retry, StackdError
+from stackd.images.rate_limit import RateLimitError
 from stackd.spec.stack import ContainerSpec, TaskSpec
+from stackd.util.retry import Backoff
+
+RETRY_SECONDS = 1.0, 60.0
+"""First and longest pause before a registry is asked again for an image, after a transient failure."""
+
+RATE_LIMIT_RETRY_SECONDS = 30.0, 900.0
+"""The same after a rate limit, unless the registry names the time."""
+
+MAX_RETRY_AFTER_SECONDS = 6 * 3600
+"""Longest pause that a registry can ask for. It is the period of Docker Hub's quota."""
 
 _SECONDS = {"w": 604_800, "d": 86_400, "h": 3_600, "m": 60, "s": 1}
 _PERIODS = {"": math.inf, "missing": math.inf, "if_not_present": math.inf, "never": math.inf}
@@ -43,11 +56,25 @@ PullKey = tuple[str, str]
 """An (image, platform) pair."""
 
 
-class ImagePulls:
-    """Deduplicates and schedules a node's image pulls. `start` begins one pull."""
+@dataclass(frozen=True, slots=True)
+class _Pause:
+    """A transient failure of a pull with the credentials `login`, which is reported again until the event loop time `until`."""
 
-    def __init__(self, start: Callable[[str, str], Future[None]]) -> None:
+    error: StackdError
+    login: object
+    backoff: Backoff
+    until: float
+
+
+class ImagePulls:
+    """Deduplicates and schedules a node's image pulls. `start` begins one pull, and `login_of` returns the cluster's login for
+    an image. A new login ends the pause after a failed pull.
+    """
+
+    def __init__(self, start: Callable[[str, str], Future[None]], login_of: Callable[[str], object] = lambda _: None) -> None:
         self._start = start
+        self._login_of = login_of
+        self._pauses: dict[PullKey, _Pause] = {}
         self._pulls: dict[PullKey, Future[None]] = {}
         self._pulled_at: dict[PullKey, float] = {}
 
@@ -60,13 +87,37 @@ class ImagePulls:
         return period < math.inf and time.monotonic() - last >= period
 
     async def pull(self, spec: ContainerSpec) -> None:
-        """Pull the image, or join a pull that is in progress. Cancelling the caller doesn't cancel the pull."""
-        key = spec.image, spec.platform
+        """Pull the image, or join a pull that is in progress. Cancelling the caller doesn't cancel the pull.
+
+        For a growing time after a transient failure, raise that error again without asking the registry.
+        """
+        key, login = (spec.image, spec.platform), self._login_of(spec.image)
+        pause = self._pauses.get(key)
+        if pause is not None and pause.login == login and asyncio.get_running_loop().time() < pause.until:
+            raise pause.error.with_traceback(None)
         pull = self._pulls.get(key)
         if pull is None or pull.done():
             pull = self._pulls[key] = self._start(*key)
-        await asyncio.shield(asyncio.wrap_future(pull))
+        try:
+            await asyncio.shield(asyncio.wrap_future(pull))
+        except StackdError as error:
+            if error.retry is Retry.LATER and error.code.startswith("image.registry."):
+                self._pause(key, login, error)
+            raise
+        self._pauses.pop(key, None)
         self._pulled_at[key] = time.monotonic()
+
+    def _pause(self, key: PullKey, login: object, error: StackdError) -> None:
+        before = self._pauses.get(key)
+        if before is not None and before.error is error:
+            return  # another task has waited for the same pull
+        if before is not None and type(before.error) is type(error):
+            backoff = before.backoff
+        else:
+            backoff = Backoff(*(RATE_LIMIT_RETRY_SECONDS if isinstance(error, RateLimitError) else RETRY_SECONDS))
+        requested = min(error.after_seconds, MAX_RETRY_AFTER_SECONDS) if isinstance(error, RateLimitError) else 0
+        until = asyncio.get_running_loop().time() + (requested or backoff.next_delay())
+        self._pauses[key] = _Pause(error, login, backoff, until)
 
 
 def _period_seconds(policy: str) -> float:

@@ -35,6 +35,9 @@ UNREACHABLE_SECONDS = 300.0
 
 REGISTRY_TIMEOUT_SECONDS = 4.0
 
+_CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]
+"""The entry in the `DriverStatus` of a Docker Engine that uses the containerd image store."""
+
 
 class RegistryTagLookup:
     """Resolves image tags to digests, with a cache. `open_blob` decrypts the registry logins stored in `view`."""
@@ -55,11 +58,8 @@ class RegistryTagLookup:
         if os.environ.get(DISABLE_VARIABLE) == "never" or now < self._unreachable_until.get(registry, 0.0):
             return ""
         try:
-            digest = (
-                ""
-                if await self._is_local_image(image)
-                else await _query_registry(image, login_for(self._view(), image, self._open_blob))
-            )
+            login = login_for(self._view(), image, self._open_blob)
+            digest = "" if await self._is_local_image(image, login) else await _query_registry(image, login)
         except StackdError as error:
             log.info("failed to resolve image digest: image=%s code=%s reason=%s", image, error.code, error.message)
             if error.code == "image.registry.unreachable":
@@ -73,18 +73,40 @@ class RegistryTagLookup:
         self._cache[image] = digest, now + CACHE_SECONDS
         return digest
 
-    async def _is_local_image(self, image: str) -> bool:
-        """Return True if this node has an image with that name that was never in a registry."""
+    async def _is_local_image(self, image: str, login: RegistryLogin | None) -> bool:
+        """Return True if this node has an image with that name that was never in a registry. Raises StackdError."""
         identity = self._data_dir.saved_identity
         if identity is None:
             return False
         if identity.executor == DOCKER:
-            try:
-                inspected = await EngineProxy(identity.docker_host).get(f"/images/{quote(image, safe='/:')}/json")
-            except Unavailable:
-                return False
-            return not inspected.get("RepoDigests")
+            return await _is_local_in_docker(EngineProxy(identity.docker_host), image, login)
         return await asyncio.to_thread(_is_loaded, self._data_dir.path / PROCESS, image)
+
+
+async def _is_local_in_docker(engine: EngineProxy, image: str, login: RegistryLogin | None) -> bool:
+    """Return True if Docker Engine has an image with that name that was built or loaded there.
+
+    The classic image store gives only pulled and pushed images a digest. The containerd store gives every image one, and only
+    recent versions record where an image came from, so the registry is asked whether it knows that digest.
+    """
+    try:
+        inspected = await engine.get(f"/images/{quote(image, safe='/:')}/json")
+        if not inspected.get("RepoDigests"):
+            return True
+        if _CONTAINERD_STORE not in ((await engine.get("/info")).get("DriverStatus") or ()):
+            return False
+    except Unavailable:
+        return False
+    if (inspected.get("Identity") or {}).get("Pull"):
+        return False
+    try:
+        await _query_registry(f"{image}@{inspected['Id']}", login)  # in this store, the ID is the digest
+    except StackdError as error:
+        if error.code != "image.registry.missing":
+            raise
+        log.info("using the node's own image, whose digest the registry doesn't know: image=%s", image)
+        return True
+    return False
 
 
 def _is_loaded(directory: Path, image: str) -> bool:

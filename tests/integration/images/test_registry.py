@@ -11,9 +11,11 @@ import msgspec
 import pytest
 
 from stackd.base.errors import Retry, StackdError
+from stackd.images import endpoints, session
 from stackd.images import registry as registry_client
 from stackd.images.logins import RegistryLogin
 from stackd.images.model import Image, Platform
+from stackd.images.rate_limit import RateLimitError
 from stackd.images.store import ImageStore
 from tests.support.images.archives import tar_of
 from tests.support.pki.certificates import Authority
@@ -33,6 +35,11 @@ def store(tmp_path: Path) -> ImageStore:
 @pytest.fixture(autouse=True)
 def _no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(registry_client.time, "sleep", lambda seconds: None)
+
+
+@pytest.fixture(autouse=True)
+def _no_host_settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr(endpoints, "DAEMON_CONFIG", tmp_path / "system.json")
 
 
 def with_test_image(registry: FakeRegistry) -> FakeRegistry:
@@ -209,3 +216,92 @@ def test_pull_error_is_retryable_for_an_unreachable_registry_but_not_a_missing_i
     with pytest.raises(StackdError) as away:
         pull(store, f"{address}/shop/web:1", tmp_path)
     assert (away.value.code, away.value.retry) == ("image.registry.unreachable", Retry.LATER)
+
+
+def test_retried_and_repeated_pulls_fetch_each_manifest_once(store: ImageStore, tmp_path: Path) -> None:
+    """Docker Hub counts each GET of a manifest against its pull quota."""
+    registry = with_test_image(FakeRegistry())
+    registry.errors = {"/blobs/": 503}
+    with registry.serving() as address:
+        for _ in range(3):
+            with pytest.raises(StackdError, match="503"):
+                pull(store, f"{address}/shop/web:1", tmp_path)
+        registry.errors = {}
+        image = pull(store, f"{address}/shop/web:1", tmp_path)
+        assert registry.manifest_gets == 2, "the index and one platform's manifest"
+        registry.requests.clear()
+        assert pull(store, f"{address}/shop/web:1", tmp_path) == image
+        assert (len(registry.requests), registry.manifest_gets) == (1, 2)
+        with_test_image(registry)
+        assert pull(store, f"{address}/shop/web:1", tmp_path).digest == registry.tags["1"] != image.digest
+
+
+def test_pull_works_with_a_registry_that_does_not_support_head(store: ImageStore, tmp_path: Path) -> None:
+    registry = with_test_image(FakeRegistry())
+    registry.errors = {"HEAD": 405}
+    with registry.serving() as address:
+        assert pull(store, f"{address}/shop/web:1", tmp_path).digest == registry.tags["1"]
+
+
+def test_rate_limit_is_reported_with_the_registrys_message_and_delay(store: ImageStore, tmp_path: Path) -> None:
+    registry = with_test_image(FakeRegistry())
+    registry.errors = {"/manifests/": 429}
+    with registry.serving() as address, pytest.raises(RateLimitError, match=r"your pull rate limit.*registry login") as limited:
+        pull(store, f"{address}/shop/web:1", tmp_path)
+    assert (limited.value.after_seconds, limited.value.retry) == (3600, Retry.LATER)
+
+
+def test_pull_keeps_its_token_on_a_redirect_within_the_registry(store: ImageStore, tmp_path: Path) -> None:
+    with with_test_image(FakeRegistry("ann:s3cret", tokens=True)).serving() as address:
+        log_in(tmp_path, address, auth=auth("ann:s3cret"))
+        assert machine_of(store, pull(store, f"{address}/shop/old:1", tmp_path)) == "amd64"
+
+
+def test_redirect_to_another_registry_uses_only_that_registrys_login(store: ImageStore, tmp_path: Path) -> None:
+    registry, elsewhere = with_test_image(FakeRegistry("ann:s3cret")), FakeRegistry("bob:other", tokens=True)
+    elsewhere.blobs = registry.blobs
+    with elsewhere.serving() as other, registry.serving() as address:
+        registry.moved_to = f"http://{other}"
+        login = RegistryLogin(registry=address, user="ann", password="s3cret")
+        with pytest.raises(StackdError, match="denied"):
+            registry_client.pull(store, f"{address}/shop/web:1", AMD, print, tmp_path, login)
+        assert {authorization for _, _, authorization in elsewhere.requests} == {""}
+        log_in(tmp_path, other, auth=auth("bob:other"))
+        assert registry_client.pull(store, f"{address}/shop/web:1", AMD, print, tmp_path, login)
+
+
+def test_docker_hub_images_come_from_the_first_mirror_that_has_them(
+    store: ImageStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    empty, mirror, hub = FakeRegistry(), with_test_image(FakeRegistry()), FakeRegistry("ann:s3cret")
+    hub.tag("2", hub.blobs.put_image([tar_of({"machine": b"hub"})], {}))
+    login = RegistryLogin(registry="docker.io", user="ann", password="s3cret")
+    with empty.serving() as first, mirror.serving() as second, hub.serving() as address:
+        monkeypatch.setitem(endpoints._API_HOSTS, "docker.io", address)
+        settings = {"registry-mirrors": [f"http://{first}", f"http://{second}/"], "insecure-registries": ["docker.io"]}
+        (tmp_path / "system.json").write_text(json.dumps(settings))
+        assert registry_client.pull(store, "shop/web:1", AMD, print, tmp_path, login).digest == mirror.tags["1"]
+        assert hub.requests == []
+        assert machine_of(store, registry_client.pull(store, "shop/web:2", AMD, print, tmp_path, login)) == "hub"
+    assert {authorization for _, _, authorization in (*empty.requests, *mirror.requests)} == {""}
+
+
+@pytest.mark.parametrize("uses_tls", [False, True])
+@pytest.mark.parametrize("entry", ["{address}", "127.0.0.0/24"])
+def test_registry_without_a_trusted_certificate_must_be_listed_as_insecure(
+    store: ImageStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, entry: str, uses_tls: bool
+) -> None:
+    monkeypatch.setattr(session, "is_loopback", lambda _: False)  # as if it were in the LAN
+    monkeypatch.setenv("no_proxy", "*")
+    with with_test_image(FakeRegistry()).serving(Authority(tmp_path).issue("registry") if uses_tls else None) as address:
+        with pytest.raises(StackdError, match="doesn't trust" if uses_tls else "insecure-registries"):
+            pull(store, f"{address}/shop/web:1", tmp_path)
+        (tmp_path / "daemon.json").write_text(json.dumps({"insecure-registries": [entry.format(address=address)]}))
+        assert machine_of(store, pull(store, f"{address}/shop/web:1", tmp_path)) == "amd64"
+
+
+@pytest.mark.parametrize("text", ["{", '{"registry-mirrors": "one"}', '{"registry-mirrors": ["mirror.example.com"]}'])
+def test_invalid_daemon_json_is_an_error_that_names_the_file(tmp_path: Path, text: str) -> None:
+    (tmp_path / "daemon.json").write_text(text)
+    with pytest.raises(StackdError, match=r"cannot read .*daemon\.json"):
+        endpoints.endpoints_of("docker.io", tmp_path)

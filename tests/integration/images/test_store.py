@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import io
+import json
 import os
 import stat
 import subprocess
@@ -385,3 +386,19 @@ def test_image_store_removes_incomplete_downloads_left_by_an_earlier_daemon(stor
     (half / "needs").write_text("x")
     store.sweep()
     assert not half.exists()
+
+
+def test_load_skips_signatures_and_accepts_the_baseline_cpu_variant(store: ImageStore) -> None:
+    blobs = Blobs()
+    image = blobs.put_image([tar_of({"a": b""})], {}) | {"platform": {"os": "linux", "architecture": "amd64", "variant": "v1"}}
+    top = blobs.put_index(image) | {"annotations": {"io.containerd.image.name": "app:1"}}
+    signature = blobs.put_index() | {"annotations": {"io.containerd.manifest.subject": image["digest"]}}
+    files = {f"blobs/{digest.replace(':', '/')}": data for digest, data in blobs.items()}
+    assert load(store, tar_of(files | {"index.json": json.dumps({"manifests": [signature, top]}).encode()})).name == "app:1"
+
+
+def test_saved_image_keeps_every_health_check_setting(store: ImageStore) -> None:
+    check = {"Test": ["CMD", "true"], "Interval": 1, "Timeout": 2, "StartPeriod": 3, "StartInterval": 4, "Retries": 5}
+    image, saved = load(store, an_archive(tar_of({"a": b""}), Healthcheck=check)), io.BytesIO()
+    export.save(store, image, saved, print)
+    assert load(store, saved.getvalue()).settings == image.settings

@@ -29,6 +29,9 @@ from pathlib import Path
 from typing import Any
 
 PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
+
+USES_CONTAINERD_STORE = bool(os.environ.get("STACKD_CONTAINERD_STORE"))
+"""True if the engines of tests use the containerd image store, as new installations of Docker 29 do."""
 WITH_HOSTNAME = ("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"')
 """A command prefix that runs a program with the host name given as the next argument. Network namespaces don't have their
 own.
@@ -59,7 +62,10 @@ class PrivateDockerd:
         self._isolated = isolated
         self._hostname = hostname
         self._firewall = firewall
-        self._default_ip = default_ip
+        self.settings: dict[str, Any] = {"ip": default_ip} if default_ip else {}
+        """The content of daemon.json at the next start."""
+        if USES_CONTAINERD_STORE:
+            self.settings["features"] = {"containerd-snapshotter": True}
         self._namespace = self._name if isolated else namespace
         self._uses_docker0 = bool(namespace) and not isolated
         self._process: subprocess.Popen[bytes] | None = None
@@ -73,7 +79,7 @@ class PrivateDockerd:
         arguments += [] if self._uses_docker0 else [f"--bridge={self._name}"]
         arguments += [] if self._firewall else ["--iptables=false", "--ip-masq=false", "--ip-forward=false"]
         arguments += ["--config-file", "daemon.json", "--cgroup-parent", f"/{self._name}"]
-        (self.directory / "daemon.json").write_text(json.dumps({"ip": self._default_ip} if self._default_ip else {}))
+        (self.directory / "daemon.json").write_text(json.dumps(self.settings))
         (self.directory / "pid").unlink(missing_ok=True)
         for option in ("--data-root", "--exec-root", "--pidfile", "--config-file"):
             place = arguments.index(option) + 1

@@ -22,7 +22,8 @@ class FakeRegistry:
     """Fake registry that serves the repository `shop/web`.
 
     With `login`, only that user may pull, using Basic authentication or, with `tokens`, a bearer token. `interruptions` is the
-    number of layer downloads to abort halfway. `resumes` enables Range requests.
+    number of layer downloads to abort halfway. `resumes` enables Range requests. `errors` maps a part of "METHOD PATH" to the
+    status to fail with. `/v2/shop/old` redirects to `/v2/shop/web`.
     """
 
     def __init__(self, login: str = "", *, tokens: bool = False) -> None:
@@ -31,6 +32,8 @@ class FakeRegistry:
         self.login, self.tokens = login, tokens
         self.interruptions, self.resumes = 0, True
         self.moved_to = ""
+        self.errors: dict[str, int] = {}
+        self.manifest_gets = 0
         self.requests: list[tuple[str, str, str]] = []
         """Path, Range header and Authorization header of each request received."""
 
@@ -91,6 +94,12 @@ class FakeRegistry:
             return _send_response(request, 401, b"", {"WWW-Authenticate": realm if self.tokens else 'Basic realm="here"'})
         if path == "/v2/":
             return _send_response(request, 200, b"{}")
+        if status := next((code for part, code in self.errors.items() if part in f"{request.command} {path}"), 0):
+            body = json.dumps({"errors": [{"message": "You have reached your pull rate limit."}]}).encode()
+            return _send_response(request, status, body, {"Retry-After": "3600"} if status == 429 else {})
+        if path.startswith("/v2/shop/old/"):
+            return _send_response(request, 307, b"", {"Location": path.replace("/old/", "/web/")})
+        self.manifest_gets += request.command == "GET" and "/manifests/" in path
         _, kind, wanted = path.removeprefix("/v2/shop/web").split("/", 2)
         if kind == "blobs" and self.moved_to:
             return _send_response(request, 307, b"", {"Location": f"{self.moved_to}{path}"})
@@ -102,6 +111,8 @@ class FakeRegistry:
     def _send_blob(self, request: BaseHTTPRequestHandler, data: bytes, *, is_layer: bool) -> None:
         start = int(request.headers.get("Range", "bytes=0-")[6:-1]) if self.resumes else 0
         request.send_response(206 if start else 200)
+        if data.startswith(b'{"schemaVersion"'):
+            request.send_header("Content-Type", json.loads(data)["mediaType"])
         request.send_header("Docker-Content-Digest", digest_of(data))
         request.send_header("Content-Length", str(len(data) - start))
         request.end_headers()
@@ -122,4 +133,5 @@ def _send_response(request: BaseHTTPRequestHandler, code: int, data: bytes, head
         request.send_header(name, value)
     request.send_header("Content-Length", str(len(data)))
     request.end_headers()
-    request.wfile.write(data)
+    if request.command != "HEAD":
+        request.wfile.write(data)

@@ -87,7 +87,7 @@ class DockerExecutor:
         self._host = DockerHost(
             engine=self._engine,
             watch=watch,
-            files=ContainerFiles(state_dir / "configs", memory_directory(data_id)),
+            files=ContainerFiles(state_dir / "configs", memory_directory(data_id), lambda: self._engine.root_owner),
             images=DockerImages(self._engine, DockerLogins(data_id)),
             networks=BridgeNetworks(self._engine, data_id, self.adoption.network_users),
             adoption=self.adoption,

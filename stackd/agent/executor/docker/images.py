@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
+import tempfile
+from pathlib import Path
 
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.engine import DockerEngine
@@ -13,6 +16,7 @@ from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
+from stackd.images.model import parse_platform
 from stackd.spec.stack import ContainerSpec
 
 log = logging.getLogger(__name__)
@@ -29,7 +33,7 @@ class DockerImages:
         """Name and content digest of each archive that this daemon has loaded. Some Docker versions report a different image ID
         than the archive has.
         """
-        self._pulls = ImagePulls(lambda image, platform: engine.pull(image, platform, logins.credentials(image)))
+        self._pulls = ImagePulls(lambda image, platform: engine.pull(image, platform, logins.credentials(image)), logins.find)
 
     async def before_create(self, spec: ContainerSpec) -> None:
         """Fetch a container's image before it is created: load it if a user uploaded it directly to the cluster, or pull it if
@@ -58,8 +62,21 @@ class DockerImages:
                 return
             async with self.pushed.archive(image) as archive:
                 if not await self._has(image):
-                    await asyncio.wrap_future(self._engine.load(archive, image.name if image.renamed else ""))
+                    await self._load(archive, image.name if image.renamed else "")
                     self._loaded.add(f"{image.name} {image.content}")
+
+    async def _load(self, archive: Path, name: str) -> None:
+        """Load an archive into Docker. An OCI archive is converted if Docker rejects it, as the classic image store does."""
+        try:
+            await asyncio.wrap_future(self._engine.load(archive, name))
+        except DockerApiError:
+            from stackd.images.docker_archive import convert_oci_archive  # lazy: most daemons never need it
+
+            with tempfile.TemporaryFile(dir=archive.parent, buffering=0) as file:
+                platform = parse_platform("", os.uname().machine)
+                if not await asyncio.to_thread(convert_oci_archive, archive, platform, name, file):
+                    raise
+                await asyncio.wrap_future(self._engine.load(Path(f"/proc/self/fd/{file.fileno()}")))
 
     async def _has(self, image: PushedImage) -> bool:
         id = await asyncio.wrap_future(self._engine.image_id(image.name))

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
@@ -24,9 +24,13 @@ from stackd.util.files import write_atomic
 
 
 class ContainerFiles:
-    """The config and secret files of all tasks. Secrets are stored under `memory`, which is None if the host has no tmpfs."""
+    """The config and secret files of all tasks. Secrets are stored under `memory`, which is None if the host has no tmpfs.
 
-    def __init__(self, configs: Path, memory: Path | None) -> None:
+    `root_owner` returns the host's UID and GID of root in containers.
+    """
+
+    def __init__(self, configs: Path, memory: Path | None, root_owner: Callable[[], tuple[int, int]] = lambda: (0, 0)) -> None:
+        self._root_owner = root_owner
         self._configs = configs
         self._secrets = memory
 
@@ -72,7 +76,7 @@ class ContainerFiles:
                 raise TaskFault("agent.docker.content_missing", text, retry=Retry.LATER)
             return known
         path = (self._memory() if content.secret else self._configs) / context.id / name
-        _write_once(path, content.data, ref)
+        _write_once(path, content.data, ref, self._root_owner())
         return path
 
     def _memory(self) -> Path:
@@ -85,13 +89,13 @@ class ContainerFiles:
         return self._secrets
 
 
-def _write_once(path: Path, data: bytes, ref: FileRef) -> None:
+def _write_once(path: Path, data: bytes, ref: FileRef, root_owner: tuple[int, int]) -> None:
     """Write the file unless it is already correct. A container that has it mounted would not see a replacement."""
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         if not (path.exists() and path.read_bytes() == data):
             write_atomic(path, data)
-        _set_owner(path, ref)
+        _set_owner(path, ref, root_owner)
         path.chmod(ref.mode)
     except OSError as error:
         raise TaskFault(
@@ -99,13 +103,13 @@ def _write_once(path: Path, data: bytes, ref: FileRef) -> None:
         ) from error
 
 
-def _set_owner(path: Path, ref: FileRef) -> None:
+def _set_owner(path: Path, ref: FileRef, root_owner: tuple[int, int]) -> None:
     """Set the file's owner. Without root this is impossible, so the file must be world-readable or belong to the daemon's
     user.
     """
     if not (ref.uid.isdigit() and ref.gid.isdigit()):
         raise TaskFault("agent.docker.file_owner", f"{ref.source}: uid and gid must be numeric")
-    owner = int(ref.uid), int(ref.gid)
+    owner = root_owner[0] + int(ref.uid), root_owner[1] + int(ref.gid)
     if os.geteuid() == 0:
         os.chown(path, *owner)
     elif owner != (os.geteuid(), os.getegid()) and not ref.mode & 0o004:

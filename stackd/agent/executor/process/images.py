@@ -40,7 +40,7 @@ class ProcessImages:
         self.store = open_image_store(state_dir)
         self.logins = RegistryLogins()
         self.pushed = PushedImages()
-        self._pulls = ImagePulls(self._start_pull)
+        self._pulls = ImagePulls(self._start_pull, self.logins.find)
 
     async def get(self, container: ContainerSpec) -> Image:
         """Return a task's image, pulling it if it is missing or the pull policy requires it. Raises TaskFault."""

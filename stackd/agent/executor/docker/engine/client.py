@@ -33,6 +33,8 @@ from stackd.agent.executor.docker.engine.host_network import (
 )
 from stackd.agent.executor.docker.engine.log_frames import ChunkedDecoder
 from stackd.base.errors import Retry, StackdError, TaskFault
+from stackd.images.logins import registry_of
+from stackd.images.rate_limit import RateLimitError
 
 T = TypeVar("T")
 
@@ -304,9 +306,12 @@ def pull_image(client: DockerApiClient, image: str, platform: str, given: Mappin
     try:
         call_translating_errors(client, pull)
     except DockerApiError as api_error:
+        if _RATE_LIMITED.search(api_error.message):
+            raise RateLimitError(registry_of(image), api_error.message) from api_error
         raise DockerApiError(api_error.status, f"{api_error.message}{error_suffix}") from api_error
 
 
+_RATE_LIMITED = re.compile(r"toomanyrequests|429 Too Many Requests")
 _LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
 
 

@@ -11,6 +11,7 @@ import contextlib
 import enum
 import logging
 import os
+import re
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -110,6 +111,8 @@ class DockerEngine:
         self._filters = {"type": ["container"], "event": list(WATCHED_ACTIONS)}
         self._client: DockerApiClient | None = None
         self._root = ""
+        self.root_owner = 0, 0
+        """The host's UID and GID of root in containers, which `userns-remap` changes."""
         """Docker's data root directory, or "" if Docker runs on another host."""
         self.network: EngineNetwork | None = None
         """Docker's network settings, or None if Docker doesn't share this host's network namespace."""
@@ -309,6 +312,7 @@ class DockerEngine:
                 client = DockerApiClient(self._base_url)
                 info = client.info()
                 events = client.events(since=_seconds(parse_timestamp(info["SystemTime"])), filters=self._filters, decode=True)
+                self.root_owner = remapped_root(info)
                 self._root = info.get("DockerRootDir", "") if self._base_url.startswith("unix:") else ""
                 self.network = detect_engine_network(client, info, data_dir) if self._base_url.startswith("unix:") else None
                 self._client = client
@@ -332,3 +336,9 @@ def _label_filters(labels: Mapping[str, str]) -> dict[str, list[str]]:
 def _seconds(at: Instant) -> str:
     """Format an instant as a Docker timestamp with nanosecond precision."""
     return f"{at // SECOND}.{at % SECOND:09d}"
+
+
+def remapped_root(info: Body) -> tuple[int, int]:
+    """Return the host's UID and GID of root in containers. With `userns-remap`, Docker names its data directory after them."""
+    found = re.search(r"/(\d+)\.(\d+)$", info.get("DockerRootDir", ""))
+    return (int(found[1]), int(found[2])) if found and "name=userns" in (info.get("SecurityOptions") or ()) else (0, 0)

@@ -1,0 +1,70 @@
+"""Behaviour that depends on Docker's image store. `make test-current` runs these tests with the containerd store."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import subprocess
+from collections.abc import AsyncGenerator, Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import TYPE_CHECKING
+
+import pytest
+
+from stackd.base.time import Instant
+from stackd.content.fetcher import ContentChunk, ContentFetcher
+from stackd.content.store import ContentStore
+from stackd.daemon.roles.tag_lookup import DISABLE_VARIABLE, RegistryTagLookup
+from stackd.engine.state.store import Store
+from stackd.engine.state.values import PushedImage
+from tests.support.hosts.dockerd import USES_CONTAINERD_STORE, PrivateDockerd
+from tests.support.images.archives import Blobs, oci_archive, tar_of
+from tests.support.servers.registry import FakeRegistry
+
+if TYPE_CHECKING:
+    from tests.integration.docker.conftest import DockerHarness
+
+pytestmark = pytest.mark.needs("root", "docker")
+
+
+def test_locally_built_image_wins_over_the_registrys_but_a_pulled_one_does_not(
+    dockerd: PrivateDockerd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv(DISABLE_VARIABLE)
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    data_dir = SimpleNamespace(saved_identity=SimpleNamespace(executor="docker", docker_host=dockerd.url))
+    registry = FakeRegistry()
+
+    def resolve(image: str) -> str:
+        return asyncio.run(RegistryTagLookup(data_dir, lambda: Store().view, lambda sealed, _: sealed).resolve(image))
+
+    with registry.serving() as address:
+        image = f"{address}/shop/web:dev"
+        registry.tag("dev", registry.blobs.put_image([tar_of({"version": b"1"})], {}))
+        dockerd.docker("pull", image)
+        newer = registry.tag("dev", registry.blobs.put_image([tar_of({"version": b"2"})], {}))
+        assert resolve(image) == newer
+        dockerd.import_image(image, tar_of({"version": b"local"}))
+        assert resolve(image) == ""
+    assert ("io.containerd.snapshotter" in dockerd.docker("info")) == USES_CONTAINERD_STORE
+
+
+@pytest.mark.parametrize("packer", ["gzip", "zstd"])
+def test_pushed_oci_archive_is_loaded(bench: DockerHarness, run: Callable[..., None], tmp_path: Path, packer: str) -> None:
+    blobs, name = Blobs(), f"pushed:{packer}"
+    layers = [tar_of({packer: b"content"})]
+    top = blobs.put_image(layers, {"Env": ["A=1"]}, pack=lambda data: subprocess.check_output([packer, "-c"], input=data))
+    archive = oci_archive(blobs, blobs.put_index(top), f"docker.io/library/{name}")
+
+    async def fetch(digest: str, offset: int) -> AsyncGenerator[ContentChunk]:
+        yield ContentChunk(archive[offset:], len(archive))
+
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            executor.images.pushed.connect(ContentFetcher(ContentStore(tmp_path / "content"), fetch), lambda: True)
+            content = hashlib.sha256(archive).hexdigest()
+            await executor.images.load_pushed(PushedImage(name=name, content=content, size_bytes=1, pushed_at=Instant(1)))
+
+    run(scenario)
+    assert bench.dockerd.inspect(name)["Config"]["Env"] == ["A=1"]
