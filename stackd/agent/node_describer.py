@@ -18,7 +18,7 @@ from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
-from stackd.engine.schedule.filters import FETCHES_FILES, PROVIDES_API_SOCKET
+from stackd.engine.schedule.filters import FETCHES_FILES, LEVEL_6_SPECS, PROVIDES_API_SOCKET
 from stackd.engine.state.values import NodeCondition, NodeDescription
 
 log = logging.getLogger(__name__)
@@ -77,7 +77,7 @@ class NodeDescriber:
             log.info("failed to describe the host: node=%s error=%s", self._node_id, error)
             return None
         self.is_stale = False
-        features = [*description.features, EXEC_FEATURE, TASK_REQUESTS_FEATURE]
+        features = [*description.features, EXEC_FEATURE, TASK_REQUESTS_FEATURE, LEVEL_6_SPECS]
         if self._fetches_files:
             features += (FETCHES_FILES, PROVIDES_API_SOCKET)
         if self._has_backup_cache and is_installed():

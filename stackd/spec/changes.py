@@ -30,6 +30,11 @@ _SECTIONS = {
     "backup": "x-stackd.backup",
     "routes": "x-stackd.route",
     "docker_socket": "x-stackd.docker_socket",
+    "exposed_ports": "expose",
+    "limits.cpu_shares": "cpu_shares",
+    "limits.cpuset": "cpuset",
+    "limits.memory_swap_bytes": "memswap_limit",
+    "container.device_requests": "gpus",
     "container.env": "environment",
     "container.mounts": "volumes",
     "container.stop_grace_ns": "stop_grace_period",
@@ -119,6 +124,9 @@ def _element(value: Any) -> str:
     if isinstance(value, dict) and "digest" in value:
         content = f" ({value['digest'][:8]})" if value["digest"] else ""
         return f"{value['source']}{content}"
+    if isinstance(value, dict) and "network" in value:
+        details = ", ".join((*value["aliases"], *value["addresses"], *map("=".join, value["driver_options"].items())))
+        return f"{value['network']} ({details})" if details else str(value["network"])
     if isinstance(value, dict) and "published" in value:
         return f"{value['published']}:{value['target']}/{value['protocol']}"
     if isinstance(value, dict) and "target" in value:
@@ -136,7 +144,7 @@ def _format_value(field: str, text: str) -> str:
         return format_short_duration(number / 1e9)
     if field.endswith("nano_cpus"):
         return f"{number / 1e9:g}"
-    if field.endswith("memory_bytes"):
+    if field.endswith(("memory_bytes", "memory_swap_bytes")):
         return format_binary_size(number) or "0"
     return text
 

@@ -71,6 +71,8 @@ def parse_spread(text: str) -> str:
 
     SwarmKit silently ignores anything that is not a label (semantics 12.5).
     """
+    if text.lower() in (Attribute.NODE_ID, Attribute.HOSTNAME):
+        return text  # the scheduler spreads over nodes anyway
     if any(text.lower().startswith(f"{label}.") and len(text) > len(label) + 1 for label in _LABELS):
         return text
     hint = "use node.labels.NAME or engine.labels.NAME"

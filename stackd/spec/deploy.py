@@ -9,6 +9,8 @@ from enum import StrEnum
 from functools import cache
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from stackd.base.records import pairs
 from stackd.spec import constraints, shorthand
 from stackd.spec.document import (
@@ -41,6 +43,8 @@ E = TypeVar("E", bound=StrEnum)
 GLOBAL_MODES = (ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB)
 JOB_MODES = (ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB)
 
+_DEFAULT_CPU_PERIOD_US = 100_000
+
 
 def enum_or_default(kind: type[E], text: str, default: E) -> E:
     """Return the member of the enum `kind` named by `text`, or `default`. Invalid values were already reported during
@@ -64,7 +68,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
     """Return the service's settings that can change without replacing its tasks."""
     deploy, extension = service.deploy, service.extension
     mode = mode_of(service)
-    replicas = 1 if deploy.replicas is None else deploy.replicas
+    replicas = next((number for number in (deploy.replicas, service.scale) if number is not None), 1)
     return ServiceSettings(
         mode=mode,
         replicas=0 if mode in GLOBAL_MODES else replicas,
@@ -124,13 +128,30 @@ def _restart(document: RestartDocument) -> RestartPolicy:
 
 
 def limits_of(service: ServiceDocument) -> Resources:
-    """Return the service's resource limits. A `pids` of -1 means unlimited, and `pids_limit` is its older name."""
+    """Return the service's resource limits. Service-level keys such as `mem_limit` apply where `deploy` sets no
+    limit. A `pids` of -1 means unlimited.
+    """
     document = service.deploy.resources.limits or AmountsDocument()
-    return _amounts(document, max(document.pids or service.pids_limit, 0))
+    limits = _amounts(document, max(document.pids or service.pids_limit, 0))
+    return replace(
+        limits,
+        nano_cpus=limits.nano_cpus or service_nano_cpus(service),
+        memory_bytes=limits.memory_bytes or service.mem_limit,
+        cpu_shares=service.cpu_shares,
+        cpuset=service.cpuset,
+        memory_swap_bytes=service.memswap_limit,
+    )
+
+
+def service_nano_cpus(service: ServiceDocument) -> int:
+    """Return the CPU limit that `cpus`, or else `cpu_quota` and `cpu_period`, set."""
+    quota = max(service.cpu_quota, 0) * 10**9 // (service.cpu_period or _DEFAULT_CPU_PERIOD_US)
+    return shorthand.parse_or_default(shorthand.nano_cpus, service.cpus, quota)
 
 
 def reservations_of(service: ServiceDocument) -> Resources:
-    return _amounts(service.deploy.resources.reservations or AmountsDocument(), 0)
+    reserved = _amounts(service.deploy.resources.reservations or AmountsDocument(), 0)
+    return replace(reserved, memory_bytes=reserved.memory_bytes or service.mem_reservation)
 
 
 def _amounts(document: AmountsDocument, pids: int) -> Resources:

@@ -146,6 +146,14 @@ class GenericResourceDocument(msgspec.Struct, frozen=True, kw_only=True):
     discrete_resource_spec: DiscreteResourceDocument | None = None
 
 
+class DeviceRequestDocument(msgspec.Struct, frozen=True, kw_only=True):
+    capabilities: tuple[str, ...] = ()
+    driver: str = ""
+    count: int = 0
+    device_ids: tuple[str, ...] = ()
+    options: dict[str, str] = field(default_factory=dict)
+
+
 class AmountsDocument(msgspec.Struct, frozen=True, kw_only=True):
     """Resource limits or reservations. `cpus` is kept as a string to avoid floating-point rounding."""
 
@@ -153,6 +161,7 @@ class AmountsDocument(msgspec.Struct, frozen=True, kw_only=True):
     memory: int = 0
     pids: int = 0
     generic_resources: tuple[GenericResourceDocument, ...] = ()
+    devices: tuple[DeviceRequestDocument, ...] = ()
 
 
 class ResourcesDocument(msgspec.Struct, frozen=True, kw_only=True):
@@ -206,7 +215,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
 
     `when_lost`, from its `volumes` key, says what to do if the node with the service's volume is lost. `progress_deadline`
     comes from its `update` key. `run` controls when a job runs. `routes` are the host names whose HTTP requests go to the
-    service.
+    service. `confirm` names formerly ignored Compose keys that are to take effect now.
     """
 
     executor: str = ""
@@ -219,6 +228,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     backup: BackupSettings | None = None
     routes: tuple[Located[Route], ...] = ()
     docker_socket: str = ""
+    confirm: tuple[str, ...] = ()
 
 
 class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
@@ -233,11 +243,17 @@ class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
     build: BuildDocument = BuildDocument()
     cap_add: tuple[str, ...] = ()
     cap_drop: tuple[str, ...] = ()
+    cgroup: str = ""
     cgroup_parent: str = ""
     cgroupns_mode: str = ""
     command: tuple[str, ...] = ()
     configs: tuple[Located[ReferenceDocument], ...] = ()
     container_name: str = ""
+    cpu_period: int = 0
+    cpu_quota: int = 0
+    cpu_shares: int = 0
+    cpus: str = ""
+    cpuset: str = ""
     credential_spec: CredentialDocument = CredentialDocument()
     depends_on: dict[str, DependencyDocument | None] = field(default_factory=dict)
     deploy: DeployDocument = DeployDocument()
@@ -252,6 +268,7 @@ class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
     expose: tuple[str, ...] = ()
     external_links: tuple[str, ...] = ()
     extra_hosts: tuple[str, ...] = ()
+    gpus: tuple[DeviceRequestDocument, ...] = ()
     group_add: tuple[str, ...] = ()
     healthcheck: HealthcheckDocument | None = None
     hostname: str = ""
@@ -263,6 +280,9 @@ class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
     links: tuple[str, ...] = ()
     logging: LoggingDocument | None = None
     mac_address: str = ""
+    mem_limit: int = 0
+    mem_reservation: int = 0
+    memswap_limit: int = 0
     network_mode: str = ""
     networks: dict[str, AttachmentDocument | None] = field(default_factory=dict)
     oom_score_adj: int = 0
@@ -276,6 +296,7 @@ class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
     read_only: bool | None = None
     restart: str = ""
     runtime: str = ""
+    scale: int | None = None
     secrets: tuple[Located[ReferenceDocument], ...] = ()
     security_opt: tuple[str, ...] = ()
     shm_size: str = ""
@@ -288,6 +309,7 @@ class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
     ulimits: dict[str, UlimitDocument] = field(default_factory=dict)
     user: str = ""
     userns_mode: str = ""
+    uts: str = ""
     volumes: tuple[Located[MountDocument], ...] = ()
     working_dir: str = ""
     extension: Extension = Extension()
@@ -298,6 +320,7 @@ class PoolDocument(msgspec.Struct, frozen=True, kw_only=True):
     subnet: str = ""
     gateway: str = ""
     ip_range: str = ""
+    aux_addresses: dict[str, str] = field(default_factory=dict)
 
 
 class IpamDocument(msgspec.Struct, frozen=True, kw_only=True):

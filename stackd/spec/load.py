@@ -28,6 +28,7 @@ from ruamel.yaml.events import (
 
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.spec.assemble import assemble
+from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
 from stackd.spec.document import StackDocument
 from stackd.spec.dotenv import with_variable_files
@@ -38,7 +39,7 @@ from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
 from stackd.spec.resolve.stack import resolve
 from stackd.spec.source_map import SourceMap
-from stackd.spec.stack import StackSpec
+from stackd.spec.stack import KeyEffect, StackSpec
 from stackd.spec.tree import Event, Kind, build
 
 T = TypeVar("T")
@@ -81,6 +82,15 @@ class LoadedStack:
     warnings: tuple[Problem, ...]
     file: str
     side_files: tuple[str, ...]
+
+    def unsupported_keys(self) -> tuple[Problem, ...]:
+        """Return an error for each key that the cluster refuses, unless the service is already deployed without it."""
+        return tuple(
+            Problem(UNSUPPORTED, f"{path}: {key.value} is not supported", self.sources.position(path), key.reason)
+            for service in self.spec.services
+            for key in service.compose_keys
+            if key.effect is KeyEffect.UNSUPPORTED and (path := key_path(service.name, key))
+        )
 
 
 def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedStack:
@@ -243,6 +253,11 @@ def _syntax_error(error: MarkedYAMLError, source: SourceText) -> StackdError:
     if tab is not None and ("tab character" in problem or "cannot start any token" in problem):
         return StackdError(
             "spec.yaml.tab", "tabs are not allowed for indentation in YAML", position=tab, hint="indent with spaces"
+        )
+    if mark is not None and mark.line < len(source.lines) and source.lines[mark.line][mark.column :].startswith("\t"):
+        position = source.position(mark.line, mark.column)
+        return StackdError(
+            "spec.yaml.tab", "a tab is not allowed here in YAML", position=position, hint="replace it with a space"
         )
     if context is not None and "unexpected end of stream" in problem:
         return StackdError("spec.yaml.syntax", "unterminated quoted string", position=_mark_position(source, context))

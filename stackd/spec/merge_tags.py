@@ -18,11 +18,15 @@ from stackd.spec.document import Extension, ServiceDocument
 from stackd.spec.merge import field_default
 from stackd.spec.nodes import Mapping, Node, Scalar
 from stackd.spec.read.value import EXTENSION
+from stackd.spec.stack import BackupSettings
 
 T = TypeVar("T")
 
 _FOLDED = frozenset({"env_file"})
 """Service keys that `!reset` cannot remove, because env files have already been merged into the environment."""
+
+_EXTENSION_FIELDS = {"update": "progress_deadline", "volumes": "when_lost", "route": "routes"}
+"""The keys of `x-stackd` that are stored under another name. The two sections have one key each."""
 
 
 def tagged_paths(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
@@ -56,8 +60,10 @@ def _field(record: Any, name: str, rest: tuple[str, ...]) -> tuple[str, tuple[st
     """Translate the stack file key `name` to the attribute of the parsed section `record` that stores it. Return the attribute
     name and the key path to follow inside it. Raises KeyError if the key cannot be reset.
     """
-    if isinstance(record, Extension) and name == "update":
-        return "progress_deadline", ()
+    if isinstance(record, Extension) and name in _EXTENSION_FIELDS:
+        return _EXTENSION_FIELDS[name], ()
+    if isinstance(record, BackupSettings) and name == "hold":
+        return "stops", ()
     if name == EXTENSION:
         name = "extension"
     elif name.startswith("x-"):

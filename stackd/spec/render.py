@@ -32,7 +32,7 @@ from stackd.spec.stack import BackupSettings, MountType, Route
 _DURATIONS = frozenset(
     {"interval", "timeout", "start_period", "start_interval", "delay", "monitor", "window", "stop_grace_period"}
 )
-_SIZES = frozenset({"memory"})
+_SIZES = frozenset({"memory", "mem_limit", "mem_reservation", "memswap_limit"})
 """Size fields that `stackd config` prints as a string with the number of bytes and no unit."""
 
 _TRISTATE = frozenset({"init"})
@@ -138,6 +138,7 @@ def _extension(section: Extension) -> dict[str, Any]:
         "update": deadline,
         "run": section.run,
         "backup": _backup(section.backup) if section.backup is not None else None,
+        "confirm": list(section.confirm),
         "route": [_route(one.value) for one in section.routes],
     }
     return {name: value for name, value in keys.items() if value not in (None, "", [])}

@@ -73,6 +73,11 @@ _DEVICE_PERMISSIONS = re.compile(r"[rwm]{1,3}")
 _TMPFS_DEFAULTS = frozenset({"rw", "noexec", "nosuid", "nodev"})
 """Mount options that a tmpfs has by default."""
 
+TMPFS_OPTION = re.compile(
+    r"ro|exec|suid|(no|rel|strict)atime|nodiratime|[ug]id=[0-9]{1,9}|nr_inodes=[0-9]{1,9}[km]?|size=[0-9]{1,3}%"
+)
+"""Matches the tmpfs mount options that are passed on as written."""
+
 
 @dataclass(frozen=True, slots=True)
 class Tmpfs:
@@ -81,6 +86,7 @@ class Tmpfs:
     path: str
     size_bytes: int
     mode: int
+    options: tuple[str, ...] = ()
 
 
 _STACK_NAME = re.compile(r"[a-z0-9][a-z0-9_-]*")
@@ -326,26 +332,22 @@ def inner_path(text: str) -> str:
 
 
 def tmpfs(text: str) -> Tmpfs:
-    """Parse a tmpfs mount such as `/run:size=64m,mode=1770`. Other mount options are not supported."""
+    """Parse a tmpfs mount such as `/run:size=64m,mode=1770,uid=1000,exec`."""
     path, _, options = text.partition(":")
     absolute_path(path)
-    size, mode = 0, 0
+    size, mode, others = 0, 0, set()
     for option in filter(None, options.split(",")):
         name, _, value = option.partition("=")
-        if name == "size" and value:
+        if TMPFS_OPTION.fullmatch(option):
+            others.add(option)
+        elif name == "size" and value:
             size = byte_size(value)
         elif name == "mode" and re.fullmatch(r"[0-7]{3,4}", value):
             mode = int(value, 8)
         elif option not in _TMPFS_DEFAULTS:
             message = f'"{shortened(text)}" has an unknown option: {shortened(option)}'
-            raise StackdError("spec.tmpfs.bad", message, hint=_tmpfs_hint(name))
-    return Tmpfs(path, size, mode)
-
-
-def _tmpfs_hint(option: str) -> str:
-    if option in ("uid", "gid"):
-        return "a tmpfs is owned by root; use mode=1777 to let all users write, as in /run:size=64m,mode=1777"
-    return "use only size and mode, as in /run:size=64m,mode=1770"
+            raise StackdError("spec.tmpfs.bad", message, hint="use size, mode, uid, gid, exec, suid, ro, noatime or nr_inodes")
+    return Tmpfs(path, size, mode, tuple(sorted(others)))
 
 
 def device(text: str) -> Device:

@@ -67,6 +67,7 @@ class Mount(Record):
     - `create_host_path`: create the source of a bind mount if it is missing.
     - `content`: the digest of packed files that the node fetches from the managers and mounts read-only (`stackd.content`).
       `size_bytes` is then their size, and `source` is only the path from the stack file.
+    - `tmpfs_options`: mount options of a tmpfs other than its size and mode, such as `exec` or `uid=1000`.
     """
 
     type: MountType
@@ -84,6 +85,7 @@ class Mount(Record):
     tmpfs_mode: int = 0
     create_host_path: bool = False
     content: Annotated[str, since(4)] = ""
+    tmpfs_options: Annotated[tuple[str, ...], since(6)] = ()
 
 
 SECRETS_FOLDER = "/run/secrets"
@@ -128,13 +130,24 @@ class GenericResource(Record):
     names: tuple[str, ...] = ()
 
 
+MAX_CPU_SHARES = 262_144
+"""The largest CPU weight that the kernel accepts."""
+
+
 class Resources(Record):
-    """Resource limits or reservations: CPU in billionths of a core, memory in bytes. 0 means unset."""
+    """Resource limits or reservations: CPU in billionths of a core, memory in bytes. 0 means unset.
+
+    Only limits have `cpu_shares` (a relative weight, normally 1024), `cpuset` (the CPUs to run on, such as `0-3`) and
+    `memory_swap_bytes` (memory and swap together; -1 is unlimited).
+    """
 
     nano_cpus: int = 0
     memory_bytes: int = 0
     pids: int = 0
     generic: tuple[GenericResource, ...] = ()
+    cpu_shares: Annotated[int, since(6)] = 0
+    cpuset: Annotated[str, since(6)] = ""
+    memory_swap_bytes: Annotated[int, since(6)] = 0
 
 
 class RestartCondition(enum.StrEnum):
@@ -166,6 +179,25 @@ class Device(Record):
     source: str
     target: str
     permissions: str = "rwm"
+
+
+ALL_DEVICES = -1
+
+
+class DeviceRequest(Record):
+    """A request for GPUs or similar devices, which Docker Engine passes to a device driver. It selects the devices by `count`
+    (ALL_DEVICES for all) or by `device_ids`.
+    """
+
+    capabilities: tuple[str, ...]
+    driver: str = ""
+    count: int = 0
+    device_ids: tuple[str, ...] = ()
+    options: Pairs = ()
+
+
+HOST_NAMESPACES = ("cgroup", "ipc", "pid", "userns", "uts")
+"""The kernel namespaces that a task can share with its node. The network namespace is shared through the network `host`."""
 
 
 class LogDriver(Record):
@@ -204,6 +236,7 @@ class ContainerSpec(Record):
     - `platform`: `os/arch[/variant]`.
     - `pull_policy`: a Compose pull policy.
     - `digest`: the digest that the image tag resolved to when the service was last defined, or "" if unknown.
+    - `host_namespaces`: those of HOST_NAMESPACES that the task shares with its node.
     """
 
     image: str
@@ -244,6 +277,8 @@ class ContainerSpec(Record):
     credentials: CredentialSpec | None = None
     security_options: tuple[str, ...] = ()
     digest: Annotated[str, since(4)] = ""
+    host_namespaces: Annotated[tuple[str, ...], since(6)] = ()
+    device_requests: Annotated[tuple[DeviceRequest, ...], since(6)] = ()
 
 
 class Placement(Record):
@@ -415,6 +450,7 @@ class ServiceSettings(Record):
     - `drain_start_first`: start a task's replacement before stopping it on a drained node.
     - `each_deploy`: rerun a job whenever anything else in its stack is deployed.
     - `routes`: the host names that ingress nodes route to the service.
+    - `exposed_ports`: the TCP ports that the service's `expose` key lists.
     """
 
     mode: ServiceMode = ServiceMode.REPLICATED
@@ -430,22 +466,59 @@ class ServiceSettings(Record):
     each_deploy: Annotated[bool, since(4)] = False
     backup: Annotated[BackupSettings | None, since(5)] = None
     routes: Annotated[tuple[Route, ...], since(ROUTES_LEVEL)] = ()
+    exposed_ports: Annotated[tuple[int, ...], since(6)] = ()
+
+
+class KeyEffect(enum.StrEnum):
+    """What a Compose key does to a service: it only adds names or information, changes what the service can reach or how it is
+    reached, gives access to the host, or can't be honored.
+    """
+
+    NAMES = "names"
+    REACH = "reach"
+    HOST = "host"
+    UNSUPPORTED = "unsupported"
+
+
+class ComposeKey(Record):
+    """One use of a Compose key that earlier releases ignored (`spec.compose_keys`).
+
+    - `network`: the cluster-wide name of the network that the key applies to, or "" for all.
+    - `path`: where the key is written, if not directly under its service.
+    - `reason`: why an unsupported key can't be honored, and what to do instead.
+    - `confirmed`: the service's `x-stackd.confirm` names the key.
+    """
+
+    name: str
+    value: str
+    effect: KeyEffect
+    network: str = ""
+    path: str = ""
+    reason: str = ""
+    confirmed: bool = False
 
 
 class ServiceSpec(Record):
-    """One service of a stack. `name` is the short name from the file (`web`), not the cluster-wide name (`shop_web`)."""
+    """One service of a stack. `name` is the short name from the file (`web`), not the cluster-wide name (`shop_web`).
+
+    `task` and `settings` don't include the effects of `compose_keys`, which the cluster applies when it deploys the service.
+    """
 
     name: str
     task: TaskSpec
     settings: ServiceSettings = ServiceSettings()
+    compose_keys: Annotated[tuple[ComposeKey, ...], since(6)] = ()
 
 
 class Pool(Record):
-    """An IPAM pool of a network, in CIDR notation. The allocator chooses the fields that are ""."""
+    """An IPAM pool of a network, in CIDR notation. The allocator chooses the fields that are "". It never assigns the
+    `aux_addresses`, which belong to other hosts.
+    """
 
     subnet: str = ""
     gateway: str = ""
     ip_range: str = ""
+    aux_addresses: Annotated[Pairs, since(6)] = ()
 
 
 class NetworkSpec(Record):

@@ -78,6 +78,7 @@ def check_setting(text: str, *, files: bool = False) -> None:
     except TemplateError as error:
         hint = (
             "use .Service.ID, .Service.Name, .Service.Labels, .Node.ID, .Node.Hostname, .Task.ID, .Task.Name, "
-            ".Task.Slot or, for a service that publishes a port, .Task.Port"
+            ".Task.Slot or, for a service that publishes a port, .Task.Port; "
+            'to pass {{ on to the program, write {{"{{"}}'
         )
         raise StackdError("spec.template.bad", str(error), hint=hint) from error

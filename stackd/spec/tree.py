@@ -7,7 +7,7 @@ deep nesting, and a few hundred bytes of nested aliases could exhaust memory. Fa
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple, NoReturn, TypeVar, assert_never
 
@@ -90,13 +90,26 @@ class _Anchored:
 def build(events: Iterable[Event], source: SourceText, problems: Problems) -> Node:
     """Build the tree of a single YAML document. Raises StackdError on the first fatal error."""
     builder = _Builder(source, problems)
-    for event in events:
+    for event in _without_empty_documents(events):
         builder.take(event)
     builder.check_marks()
     if builder.root is None:
         hint = "add a service, such as services: {web: {image: nginx}}"
         raise StackdError("spec.yaml.empty", "the file is empty", position=source.position(0, 0), hint=hint)
     return builder.root
+
+
+def _without_empty_documents(events: Iterable[Event]) -> Iterator[Event]:
+    """Drop the events of documents without content, such as the one that a final `---` starts."""
+    start: Event | None = None
+    for event in events:
+        if event.kind is Kind.DOCUMENT:
+            start = event
+        elif start is None:
+            yield event
+        elif event.kind is not Kind.SCALAR or event.text or not event.plain:
+            yield from (start, event)
+            start = None
 
 
 class _Builder:

@@ -18,15 +18,22 @@ from stackd.spec.cron import parse_schedule
 from stackd.spec.nodes import shortened
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
 from stackd.spec.proxy_labels import routes_in
+from stackd.spec.read.resources import cpu_list
 from stackd.spec.read.routes import host_name, path_prefix
+from stackd.spec.shorthand import TMPFS_OPTION
 from stackd.spec.stack import (
+    ALL_DEVICES,
+    HOST_NAMESPACES,
+    MAX_CPU_SHARES,
     REPLICAS_MAX,
     BackupSettings,
     ContainerSpec,
+    DeviceRequest,
     FileRef,
     Mount,
     NetworkSpec,
     Port,
+    Resources,
     Route,
     ServiceSettings,
     TaskSpec,
@@ -45,10 +52,13 @@ _MODE_MAX = 2**32 - 1
 
 _RANGES: Mapping[tuple[type, str], tuple[int, int]] = {
     (ContainerSpec, "oom_score_adj"): (-1000, 1000),
+    (DeviceRequest, "count"): (ALL_DEVICES, INT64_MAX),
     (FileRef, "mode"): (0, _MODE_MAX),
     (Mount, "tmpfs_mode"): (0, _MODE_MAX),
     (Port, "published"): (0, LARGEST_PORT),
     (Port, "target"): (1, LARGEST_PORT),
+    (Resources, "cpu_shares"): (0, MAX_CPU_SHARES),
+    (Resources, "memory_swap_bytes"): (-1, INT64_MAX),
     (Route, "port"): (1, LARGEST_PORT),
     (ServiceSettings, "replicas"): (0, REPLICAS_MAX),
     (Ulimit, "hard"): (-1, INT64_MAX),
@@ -79,6 +89,9 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
     for port in spec.ports:
         if port.protocol not in PROTOCOLS:
             yield InvalidValue("spec.port.bad", f'unknown protocol "{shortened(port.protocol)}"')
+    yield from _invalid_kernel_settings(spec)
+    if not all(1 <= port <= LARGEST_PORT for port in settings.exposed_ports):
+        yield InvalidValue(RANGE, f"exposed ports must be between 1 and {LARGEST_PORT}")
     for text in spec.placement.constraints:
         yield from _parse_errors(constraints.parse, text)
     for route in settings.routes:
@@ -86,6 +99,18 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
         yield from _parse_errors(path_prefix, route.path)
     if settings.backup is not None:
         yield from invalid_schedule(settings.backup)
+
+
+def _invalid_kernel_settings(spec: TaskSpec) -> Iterator[InvalidValue]:
+    """Yield the invalid namespaces, CPU lists and tmpfs options of a task spec, which executors pass on as written."""
+    for name in spec.container.host_namespaces:
+        if name not in HOST_NAMESPACES:
+            yield InvalidValue("spec.value.choice", f'unknown namespace "{shortened(name)}"')
+    if spec.limits.cpuset:
+        yield from _parse_errors(cpu_list, spec.limits.cpuset)
+    for option in (option for mount in spec.container.mounts for option in mount.tmpfs_options):
+        if not TMPFS_OPTION.fullmatch(option):
+            yield InvalidValue("spec.tmpfs.bad", f'unknown tmpfs option "{shortened(option)}"')
 
 
 def invalid_schedule(backup: BackupSettings) -> Iterator[InvalidValue]:

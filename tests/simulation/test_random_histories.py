@@ -26,6 +26,7 @@ PROCESSES = 2
 UNREACHABLE = {
     "branch: rollout.roll_back: previous is None": "the caller has already checked this",
     "filter: schedule.api_socket": "no simulated stack mounts Docker's socket",
+    "filter: schedule.outdated": "all simulated nodes run this release",
     "filter: schedule.files": "all simulated nodes can mount what a stack brings along",
 }
 """Coverage items that cannot occur in a simulated cluster, with the reason."""

@@ -52,6 +52,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `alone`: create each stack as a single service with the stack's name.
     - `as_written`: don't resolve image tags to digests.
     - `homes`: the nodes that already have the volumes' data.
+    - `lists_compose_keys`: the client fills in `ServiceSpec.compose_keys`, as older clients don't.
     """
 
     stacks: tuple[StackSpec, ...]
@@ -64,6 +65,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     alone: bool = False
     as_written: bool = False
     homes: tuple[VolumeLocation, ...] = ()
+    lists_compose_keys: bool = False
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):

@@ -187,6 +187,7 @@ class _Deployment:
         self._objects = StackObjects(draft, dirty, given)
         self._changed_objects: set[str] = set()
         self._changes = ChangeCollector(given.places)
+        self._ignored_keys = {one.stack: one.ignored for one in given.ignored_keys}
 
     def put_objects(self, manifest: StackManifest) -> None:
         """Write a stack's networks, configs and secrets. This happens before any service is written, because other stacks may
@@ -285,7 +286,10 @@ class _Deployment:
 
     def _put_stack_row(self, manifest: StackManifest, wrote: bool) -> None:
         draft, present = self._draft, self._draft.stacks.get(manifest.name)
+        ignored_keys = self._ignored_keys.get(manifest.name, present.ignored_keys if present else None)
         if present is not None and present.owner == manifest.owner and not wrote:
+            if ignored_keys != present.ignored_keys:
+                draft.put(msgspec.structs.replace(present, ignored_keys=ignored_keys))
             return
         self.touched = True
         draft.put(
@@ -296,6 +300,7 @@ class _Deployment:
                 updated_at=draft.now,
                 version=draft.next_version,
                 revision=self.revision_id,
+                ignored_keys=ignored_keys,
             )
         )
         kind = "stack.changed" if present else "stack.created"

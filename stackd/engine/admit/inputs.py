@@ -33,6 +33,7 @@ from stackd.engine.state.values import (
     SealedLogin,
     SentNotification,
     SkippedCommit,
+    StackKeys,
     UserRole,
     VolumeLocation,
     Wait,
@@ -64,6 +65,7 @@ class DeployRevision(Record):
     - `reverts`: on failure, revert to the last converged revision. The source's settings can also enable this.
     - `alone`: each stack is new and has one standalone service with the stack's name.
     - `homes`: the nodes that already have the services' volume data.
+    - `ignored_keys`: the Compose keys that stay ignored. A stack without an entry keeps its list.
     """
 
     label: str
@@ -82,6 +84,7 @@ class DeployRevision(Record):
     reverts: Annotated[bool, since(4)] = False
     alone: Annotated[bool, since(4)] = False
     homes: Annotated[tuple[VolumeLocation, ...], since(5)] = ()
+    ignored_keys: Annotated[tuple[StackKeys, ...], since(6)] = ()
 
 
 class ScaleService(Record):

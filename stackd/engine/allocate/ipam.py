@@ -16,6 +16,7 @@ from stackd.base.ids import NetworkId
 from stackd.engine.allocate.ip_ranges import AddressSpace, IpVersion, address_number, address_space
 from stackd.engine.state.addresses import Attachments, addresses_of
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.fixed_addresses import reserved_addresses
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.values import Attachment
 
@@ -51,6 +52,7 @@ class _Cursors:
     spaces: tuple[AddressSpace, ...]
     offsets: list[int]
     warned: bool
+    reserved: frozenset[str]
     full_at: dict[IpVersion, int] = field(default_factory=dict)
 
 
@@ -90,7 +92,8 @@ class AddressAllocator:
         found = self._networks.get(status.id)
         if found is None:
             spaces = tuple(address_space(pool) for pool in status.pools)
-            found = self._networks[status.id] = _Cursors(status, spaces, list(status.cursors), warned=status.crowded)
+            reserved = reserved_addresses(self.draft, status.name)
+            found = self._networks[status.id] = _Cursors(status, spaces, list(status.cursors), status.crowded, reserved)
             found.warned = found.warned and self._is_nearly_full(found)  # usage may have dropped since the warning
         return found
 
@@ -118,8 +121,11 @@ class AddressAllocator:
             for step in range(1, size + 1):
                 offset = (cursors.offsets[at] + step) % size
                 number = space.usable.first + offset
-                if number != space.gateway and self.draft.ledger.addresses.is_free(
-                    status.id, text := space.format_address(number)
+                text = space.format_address(number)
+                if (
+                    number != space.gateway
+                    and text.partition("/")[0] not in cursors.reserved
+                    and self.draft.ledger.addresses.is_free(status.id, text)
                 ):
                     cursors.offsets[at] = offset
                     return text

@@ -30,6 +30,9 @@ FETCHES_FILES = "side-files"
 PROVIDES_API_SOCKET = "api-socket"
 """Feature flag of nodes that can give a task stackd's Docker-compatible API in place of the Docker Engine's socket."""
 
+LEVEL_6_SPECS = "specs-level-6"
+"""Feature flag of nodes that know the task spec fields of feature level 6. An older node would silently drop them."""
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Filter:
@@ -170,6 +173,12 @@ FILTERS = (
         "stackd is too old to provide the cluster's Docker socket on {}",
         _has_feature(PROVIDES_API_SOCKET),
         of="api_socket",
+    ),
+    Filter(
+        "schedule.outdated",
+        "stackd is too old for the service's settings on {}",
+        _has_feature(LEVEL_6_SPECS),
+        of="newer_settings",
     ),
     # A released volume copy stays on its node, and a new task there would mistake the stale data for its own.
     Filter(

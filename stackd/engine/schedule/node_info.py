@@ -12,8 +12,9 @@ from dataclasses import dataclass, field
 import msgspec
 
 from stackd.base.ids import NodeId
+from stackd.base.levels import required_level
 from stackd.engine.state.ledger import Listener, listeners
-from stackd.engine.state.model import Node
+from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Node
 from stackd.engine.state.resources import NOTHING, Generic, beyond, claim, minus, returned, still_offered
 from stackd.engine.state.status import NodeStatus
 from stackd.spec.docker_socket import CLUSTER
@@ -58,6 +59,7 @@ class TaskRequirements:
     avoids: frozenset[NodeId] = frozenset()
     side_files: bool = False
     api_socket: bool = False
+    newer_settings: bool = False
 
     @classmethod
     def of(
@@ -83,6 +85,7 @@ class TaskRequirements:
             avoids=avoids,
             side_files=any(contents_of(spec)),
             api_socket=spec.docker_socket == CLUSTER,
+            newer_settings=required_level(spec).level >= COMPOSE_KEYS_LEVEL,
         )
 
 

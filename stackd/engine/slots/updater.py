@@ -38,12 +38,13 @@ from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.slots.update_slots import END_OF_SLOTS, UpdateSlot, needs_update, upcoming_slots, update_slot_of
 from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
-from stackd.spec.stack import REPLICAS_MAX, UpdateConfig, UpdateOrder
+from stackd.spec.stack import REPLICAS_MAX, TaskSpec, UpdateConfig, UpdateOrder
 
 PREEMPTION_DELAY_NS = Duration(10 * SECOND)
 """Time that a replica with no running task waits for a node during a rolling update. After that, replacement tasks created in
@@ -242,7 +243,7 @@ class _UpdatePass:
         """
         later: list[UpdateSlot] = []
         for update_slot in self._draft.budgeted(self._service.id, waiting):
-            if free > 0 and _may_start_slot(self._draft, self._config, update_slot):
+            if free > 0 and _may_start_slot(self._draft, self._config, update_slot, self._slots.wanted.spec):
                 self._start_slot(update_slot)
                 free -= 1
             else:
@@ -351,7 +352,7 @@ def _waits_for_its_node(view: View, update_slot: UpdateSlot, new: Task) -> bool:
     return update_slot.moving and not update_slot.up and view.status_of(new.id).state <= TaskState.ASSIGNED
 
 
-def _may_start_slot(view: View, config: UpdateConfig, update_slot: UpdateSlot) -> bool:
+def _may_start_slot(view: View, config: UpdateConfig, update_slot: UpdateSlot, spec: TaskSpec) -> bool:
     """Return True if a rolling update may now switch this replica from its old task to the new one.
 
     The new task must be READY for stop-first, or accepted by its node for start-first. A replica without a running old task has
@@ -360,7 +361,7 @@ def _may_start_slot(view: View, config: UpdateConfig, update_slot: UpdateSlot) -
     new = update_slot.new
     if new is not None and new.gate is not None and new.gate.not_before > view.now:
         return False
-    if not update_slot.up:
+    if not update_slot.up or needs_address_of(spec, update_slot.old):
         return True
     if new is None:
         return False

@@ -26,6 +26,9 @@ DATA_FOLDERS = ("/data", "/media", "/mnt", "/srv")
 files.
 """
 
+GPU_DEVICES = "/dev/dri"
+"""The allowlist entry that permits GPU requests. Their drivers choose the device files, so no exact path is known."""
+
 VARIABLE = "env:"
 """Prefix of an allowlist entry, as in `env:NAME`, that lets stack files from git read a variable of the stackd daemon's
 environment.
@@ -166,6 +169,10 @@ def _volume_access(mount: Mount, key: str) -> Iterator[HostAccess]:
 
 
 def _privilege_access(container: ContainerSpec) -> Iterator[HostAccess]:
+    for name in container.host_namespaces:
+        yield HostAccess(f"uses the host's {name} namespace", name)
+    if container.device_requests:
+        yield HostAccess("requests GPUs", "gpus", GPU_DEVICES)
     if container.privileged:
         yield HostAccess("requests privileged mode", "privileged")
     for name in container.cap_add:

@@ -43,6 +43,7 @@ from stackd.engine.state.values import (
     FailureEvidence,
     FileKey,
     Hold,
+    IgnoredKey,
     NextVersion,
     Owner,
     PreviousSpec,
@@ -143,8 +144,16 @@ class Node(Record, tag="node"):
         return self.id
 
 
+COMPOSE_KEYS_LEVEL = 6
+"""The cluster feature level that introduced the record of a stack's ignored Compose keys."""
+
+
 class Stack(Record, tag="stack"):
-    """A deployed stack, identified by its name."""
+    """A deployed stack, identified by its name.
+
+    `ignored_keys` are the keys in its file that are not in effect. None means that it was deployed by a release or a client
+    that ignores keys such as `network_mode` without recording them.
+    """
 
     name: str
     owner: Owner
@@ -152,6 +161,7 @@ class Stack(Record, tag="stack"):
     updated_at: Instant
     version: int = 0
     revision: RevisionId = RevisionId("")
+    ignored_keys: Annotated[tuple[IgnoredKey, ...] | None, since(COMPOSE_KEYS_LEVEL)] = None
 
     @property
     def key(self) -> str:

@@ -14,7 +14,7 @@ from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.spec.stack import ROUTES_LEVEL, Resources, ServiceSettings
+from stackd.spec.stack import ROUTES_LEVEL, KeyEffect, Resources, ServiceSettings
 
 BACKUPS_LEVEL = 5
 """Cluster feature level (the set of features that all managers support) from which volume backups are available."""
@@ -451,3 +451,20 @@ class UserRole(enum.StrEnum):
     def within(self, other: UserRole) -> UserRole:
         """Return the less privileged of the two roles."""
         return self if other.allows(self) else other
+
+
+class IgnoredKey(Record):
+    """A key in a stack file that is not in effect for the deployed `service` (see `spec.stack.ComposeKey`)."""
+
+    service: str
+    name: str
+    value: str
+    effect: KeyEffect
+    reason: str = ""
+
+
+class StackKeys(Record):
+    """The keys that stay ignored when `stack` is deployed."""
+
+    stack: str
+    ignored: tuple[IgnoredKey, ...] = ()

@@ -22,6 +22,7 @@ from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy import plan
+from stackd.manager.deploy.compose_keys import KeyDecision, apply_compose_keys
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.sops import SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
@@ -56,7 +57,9 @@ class DeployHandlers:
             message = "cannot mount repository files in a manual deployment: only a source can distribute them to nodes"
             raise Refused("deploy.mount.content", message, hint="run `stackd source add` to deploy from the repository")
         owners = [Owner(file=file) for file in request.files]
-        prepared = self._prepare(request.stacks, owners)
+        prepared, ignored_keys, refusal = self._prepare(request.stacks, owners)
+        if refusal is not None:
+            accepted(refusal)
         prepared = self._tags.pin_known(prepared) if request.as_written else await self._tags.pin_all(prepared)
         command = self._deployment(prepared, caller, adopt=request.adopt)
         command = msgspec.structs.replace(
@@ -66,6 +69,7 @@ class DeployHandlers:
             reverts=request.reverts,
             alone=request.alone,
             homes=request.homes,
+            ignored_keys=ignored_keys if request.lists_compose_keys else (),
         )
         reply = accepted(await deploy(self._writer, prepared, command))
         names = [
@@ -84,9 +88,11 @@ class DeployHandlers:
         is_another = reply.changed and revision and service.id in revision.services and service.revision != revision.id
         return 0 if is_another else service.submitted.spec_version
 
-    def _prepare(self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner]) -> PreparedStacks:
+    def _prepare(self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner]) -> KeyDecision:
         check_time_zones(stacks)
-        return prepare(zip(self._files.decrypt(stacks), owners, strict=True), self._sealer)
+        return apply_compose_keys(
+            self._view, stacks, prepare(zip(self._files.decrypt(stacks), owners, strict=True), self._sealer)
+        )
 
     def _deployment(self, prepared: PreparedStacks, caller: Caller, *, adopt: bool) -> DeployRevision:
         label = hashlib.sha256(encode(prepared.manifests)).hexdigest()[:12]
@@ -106,8 +112,11 @@ class DeployHandlers:
         if the new version were committed to its repository.
         """
         owners = [self._planned_owner(stack, file) for stack, file in zip(request.stacks, request.files, strict=True)]
-        prepared = self._tags.pin_known(self._prepare(request.stacks, owners))
-        command = self._deployment(prepared, caller, adopt=request.adopt)
+        prepared, ignored_keys, refusal = self._prepare(request.stacks, owners)
+        if refusal is not None:
+            return plan.refused_plan(self._view, refusal)
+        prepared = self._tags.pin_known(prepared)
+        command = msgspec.structs.replace(self._deployment(prepared, caller, adopt=request.adopt), ignored_keys=ignored_keys)
         async with self._planning:
             before, copy = self._writer.store.freeze().view, self._writer.store.fork()
             abandoned, options = threading.Event(), plan.PlanOptions(values=caller.sees_values, brief=request.brief)

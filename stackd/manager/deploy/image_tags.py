@@ -115,7 +115,7 @@ class TagResolver:
             for one in stack.services:
                 service = view.service_named(f"{stack.name}_{one.name}")
                 row = view.specs.get(service.submitted.spec) if service is not None else None
-                if row is not None and (row.digest == one.spec or _is_same(row.spec, specs[one.spec])):
+                if row is not None and (row.digest == one.spec or is_same_spec(row.spec, specs[one.spec])):
                     kept[stack.name, one.name] = row.spec.container.digest
         return kept
 
@@ -166,7 +166,7 @@ def _has_tag(view: View, spec: TaskSpec) -> bool:
     return runs_images and all(pushed.name != normalize_image_name(image) for pushed in cluster.images)
 
 
-def _is_same(stored: TaskSpec, wanted: TaskSpec) -> bool:
+def is_same_spec(stored: TaskSpec, wanted: TaskSpec) -> bool:
     """Return True if a service's stored task spec matches the one that is being deployed.
 
     The comparison ignores forced updates, the pinned image digest, and digests of external configs and secrets, which are

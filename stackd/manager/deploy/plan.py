@@ -64,16 +64,8 @@ def make_plan(
     stage = StageContent(specs=prepared.specs, blobs=prepared.blobs)
     result = forecast(copy, (stage, command), before.now, abandoned=abandoned, ahead=not asked.brief)
     match next((reply for reply in result.replies if isinstance(reply, Rejected)), None):
-        case Rejected(message=message, hint=hint, violations=violations):
-            return PlanView(
-                base_version=base_version(before),
-                changes=False,
-                services=(),
-                prune=command.prune,
-                refused=message,
-                refused_hint=hint,
-                violations=tuple(ViolationView(**msgspec.structs.asdict(one)) for one in violations),
-            )
+        case Rejected() as refusal:
+            return refused_plan(before, refusal, command.prune)
         case None:
             stacks = {stack.name for stack in command.stacks} | set(command.prune)
             services = tuple(_service_plans(before, result, stacks, asked))
@@ -84,6 +76,19 @@ def make_plan(
                 prune=command.prune,
                 warnings=tuple(one for stack in command.stacks for one in warnings_of(result.view, stack.name)),
             )
+
+
+def refused_plan(view: View, refusal: Rejected, prune: tuple[str, ...] = ()) -> PlanView:
+    """Return the preview of a deployment that the cluster would refuse."""
+    return PlanView(
+        base_version=base_version(view),
+        changes=False,
+        services=(),
+        prune=prune,
+        refused=refusal.message,
+        refused_hint=refusal.hint,
+        violations=tuple(ViolationView(**msgspec.structs.asdict(one)) for one in refusal.violations),
+    )
 
 
 def _service_plans(before: View, result: Forecast, stacks: set[str], options: PlanOptions) -> list[ServicePlanView]:

@@ -15,6 +15,7 @@ from stackd.gitops.runner import DeployResult
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
@@ -77,7 +78,10 @@ class SourceDeployer:
             return DeployResult(_waiting(code), waits)  # skip preparing a commit that must wait
         specs = self._files.decrypt(stack.spec for stack in snapshot.stacks)
         owners = [Owner(source=source, file=stack.file) for stack in snapshot.stacks]
-        prepared = await self._tags.pin_all(self._preparer.prepare(zip(specs, owners, strict=True)))
+        keys = apply_compose_keys(self._writer.view, specs, self._preparer.prepare(zip(specs, owners, strict=True)))
+        if keys.refusal is not None:
+            return DeployResult(keys.refusal)
+        prepared = await self._tags.pin_all(keys.prepared)
         view = self._writer.view
         part = deployable_part(view, source, snapshot.label, snapshot.settings, DeployablePart(prepared.manifests, prune), now)
         if not isinstance(part, DeployablePart):
@@ -94,6 +98,7 @@ class SourceDeployer:
             places=tuple(self._places(snapshot, prepared)),
             left=tuple(wait.stack for wait in part.waits) if self._level() >= WAITS_LEVEL else (),
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
+            ignored_keys=tuple(one for one in keys.ignored if all(wait.stack != one.stack for wait in part.waits)),
         )
         await self._replicate(self._new_contents(prepared))
         return DeployResult(await deploy(self._writer, prepared, command), part.waits)

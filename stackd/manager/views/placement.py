@@ -240,6 +240,9 @@ _REASONS: Mapping[str, Explain] = {
         7,
         "upgrade stackd on {node}",
     ),
+    "schedule.outdated": _single_reason(
+        lambda demand, info: "the node's stackd is too old for the service's settings", 7, "upgrade stackd on {node}"
+    ),
     "schedule.volume_stale": _single_reason(
         lambda demand, info: "the node has stale data in a volume of the same name",
         6,

@@ -20,6 +20,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.endpoints import host_of
 from stackd.manager.views.host_access_warnings import host_access_warnings
+from stackd.manager.views.ignored_keys import ignored_key_warnings
 from stackd.manager.views.sharing import sharing_warnings
 from stackd.manager.volumes.backup_policy import backup_warnings
 
@@ -34,6 +35,7 @@ def warnings_of(view: View, stack: str) -> tuple[WarningView, ...]:
     git repositories, privileged settings, obstacles to backups, and unsupported reverse proxy labels.
     """
     return (
+        *ignored_key_warnings(view, stack),
         *_unreachable_services(view, stack),
         *_secrets_of_others(view, stack),
         *sharing_warnings(view, stack),

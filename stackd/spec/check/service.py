@@ -9,8 +9,15 @@ from stackd.base.time import MILLISECOND
 from stackd.spec import constraints, mounts, templating
 from stackd.spec.check.template import check_template
 from stackd.spec.constraints import Attribute
-from stackd.spec.deploy import GLOBAL_MODES, JOB_MODES, limits_of, mode_of, reservations_of, settings_of
-from stackd.spec.document import BuildDocument, HealthcheckDocument, Located, PlacementDocument, ServiceDocument
+from stackd.spec.deploy import GLOBAL_MODES, JOB_MODES, limits_of, mode_of, reservations_of, service_nano_cpus, settings_of
+from stackd.spec.document import (
+    AmountsDocument,
+    BuildDocument,
+    HealthcheckDocument,
+    Located,
+    PlacementDocument,
+    ServiceDocument,
+)
 from stackd.spec.nodes import shortened
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.stack import SECRETS_FOLDER, ServiceMode, UpdateOrder
@@ -23,6 +30,7 @@ def check_service(service: ServiceDocument, problems: PathProblems) -> None:
     checker.check_update()
     checker.check_max_replicas_per_node()
     checker.check_resources()
+    checker.check_synonyms()
     if service.healthcheck is not None:
         checker.check_healthcheck(service.healthcheck)
     checker.check_targets()
@@ -48,7 +56,7 @@ class _Checker:
 
     def check_mode(self) -> None:
         deploy, mode = self._service.deploy, mode_of(self._service)
-        if mode in GLOBAL_MODES and deploy.replicas is not None:
+        if mode in GLOBAL_MODES and (deploy.replicas is not None or self._service.scale is not None):
             hint = f"a global service runs one task per node; remove replicas or mode: {mode}"
             message = f"replicas cannot be set for a {mode.replace('-', ' ')} service"
             self._problems.key_error("spec.deploy.mode", message, f"{self._path}.deploy.replicas", hint)
@@ -101,10 +109,31 @@ class _Checker:
             if limit and amount > limit:
                 message = f"{path}: the {name} reservation exceeds the limit"
                 self._problems.key_error("spec.resources.exceeded", message, path, "raise the limit or lower the reservation")
-        item = self._service.deploy.resources.limits
-        if item is not None and item.pids and self._service.pids_limit not in (0, item.pids):
-            message = f"{self._path}.pids_limit conflicts with {path}.limits.pids"
-            self._problems.error("spec.resources.conflict", message, f"{self._path}.pids_limit", "remove one of them")
+        swap = limits.memory_swap_bytes
+        if swap and (not limits.memory_bytes or 0 < swap < limits.memory_bytes):
+            at, hint = f"{self._path}.memswap_limit", "it limits memory and swap together: set mem_limit to at most this size"
+            self._problems.error("spec.resources.conflict", f"{at} needs a memory limit that is not larger", at, hint)
+
+    def check_synonyms(self) -> None:
+        """Report service-level keys, such as `mem_limit`, that contradict the key under `deploy` with the same meaning."""
+        service, deploy = self._service, self._service.deploy
+        limits, reserved = deploy.resources.limits or AmountsDocument(), deploy.resources.reservations or AmountsDocument()
+        cpus = limits_of(service).nano_cpus if limits.cpus else 0
+        for name, value, other_name, other in (
+            ("pids_limit", service.pids_limit or None, "resources.limits.pids", limits.pids or None),
+            ("mem_limit", service.mem_limit or None, "resources.limits.memory", limits.memory or None),
+            ("mem_reservation", service.mem_reservation or None, "resources.reservations.memory", reserved.memory or None),
+            (
+                "cpus" if service.cpus else "cpu_quota",
+                service_nano_cpus(service) or None,
+                "resources.limits.cpus",
+                cpus or None,
+            ),
+            ("scale", service.scale, "replicas", deploy.replicas),
+        ):
+            if value is not None and other is not None and value != other:
+                message = f"{self._path}.{name} conflicts with {self._path}.deploy.{other_name}"
+                self._problems.error("spec.resources.conflict", message, f"{self._path}.{name}", "remove one of them")
 
     def check_healthcheck(self, item: HealthcheckDocument) -> None:
         """Validate `healthcheck`. Docker Engine rejects durations below 1 ms, except 0 for the default (semantics 27)."""

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from stackd.base.errors import StackdError
 from stackd.spec import shorthand
+from stackd.spec.deploy import service_nano_cpus
 from stackd.spec.docker.body import IMAGE_LABEL, Body, labels, omit_empty
 from stackd.spec.docker.mounts import MountBodies
 from stackd.spec.document import (
@@ -52,6 +53,7 @@ class ServiceBodies:
 
     def _mode(self, service: ServiceDocument) -> Body:
         mode, replicas = service.deploy.mode or ServiceMode.REPLICATED, service.deploy.replicas
+        replicas = service.scale if replicas is None else replicas
         path = f"{service.path}.deploy.mode"
         if mode not in list(ServiceMode):
             message = f'{path} must be one of {", ".join(ServiceMode)}, not "{mode}"'
@@ -212,9 +214,14 @@ class ServiceBodies:
             if amounts is not None and amounts.cpus:
                 self._check(shorthand.nano_cpus, amounts.cpus, f"{service.path}.deploy.resources.{name}.cpus")
         limits = None if resources.limits is None else _amounts(resources.limits)
+        limits = (
+            omit_empty(NanoCPUs=service_nano_cpus(service) or None, MemoryBytes=service.mem_limit or None) | (limits or {})
+            or limits
+        )
         if service.pids_limit:
             limits = {"Pids": service.pids_limit, **(limits or {})}
         reserved = None if resources.reservations is None else _amounts(resources.reservations)
+        reserved = omit_empty(MemoryBytes=service.mem_reservation or None) | (reserved or {}) or reserved
         return omit_empty(Limits=limits, Reservations=reserved)
 
     def _check(self, parse: Callable[[str], object], text: str, path: str) -> None:

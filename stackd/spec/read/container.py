@@ -7,11 +7,13 @@ import ipaddress
 from stackd.base.errors import StackdError
 from stackd.spec import shorthand
 from stackd.spec.document import CredentialDocument, HealthcheckDocument, LoggingDocument, UlimitDocument
+from stackd.spec.nodes import shortened
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.value import Value
 
 _TEST_FORMS = ("CMD", "CMD-SHELL", "NONE")
+_SHELL_OPERATORS = frozenset({"|", "||", "&&", ">", "2>&1"})
 _LARGEST_LIMIT = 2**63 - 1
 
 
@@ -41,7 +43,18 @@ def _test(value: Value) -> tuple[str, ...]:
         value.meaning_error("spec.healthcheck.bad", f'{value.path} cannot start with "{args[0]}"', hint)
     if args and args[0] != "NONE" and len(args) == 1:
         value.meaning_error("spec.healthcheck.bad", f"{value.path} has no command after {args[0]}")
+    _warn_of_split_command(value, args)
     return args
+
+
+def _warn_of_split_command(value: Value, args: tuple[str, ...]) -> None:
+    """Warn about a health check whose shell command is split into list items, so that a part of it never runs."""
+    hint = 'write the whole command line as one item: ["CMD-SHELL", "COMMAND"]'
+    if args[:1] == ("CMD-SHELL",) and len(args) > 2:
+        message = f'{value.path}: CMD-SHELL runs only "{shortened(args[1])}" and ignores the remaining items'
+        value.warning("spec.command.word", message, hint)
+    elif args[:1] == ("CMD",) and (operator := next((word for word in args if word in _SHELL_OPERATORS), "")):
+        value.warning("spec.command.word", f'{value.path}: CMD runs no shell, so "{operator}" is an ordinary argument', hint)
 
 
 def read_logging(value: Value) -> LoggingDocument:
@@ -90,7 +103,8 @@ def read_hosts(value: Value) -> tuple[str, ...]:
     """Read `extra_hosts` as "NAME:ADDRESS" strings. A mapping is sorted, and a list keeps its order."""
     if value.is_mapping():
         hosts = value.entries().items()
-        return tuple(sorted(f"{name}:{address.scalar_text()}" for name, address in hosts if not address.is_empty()))
+        pairs = ((name, one) for name, given in hosts for one in (given.items() if given.is_list() else (given,)))
+        return tuple(sorted(f"{name}:{address.scalar_text()}" for name, address in pairs if not address.is_empty()))
     return tuple(host for item in value.distinct_items() if (host := _host(item)))
 
 

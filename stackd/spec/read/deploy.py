@@ -15,12 +15,10 @@ from stackd.spec.document import (
     UpdateDocument,
 )
 from stackd.spec.read import keys
-from stackd.spec.read.amounts import duration, number_or_text, written
+from stackd.spec.read.amounts import duration
+from stackd.spec.read.resources import read_cpus, read_device_requests, read_memory
 from stackd.spec.read.value import Value
 from stackd.spec.stack import REPLICAS_MAX, EndpointMode, FailureAction, RestartCondition, ServiceMode, UpdateOrder
-
-_MIN_NANO_CPUS = 1_000_000
-_MIN_MEMORY_BYTES = 4 * 1024 * 1024
 
 
 def read_deploy(value: Value) -> DeployDocument:
@@ -87,8 +85,8 @@ def _resources(value: Value) -> ResourcesDocument:
 def _limits(value: Value) -> AmountsDocument:
     fields = value.fields(keys.LIMITS)
     return AmountsDocument(
-        cpus=fields.read("cpus", _cpus, ""),
-        memory=fields.read("memory", _memory, 0),
+        cpus=fields.read("cpus", read_cpus, ""),
+        memory=fields.read("memory", read_memory, 0),
         pids=fields.read("pids", lambda field: field.integer(-1), 0),
     )
 
@@ -96,25 +94,11 @@ def _limits(value: Value) -> AmountsDocument:
 def _reservations(value: Value) -> AmountsDocument:
     fields = value.fields(keys.RESERVATIONS)
     return AmountsDocument(
-        cpus=fields.read("cpus", _cpus, ""),
-        memory=fields.read("memory", _memory, 0),
+        cpus=fields.read("cpus", read_cpus, ""),
+        memory=fields.read("memory", read_memory, 0),
         generic_resources=fields.read("generic_resources", _generic_resources, ()),
+        devices=fields.read("devices", read_device_requests, ()),
     )
-
-
-def _cpus(value: Value) -> str:
-    """Validate a `cpus` value and return it as written."""
-    text = written(value, shorthand.nano_cpus)
-    if 0 < shorthand.parse_or_default(shorthand.nano_cpus, text, 0) < _MIN_NANO_CPUS:
-        value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 0.001", "omit it for no limit")
-    return text
-
-
-def _memory(value: Value) -> int:
-    amount = number_or_text(value, shorthand.byte_size, 0)
-    if 0 < amount < _MIN_MEMORY_BYTES:
-        value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 4M", "did you forget the unit?")
-    return amount
 
 
 def _generic_resources(value: Value) -> tuple[GenericResourceDocument, ...]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import Duration
+from stackd.spec.compose_keys import CONFIRMABLE
 from stackd.spec.docker_socket import DOCKER_SOCKETS
 from stackd.spec.document import Extension, Located
 from stackd.spec.read import keys
@@ -33,7 +34,12 @@ def read_service_extension(value: Value) -> Extension:
     backup = fields.read("backup", read_backup, None)
     none: tuple[Located[Route], ...] = ()
     routes = fields.read("route", read_routes, none)
-    return replace(_common(fields), progress_deadline=deadline, run=run, backup=backup, routes=routes)
+    confirm = _confirmed_keys(fields["confirm"]) if "confirm" in fields else ()
+    return replace(_common(fields), progress_deadline=deadline, run=run, backup=backup, routes=routes, confirm=confirm)
+
+
+def _confirmed_keys(value: Value) -> tuple[str, ...]:
+    return tuple(item.choice(CONFIRMABLE) for item in value.distinct_items())
 
 
 def check_object_extension(value: Value) -> None:

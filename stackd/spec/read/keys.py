@@ -67,8 +67,6 @@ SERVICE_NETWORK = _keys(
     "aliases driver_opts ipv4_address ipv6_address",
     "gw_priority interface_name link_local_ips",
     ignored={
-        "ipv4_address": "the cluster assigns IP addresses; connect by service name",
-        "ipv6_address": "the cluster assigns IP addresses; connect by service name",
         "mac_address": "the cluster assigns MAC addresses",
         "priority": "networks are attached in alphabetical order",
     },
@@ -80,11 +78,9 @@ RESTART_POLICY = _keys("condition delay max_attempts window")
 
 LIMITS = _keys("cpus memory pids", "devices generic_resources")
 
-RESERVATIONS = _keys(
-    "cpus memory generic_resources",
-    "pids",
-    devices="use a generic resource of the node: generic_resources: [{discrete_resource_spec: {kind: gpu, value: 1}}]",
-)
+RESERVATIONS = _keys("cpus memory generic_resources devices", "pids")
+
+DEVICE_REQUEST = _keys("capabilities driver count device_ids options")
 
 GENERIC_RESOURCE = _keys("discrete_resource_spec")
 
@@ -121,7 +117,7 @@ NETWORK = _keys(
 
 IPAM = _keys("driver config", "options")
 
-POOL = _keys("subnet gateway ip_range", "aux_addresses")
+POOL = _keys("subnet gateway ip_range aux_addresses")
 
 VOLUME = _keys(f"name external driver driver_opts labels {EXTENSION}")
 
@@ -146,7 +142,7 @@ STACK_EXTENSION = _keys(
 )
 
 SERVICE_EXTENSION = _keys(
-    "executor fence drain drain_time docker_socket volumes update run backup route",
+    "executor fence drain drain_time docker_socket volumes update run backup confirm route",
     moved_from="remove it: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
@@ -183,18 +179,11 @@ _SERVICE_WITHOUT_EFFECT = {
     "attach": "use `stackd service logs` to see the output of all tasks",
     "build": "build and push the image before deploying",
     "cgroup_parent": "the container runtime manages the cgroups of tasks",
-    "cgroupns_mode": "the container runtime's default is used",
-    "container_name": "tasks are named after their service and slot",
     "develop": "it is only used by `docker compose watch`",
     "domainname": "set hostname to the fully qualified name",
-    "expose": "services on the same network can reach all of each other's ports",
     "external_links": "services on the same network reach each other by name",
-    "ipc": "each task has its own IPC namespace",
-    "links": "services on the same network reach each other by name",
     "mac_address": "the cluster assigns MAC addresses",
-    "network_mode": "use networks instead",
-    "pid": "each task has its own PID namespace",
-    "userns_mode": "the container runtime's default is used",
+    "mem_swappiness": "the node's setting applies, as with Docker on cgroup v2",
 }
 
 SERVICE = _keys(
@@ -203,22 +192,16 @@ SERVICE = _keys(
     " group_add healthcheck hostname image init ipc isolation labels links logging mac_address network_mode networks"
     " oom_score_adj pid pids_limit platform ports privileged profiles pull_policy read_only restart runtime secrets"
     " security_opt shm_size stdin_open stop_grace_period stop_signal sysctls tmpfs tty ulimits user userns_mode volumes"
+    " cgroup cpu_period cpu_quota cpu_shares cpus cpuset gpus mem_limit mem_reservation memswap_limit scale uts"
     f" working_dir {EXTENSION}",
-    "annotations blkio_config cgroup cpu_count cpu_percent cpu_period cpu_rt_period cpu_rt_runtime device_cgroup_rules"
-    " label_file mem_swappiness models oom_kill_disable provider storage_opt use_api_socket uts",
+    "annotations blkio_config cpu_rt_period cpu_rt_runtime device_cgroup_rules label_file models oom_kill_disable provider"
+    " storage_opt use_api_socket",
     ignored=_SERVICE_WITHOUT_EFFECT,
     elsewhere=_WITHIN_DEPLOY | _within("deploy", _DEPLOY) | _within(EXTENSION, SERVICE_EXTENSION),
-    cpu_quota="use deploy.resources.limits.cpus",
-    cpu_shares="use deploy.resources.reservations.cpus",
-    cpus="use deploy.resources.limits.cpus",
-    cpuset="use deploy.resources.limits.cpus",
-    gpus="use deploy.resources.reservations.generic_resources",
-    mem_limit="use deploy.resources.limits.memory",
-    mem_reservation="use deploy.resources.reservations.memory",
-    memswap_limit="use deploy.resources.limits.memory",
+    cpu_count="use cpus: this key is for Windows containers",
+    cpu_percent="use cpus: this key is for Windows containers",
     post_start="run the command from the entrypoint",
     pre_stop="handle the stop_signal in the application",
-    scale="use deploy.replicas",
     volume_driver="define the volume at the top level, with its driver",
     volumes_from="define the volume at the top level, and mount it in each service",
 )

@@ -14,7 +14,7 @@ from stackd.spec.scalars import resolve
 from stackd.spec.stack import MountType
 
 _LARGEST_MODE = 0o7777
-_LOOKS_OCTAL = re.compile(r"[1-7][0-7]{2}")
+_LOOKS_OCTAL = re.compile(r"[1-7][0-7]{2,3}")
 
 
 def read_mounts(value: Value) -> tuple[Located[MountDocument], ...]:
@@ -154,6 +154,6 @@ def permissions(value: Value) -> int:
         return 0
     mode = value.integer(0, _LARGEST_MODE)
     if isinstance(node, Scalar) and _LOOKS_OCTAL.fullmatch(node.written):
-        message = f"{value.path}: {node.written} is read as a decimal number, which is mode 0{mode:o}"
+        message = f"{value.path}: {node.written} is a decimal number, which is mode 0{mode:o}"
         value.warning("spec.mode.decimal", message, f"did you mean 0{node.written}?")
     return mode

@@ -101,7 +101,12 @@ def _pool(value: Value) -> PoolDocument:
         subnet=fields.read("subnet", lambda field: field.sound_text(_subnet), ""),
         gateway=fields.read("gateway", lambda field: field.sound_text(address), ""),
         ip_range=fields.read("ip_range", lambda field: field.sound_text(_subnet), ""),
+        aux_addresses=fields.read("aux_addresses", _named_addresses, {}),
     )
+
+
+def _named_addresses(value: Value) -> dict[str, str]:
+    return {name: item.sound_text(address) for name, item in value.entries().items()}
 
 
 def _subnet(text: str) -> str:

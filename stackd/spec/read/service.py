@@ -36,8 +36,9 @@ from stackd.spec.read.environment import read_environment
 from stackd.spec.read.extension import read_service_extension
 from stackd.spec.read.mounts import read_mounts, read_references
 from stackd.spec.read.ports import read_ports
+from stackd.spec.read.resources import read_cpus, read_cpuset, read_gpus, read_memory, read_swap_limit
 from stackd.spec.read.value import EXTENSION, Fields, Value
-from stackd.spec.stack import DependencyCondition
+from stackd.spec.stack import MAX_CPU_SHARES, REPLICAS_MAX, DependencyCondition
 
 _PULL_POLICIES = ("always", "missing", "never", "if_not_present")
 _ISOLATIONS = ("default", "process", "hyperv")
@@ -77,11 +78,17 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         build=fields.read("build", _build, BuildDocument()),
         cap_add=fields.read("cap_add", _capabilities, ()),
         cap_drop=fields.read("cap_drop", _capabilities, ()),
+        cgroup=fields.read("cgroup", lambda field: field.choice(("host", "private")), ""),
         cgroup_parent=fields.read("cgroup_parent", Value.text, ""),
         cgroupns_mode=fields.read("cgroupns_mode", Value.text, ""),
         command=fields.read("command", _command, ()),
         configs=fields.read("configs", read_references, ()),
         container_name=fields.read("container_name", Value.text, ""),
+        cpu_period=fields.read("cpu_period", lambda field: field.integer(1000, 1_000_000), 0),
+        cpu_quota=fields.read("cpu_quota", lambda field: field.integer(-1), 0),
+        cpu_shares=fields.read("cpu_shares", lambda field: field.integer(0, MAX_CPU_SHARES), 0),
+        cpus=fields.read("cpus", read_cpus, ""),
+        cpuset=fields.read("cpuset", read_cpuset, ""),
         credential_spec=fields.read("credential_spec", read_credentials, CredentialDocument()),
         depends_on=fields.read("depends_on", _dependencies, {}),
         deploy=fields.read("deploy", read_deploy, DeployDocument()),
@@ -95,6 +102,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         expose=fields.read("expose", _scalars, ()),
         external_links=fields.read("external_links", Value.distinct_texts, ()),
         extra_hosts=fields.read("extra_hosts", read_hosts, ()),
+        gpus=fields.read("gpus", read_gpus, ()),
         group_add=fields.read("group_add", _scalars, ()),
         healthcheck=fields.read("healthcheck", read_healthcheck, None),
         hostname=fields.read("hostname", lambda field: field.sound_text(shorthand.hostname), ""),
@@ -106,6 +114,9 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         links=fields.read("links", Value.distinct_texts, ()),
         logging=fields.read("logging", read_logging, None),
         mac_address=fields.read("mac_address", Value.text, ""),
+        mem_limit=fields.read("mem_limit", read_memory, 0),
+        mem_reservation=fields.read("mem_reservation", read_memory, 0),
+        memswap_limit=fields.read("memswap_limit", read_swap_limit, 0),
         network_mode=fields.read("network_mode", Value.text, ""),
         networks=fields.read("networks", _networks, {}),
         oom_score_adj=fields.read("oom_score_adj", lambda field: field.integer(-1000, 1000), 0),
@@ -119,6 +130,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         read_only=fields.read("read_only", Value.boolean, None),
         restart=fields.read("restart", _restart, ""),
         runtime=fields.read("runtime", Value.text, ""),
+        scale=fields.read("scale", lambda field: field.integer(0, REPLICAS_MAX), None),
         secrets=fields.read("secrets", read_references, ()),
         security_opt=fields.read("security_opt", Value.distinct_texts, ()),
         shm_size=fields.read("shm_size", read_shm_size, ""),
@@ -131,6 +143,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         ulimits=fields.read("ulimits", read_ulimits, {}),
         user=fields.read("user", Value.text, ""),
         userns_mode=fields.read("userns_mode", Value.text, ""),
+        uts=fields.read("uts", lambda field: field.choice(("host",)), ""),
         volumes=fields.read("volumes", read_mounts, ()),
         working_dir=fields.read("working_dir", lambda field: field.sound_text(shorthand.absolute_path), ""),
         extension=fields.read(EXTENSION, read_service_extension, Extension()),

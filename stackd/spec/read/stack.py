@@ -18,7 +18,7 @@ from stackd.spec.read.service import WrittenService, read_service
 from stackd.spec.read.value import EXTENSION, Fields, Value
 
 DEFAULT_VERSION = "3.13"
-_VERSION = re.compile(r"3(\.([0-9]|1[0-3]))?")
+_VERSION = re.compile(r"2(\.[0-4])?|3(\.([0-9]|1[0-3]))?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ def _version(value: Value) -> str:
     text = value.scalar_text() or ""
     if text and not _VERSION.fullmatch(text):
         message = f'unsupported Compose file version "{shortened(text)}"'
-        value.error("spec.version.unsupported", message, "remove the line, or use a version from 3.0 to 3.13")
+        value.error("spec.version.unsupported", message, "remove the line, or use a version from 2.0 to 3.13")
     return DEFAULT_VERSION if text in ("", "3") else text
 
 

@@ -13,7 +13,7 @@ from stackd.base.time import Duration
 from stackd.spec import shorthand
 from stackd.spec.document import HealthcheckDocument, ServiceDocument, UlimitDocument
 from stackd.spec.shorthand import parse_or_default
-from stackd.spec.stack import ContainerSpec, Device, FileRef, Healthcheck, LogDriver, Mount, MountType, Ulimit
+from stackd.spec.stack import ContainerSpec, Device, DeviceRequest, FileRef, Healthcheck, LogDriver, Mount, MountType, Ulimit
 
 _DEFAULT = ContainerSpec(image="")
 
@@ -63,6 +63,8 @@ def container_of(
         pull_policy="missing" if service.pull_policy == "if_not_present" else service.pull_policy,
         isolation=service.isolation,
         security_options=tuple(sorted(set(service.security_opt))),
+        host_namespaces=tuple(name for name in ("cgroup", "uts") if getattr(service, name) == "host"),
+        device_requests=_device_requests(service),
     )
 
 
@@ -92,7 +94,31 @@ def _tmpfs(service: ServiceDocument) -> Iterable[Mount]:
     for text in service.tmpfs:
         folder = parse_or_default(shorthand.tmpfs, text, None)
         if folder is not None:
-            yield Mount(type=MountType.TMPFS, target=folder.path, size_bytes=folder.size_bytes, tmpfs_mode=folder.mode)
+            yield Mount(
+                type=MountType.TMPFS,
+                target=folder.path,
+                read_only="ro" in folder.options,
+                size_bytes=folder.size_bytes,
+                tmpfs_mode=folder.mode,
+                tmpfs_options=tuple(option for option in folder.options if option != "ro"),
+            )
+
+
+def _device_requests(service: ServiceDocument) -> tuple[DeviceRequest, ...]:
+    """Return the requests of `deploy.resources.reservations.devices` and of `gpus`, which implies the capability `gpu`."""
+    reservations = service.deploy.resources.reservations
+    written = [(one, one.capabilities) for one in (reservations.devices if reservations is not None else ())]
+    written += [(one, (*one.capabilities, "gpu")) for one in service.gpus]
+    return tuple(
+        DeviceRequest(
+            capabilities=tuple(sorted(set(capabilities))),
+            driver=one.driver,
+            count=one.count,
+            device_ids=one.device_ids,
+            options=pairs(one.options),
+        )
+        for one, capabilities in written
+    )
 
 
 def effective_capabilities(add: tuple[str, ...], drop: tuple[str, ...]) -> tuple[tuple[str, ...], tuple[str, ...]]:

@@ -26,6 +26,7 @@ from stackd.spec.load_context import LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
+from stackd.spec.resolve.compose_keys import compose_keys_of
 from stackd.spec.resolve.container import container_of, log_driver_of
 from stackd.spec.resolve.references import DEFAULT_NETWORK, ReferenceResolver
 from stackd.spec.source_map import SourceMap
@@ -99,6 +100,7 @@ class _Resolver:
         self._load_context = around
         self._stack = stack
         self._problems = problems
+        self._compose_keys = compose_keys_of(document, stack)
         self._references = ReferenceResolver(document, stack, around.files.directory, around.environment, problems, around.pack)
 
     def spec(self) -> StackSpec:
@@ -137,7 +139,9 @@ class _Resolver:
             drain_time_ns=DEFAULT_DRAIN_TIME if service.extension.drain_time is None else service.extension.drain_time,
             docker_socket=service.extension.docker_socket if mounts_usual_socket(container.mounts) else "",
         )
-        return ServiceSpec(name=service.name, task=task, settings=settings_of(service))
+        return ServiceSpec(
+            name=service.name, task=task, settings=settings_of(service), compose_keys=self._compose_keys[service.name]
+        )
 
     # Objects
 
@@ -222,7 +226,10 @@ def _network(name: str, item: NetworkDocument) -> NetworkSpec:
         attachable=item.attachable,
         ipv6=item.enable_ipv6,
         ipam_driver=item.ipam.driver,
-        pools=tuple(Pool(subnet=pool.subnet, gateway=pool.gateway, ip_range=pool.ip_range) for pool in item.ipam.config),
+        pools=tuple(
+            Pool(subnet=pool.subnet, gateway=pool.gateway, ip_range=pool.ip_range, aux_addresses=pairs(pool.aux_addresses))
+            for pool in item.ipam.config
+        ),
         labels=pairs(item.labels),
     )
 

@@ -155,6 +155,7 @@ def keys(host: Path, architecture: str = "amd64") -> tuple[Key, ...]:
         *_names(),
         *_task(),
         *_networks(),
+        *_compose(),
     )
 
 
@@ -917,6 +918,59 @@ def _networks() -> tuple[Key, ...]:
             network={"labels": (("team", "shop"),)},
             **here,
         ),
+    )
+
+
+def _compose() -> tuple[Key, ...]:
+    """Return the settings that only Compose has, not Swarm."""
+    needs_docker = Refused("agent.process.unsupported", "needs Docker Engine")
+    owned = Mount(type=MountType.TMPFS, target="/m/owned", tmpfs_mode=0o770, tmpfs_options=("exec", "gid=34", "uid=12"))
+    limits = Resources(memory_bytes=64 << 20, memory_swap_bytes=96 << 20, cpu_shares=512)
+    return (
+        Key(
+            "Mount.tmpfs_options",
+            "tmpfs",
+            **both(Probe("stat -c %u:%g /m/owned", "12:34", "mount options")),
+            container={"mounts": (owned,)},
+        ),
+        Key(
+            "Resources.cpu_shares",
+            "cpu_shares",
+            Inspect("HostConfig.CpuShares", 512),
+            Limit("cpu.shares", "cpu.weight", "512", "20"),
+            task={"limits": limits},
+            group="shares",
+        ),
+        Key(
+            "Resources.memory_swap_bytes",
+            "memswap_limit",
+            AsDocker("needs swap accounting in the kernel"),
+            AsDocker("needs swap accounting in the kernel"),
+            group="shares",
+        ),
+        Key(
+            "Resources.cpuset",
+            "cpuset",
+            Inspect("HostConfig.CpusetCpus", "0"),
+            needs_docker,
+            task={"limits": Resources(cpuset="0")},
+            group="cpuset",
+        ),
+        Key(
+            "ContainerSpec.host_namespaces",
+            "pid, ipc, uts, cgroup: host",
+            Inspect("HostConfig.IpcMode", "host"),
+            needs_docker,
+            container={"host_namespaces": ("ipc",)},
+            group="namespaces",
+        ),
+        Key(
+            "ContainerSpec.device_requests",
+            "gpus",
+            Note("passed to the device driver"),
+            Note("refused: needs Docker Engine"),
+        ),
+        Key("Pool.aux_addresses", "networks.ipam.config.aux_addresses", **both(Note("never assigned to tasks"))),
     )
 
 

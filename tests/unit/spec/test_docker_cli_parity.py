@@ -38,14 +38,18 @@ def test_api_requests_match_docker_stack_deploy(folder: Path) -> None:
     assert without_known_differences(differences(comparable(answer.result), comparable(expected)), "specs") == []
 
 
+COMPOSE_ONLY = ("refused-forbidden", "refused-version")
+"""The files that the Docker CLI rejects but Compose and stackd accept: one has `mem_limit`, the other `version: "2.4"`."""
+
+
 @pytest.mark.parametrize("folder", folders_with("config.error"))
 def test_file_rejected_by_docker_stack_config_is_rejected(folder: Path) -> None:
-    assert not our_config(folder).accepted
+    assert our_config(folder).accepted is (folder.name in COMPOSE_ONLY)
 
 
 @pytest.mark.parametrize("folder", folders_with("deploy.error"))
 def test_file_rejected_by_docker_stack_deploy_is_rejected(folder: Path) -> None:
-    assert not our_bodies(folder).accepted
+    assert our_bodies(folder).accepted is (folder.name in COMPOSE_ONLY)
 
 
 # Individual service settings, in every supported syntax

@@ -469,11 +469,8 @@ HOST_PORT = "ports: [{target: 80, published: 80, mode: host}]"
 @pytest.mark.parametrize(
     ("settings", "code", "hint"),
     [
-        ("container_name: x", "spec.key.ignored", "named after their service and slot"),
-        ("links: [a]", "spec.key.ignored", "reach each other by name"),
         ("build: {context: ., whatever: 1}", "spec.key.ignored", "build and push the image"),
         ("develop: {watch: []}", "spec.key.ignored", "docker compose watch"),
-        ("networks: {default: {ipv4_address: 10.0.0.7}}", "spec.key.ignored", "the cluster assigns IP addresses"),
         ("deploy: {mode: replicated-job, update_config: {}}", "spec.key.ignored", "remove it"),
         ("environment: {DB_PASSWORD: hunter22}", "spec.environment.secret", "DB_PASSWORD_FILE"),
         ("environment: [API_KEY=abcdef]", "spec.environment.secret", "use secrets"),

@@ -26,6 +26,7 @@ class MountPlan:
     """A bind mount of the host path `source`, or a tmpfs if `source` is empty.
 
     - `size_bytes`, `tmpfs_mode`: tmpfs options; 0 means the kernel's default size, and mode 1777.
+    - `tmpfs_options`: further mount options of a tmpfs, such as `uid=1000`.
     - `fill`: populate an empty source from the target's content, as Docker does for new volumes.
     - `subpath`: subdirectory of the source to mount.
     - `propagation`: mount propagation; "" means rprivate.
@@ -39,6 +40,7 @@ class MountPlan:
     tmpfs_mode: int = 0
     subpath: str = ""
     propagation: str = ""
+    tmpfs_options: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

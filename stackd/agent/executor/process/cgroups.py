@@ -85,7 +85,11 @@ def _delegated(root: Path, own: Path) -> Path:
 
 def _required_controllers(limits: Resources) -> dict[str, str]:
     """Map each cgroup controller that `limits` needs to the user-facing name of the limit."""
-    wanted = {"memory": ("memory", limits.memory_bytes), "cpu": ("cpus", limits.nano_cpus), "pids": ("pids", limits.pids)}
+    wanted = {
+        "memory": ("memory", limits.memory_bytes),
+        "cpu": ("cpus", limits.nano_cpus or limits.cpu_shares),
+        "pids": ("pids", limits.pids),
+    }
     return {controller: limit_name for controller, (limit_name, value) in wanted.items() if value}
 
 
@@ -116,10 +120,12 @@ class CgroupV1Driver:
             joins.append(str(group / "cgroup.procs"))
             match controller:
                 case "memory":
-                    _limit_memory_v1(group, limits.memory_bytes)
+                    _limit_memory_v1(group, limits.memory_bytes, limits.memory_swap_bytes)
                 case "cpu":
                     _write(group / "cpu.cfs_period_us", _PERIOD_US)
-                    _write(group / "cpu.cfs_quota_us", _quota_us(limits.nano_cpus))
+                    _write(group / "cpu.cfs_quota_us", _quota_us(limits.nano_cpus) if limits.nano_cpus else -1)
+                    if limits.cpu_shares:
+                        _write(group / "cpu.shares", limits.cpu_shares)
                 case _:
                     _write(group / "pids.max", limits.pids)
         counter = self._root / "memory" / self._parent / name / "memory.oom_control"
@@ -138,14 +144,16 @@ class CgroupV1Driver:
         return all(gone)
 
 
-def _limit_memory_v1(group: Path, limit: int) -> None:
-    """Set the memory limit and, where swap accounting is enabled, allow the same amount of swap, as Docker does."""
+def _limit_memory_v1(group: Path, limit: int, with_swap: int) -> None:
+    """Set the memory limit and, where swap accounting is enabled, the limit `with_swap`: by default twice as much, as in
+    Docker.
+    """
     swap = group / "memory.memsw.limit_in_bytes"
     if swap.exists():
         _write(swap, -1)  # lift it first: it must never be below the memory limit
     _write(group / "memory.limit_in_bytes", limit)
     if swap.exists():
-        _write(swap, 2 * limit)
+        _write(swap, with_swap or 2 * limit)
 
 
 class CgroupV2Driver:
@@ -170,7 +178,10 @@ class CgroupV2Driver:
         if limits.memory_bytes:
             _write(group / "memory.max", limits.memory_bytes)
             if (group / "memory.swap.max").exists():
-                _write(group / "memory.swap.max", limits.memory_bytes)
+                total = limits.memory_swap_bytes or 2 * limits.memory_bytes
+                _write(group / "memory.swap.max", "max" if total < 0 else total - limits.memory_bytes)
+        if limits.cpu_shares:  # maps 2..262144 to 1..10000
+            _write(group / "cpu.weight", 1 + max(limits.cpu_shares - 2, 0) * 9999 // 262_142)
         if limits.nano_cpus:
             _write(group / "cpu.max", f"{_quota_us(limits.nano_cpus)} {_PERIOD_US}")
         if limits.pids:

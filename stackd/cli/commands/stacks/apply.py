@@ -107,6 +107,7 @@ def apply(
             as_written=bool(present) or resolve_image == "never",
             places=tuple(place for file in files for place in key_positions(file.spec, file.position)),
             homes=migration.volume_affinities if migration else (),
+            lists_compose_keys=True,
         )
         with (
             offer_containers(daemon, files if containers else ()),

@@ -27,7 +27,8 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
     there are errors.
     """
     findings = check_stacks(selection, invocation.environment)
-    findings = replace(findings, problems=(*findings.problems, *settings_problems(selection, findings)))
+    unsupported = (problem for stack in findings.stacks for problem in stack.loaded.unsupported_keys())
+    findings = replace(findings, problems=(*findings.problems, *unsupported, *settings_problems(selection, findings)))
     match invocation.output:
         case "json":
             click.echo(document("ValidationReport", _report(findings)))

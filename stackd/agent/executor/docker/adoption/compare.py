@@ -70,8 +70,10 @@ def _host_config_differences(body: Body, container: Body) -> Iterator[str]:
     if not log and own_log.get("Config"):
         yield "logging"
     modes = {network["NetworkMode"] if network["NetworkMode"] in ("host", "none") else "" for network in (wanted, present)}
-    if len(modes) > 1:
+    if len(modes) > 1 or present["NetworkMode"].startswith("container:"):
         yield "network_mode"
+    if "MemorySwap" in wanted and wanted["MemorySwap"] != present.get("MemorySwap"):
+        yield "memswap_limit"
     if _any_socket(_wanted_mounts(wanted)) != _any_socket(_present_mounts(container, wanted)):
         yield "volumes"
 
@@ -88,6 +90,7 @@ def _wanted_mounts(wanted: Body) -> set[tuple[str, str, str, bool]]:
     found = {
         (mount["Type"], mount.get("Source", ""), mount["Target"], not mount["ReadOnly"]) for mount in wanted.get("Mounts") or ()
     }
+    found |= {("tmpfs", "", target, True) for target in wanted.get("Tmpfs") or ()}
     for bind in wanted.get("Binds") or ():
         source, target, *options = bind.split(":")
         found.add(("bind", source, target, "ro" not in ",".join(options).split(",")))
@@ -145,6 +148,10 @@ def _capabilities(value: Iterable[str] | None) -> set[str]:
     return {one.removeprefix("CAP_") for one in value or ()}
 
 
+def _is_host(mode: str | None) -> bool:
+    return mode == "host"
+
+
 def _shm(value: int | None) -> int:
     return value or _DEFAULT_SHM_BYTES
 
@@ -176,6 +183,12 @@ _SETTINGS: Mapping[str, tuple[str, Callable[[Any], Any]]] = {
     "DnsOptions": ("dns_opt", _set),
     "ShmSize": ("shm_size", _shm),
     "OomScoreAdj": ("oom_score_adj", _limit),
+    "PidMode": ("pid", _is_host),
+    "IpcMode": ("ipc", _is_host),
+    "UTSMode": ("uts", _is_host),
+    "DeviceRequests": ("gpus", bool),
+    "CpuShares": ("cpu_shares", _limit),
+    "CpusetCpus": ("cpuset", lambda value: value or ""),
     "NanoCpus": ("deploy.resources.limits.cpus", _limit),
     "Memory": ("deploy.resources.limits.memory", _limit),
     "PidsLimit": ("deploy.resources.limits.pids", _limit),

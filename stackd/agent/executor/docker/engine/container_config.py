@@ -14,7 +14,7 @@ from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
 from stackd.base.records import Pairs
 from stackd.base.time import SECOND
-from stackd.spec.stack import ContainerSpec, Healthcheck, LogDriver, Mount, MountType, Port, Resources, TaskSpec
+from stackd.spec.stack import ContainerSpec, DeviceRequest, Healthcheck, LogDriver, Mount, MountType, Port, Resources, TaskSpec
 
 TASK_LABEL = "stackd.task"
 DATA_LABEL = "stackd.data"
@@ -196,7 +196,7 @@ def _without_empty(settings: Body) -> Body:
 def _host_config(context: TaskContext, files: Iterable[FileMount], endpoints: Sequence[NetworkEndpoint]) -> Body:
     """Return the container's `HostConfig`. The restart policy is always "no", because the cluster decides about restarts."""
     task, container = context.spec, context.spec.container
-    mounts = [_mount(mount) for mount in container.mounts if not mount.create_host_path]
+    mounts = [_mount(mount) for mount in container.mounts if not mount.create_host_path and not mount.tmpfs_options]
     mounts += [{"Type": "bind", "Source": file.source, "Target": file.target, "ReadOnly": True} for file in files]
     return {
         "NetworkMode": endpoints[0].name if endpoints else "bridge",
@@ -208,6 +208,9 @@ def _host_config(context: TaskContext, files: Iterable[FileMount], endpoints: Se
         **_without_empty(
             {
                 "Binds": [_bind(mount) for mount in container.mounts if mount.create_host_path],
+                "Tmpfs": {mount.target: _tmpfs_options(mount) for mount in container.mounts if mount.tmpfs_options},
+                "DeviceRequests": [_device_request(request) for request in container.device_requests],
+                **{_NAMESPACE_MODES[name]: "host" for name in container.host_namespaces},
                 "ExtraHosts": [_extra_host(line) for line in container.hosts],
                 "Dns": list(container.dns_servers),
                 "DnsSearch": list(container.dns_search),
@@ -217,6 +220,26 @@ def _host_config(context: TaskContext, files: Iterable[FileMount], endpoints: Se
                 "Isolation": container.isolation,
             }
         ),
+    }
+
+
+_NAMESPACE_MODES = {"cgroup": "CgroupnsMode", "ipc": "IpcMode", "pid": "PidMode", "userns": "UsernsMode", "uts": "UTSMode"}
+
+
+def _tmpfs_options(mount: Mount) -> str:
+    """Return the options of a tmpfs in the legacy `Tmpfs` format, which accepts all of them in every Docker version."""
+    size = f"size={mount.size_bytes}" if mount.size_bytes else ""
+    mode = f"mode={mount.tmpfs_mode:o}" if mount.tmpfs_mode else ""
+    return ",".join(filter(None, (size, mode, "ro" if mount.read_only else "", *mount.tmpfs_options)))
+
+
+def _device_request(request: DeviceRequest) -> Body:
+    return {
+        "Driver": request.driver,
+        "Count": request.count,
+        "DeviceIDs": list(request.device_ids),
+        "Capabilities": [list(request.capabilities)],
+        "Options": dict(request.options),
     }
 
 
@@ -268,6 +291,9 @@ def _resources(limits: Resources, reservations: Resources) -> Body:
         {
             "NanoCpus": limits.nano_cpus,
             "Memory": limits.memory_bytes,
+            "MemorySwap": limits.memory_swap_bytes,
+            "CpuShares": limits.cpu_shares,
+            "CpusetCpus": limits.cpuset,
             "PidsLimit": limits.pids,
             "MemoryReservation": reservations.memory_bytes,
         }

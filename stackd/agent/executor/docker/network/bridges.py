@@ -226,5 +226,10 @@ def _pools(spec: NetworkSpec, data_id: str) -> Sequence[Pool]:
 
 
 def _pool(pool: Pool) -> Body:
-    parts = {"Subnet": pool.subnet, "Gateway": pool.gateway, "IPRange": pool.ip_range}
+    parts = {
+        "Subnet": pool.subnet,
+        "Gateway": pool.gateway,
+        "IPRange": pool.ip_range,
+        "AuxiliaryAddresses": dict(pool.aux_addresses),
+    }
     return {key: value for key, value in parts.items() if value}

@@ -300,8 +300,11 @@ def _mount_volumes(mounts: tuple[MountPlan, ...], sources: list[int]) -> None:
         if not mount.source:
             os.makedirs(mount.target, exist_ok=True)
             size = f",size={mount.size_bytes}" if mount.size_bytes else ""
-            flags = kernel.MS_NOSUID | kernel.MS_NODEV | (kernel.MS_RDONLY if mount.read_only else 0)
-            kernel.mount("tmpfs", mount.target, "tmpfs", flags, f"mode={mount.tmpfs_mode or 0o1777:o}{size}")
+            flags = kernel.MS_NODEV | (kernel.MS_RDONLY if mount.read_only else 0)
+            flags |= sum(kernel.ATIME_FLAGS.get(option, 0) for option in mount.tmpfs_options)
+            flags |= 0 if "suid" in mount.tmpfs_options else kernel.MS_NOSUID
+            values = "".join(f",{option}" for option in mount.tmpfs_options if "=" in option)
+            kernel.mount("tmpfs", mount.target, "tmpfs", flags, f"mode={mount.tmpfs_mode or 0o1777:o}{size}{values}")
             continue
         if mount.propagation:
             _make_target(mount.target, directory=stat.S_ISDIR(os.fstat(source).st_mode))

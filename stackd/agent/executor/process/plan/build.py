@@ -266,7 +266,7 @@ def _file(context: TaskContext, node: NodeDescription, ref: FileRef, base: str) 
 def _mount(mount: Mount, number: int, allocation: TaskAllocation) -> MountPlan:
     plan = MountPlan(mount.target, read_only=mount.read_only, size_bytes=mount.size_bytes, tmpfs_mode=mount.tmpfs_mode)
     if mount.type is MountType.TMPFS:
-        return plan
+        return replace(plan, tmpfs_options=mount.tmpfs_options)
     if mount.type is MountType.VOLUME:
         source = (
             volume_data(allocation.volumes, mount.source) if mount.source else allocation.directory / "volumes" / str(number)

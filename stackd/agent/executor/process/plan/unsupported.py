@@ -38,6 +38,8 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
     container = spec.container
     for message in _unsupported(container, node, runs_image(spec)):
         raise TaskFault("agent.process.unsupported", message)
+    if spec.limits.cpuset:
+        raise TaskFault("agent.process.unsupported", "cpuset requires the Docker executor", hint="limit the task with cpus")
     for mount in container.mounts:
         _check_mount(mount)
     _check_log(spec.log)
@@ -82,6 +84,11 @@ def _unsupported(container: ContainerSpec, node: NodeDescription, has_image: boo
     """Yield an error message for each unsupported setting, such as those that need an OCI runtime, Windows or an image."""
     if container.runtime:
         yield f"runtime {container.runtime} requires the Docker executor"
+    for name in container.host_namespaces:
+        if name != "userns":  # tasks run in the host's user namespace anyway
+            yield f"sharing the host's {name} namespace requires the Docker executor"
+    if container.device_requests:
+        yield "gpus requires the Docker executor; without it, list the GPU's device files under devices"
     if container.isolation not in ("", "default"):
         yield f"isolation {container.isolation} is only supported on Windows"
     if container.credentials is not None:

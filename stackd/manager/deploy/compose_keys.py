@@ -1,0 +1,121 @@
+"""Decides which of the Compose keys that earlier releases ignored take effect in a deployment (docs/design/027). No I/O.
+
+A key takes effect at once, unless the service was deployed while the key was ignored. Such a key stays ignored:
+
+- until the service's tasks are replaced for another reason, if it adds names or changes the service's networks;
+- until `x-stackd.confirm` names it, if it gives access to the host;
+- for good, if stackd can't honor it. Anywhere else, such a key is refused.
+
+The stack's record lists the keys that are still ignored, which tells them apart from keys that are added to the file later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from stackd.engine.admit.inputs import Rejected, Violation
+from stackd.engine.state.manifest import ServiceManifest
+from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Service, SpecRow
+from stackd.engine.state.values import IgnoredKey, StackKeys
+from stackd.engine.state.view import View
+from stackd.manager.deploy.image_tags import is_same_spec
+from stackd.manager.deploy.staging import PreparedStacks
+from stackd.spec.compose_keys import UNSUPPORTED, key_path, with_keys
+from stackd.spec.digest import spec_digest
+from stackd.spec.stack import ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
+
+
+class KeyDecision(NamedTuple):
+    """The stacks to deploy with their Compose keys applied, the keys that stay ignored, and the refusal if a key is
+    unsupported.
+    """
+
+    prepared: PreparedStacks
+    ignored: tuple[StackKeys, ...]
+    refusal: Rejected | None
+
+
+def apply_compose_keys(view: View, stacks: Sequence[StackSpec], prepared: PreparedStacks) -> KeyDecision:
+    """Apply the Compose keys of `stacks` to `prepared`, which holds the same stacks in the same order."""
+    decider = _Decider(view, prepared.specs)
+    manifests, ignored = [], []
+    for stack, manifest in zip(stacks, prepared.manifests, strict=True):
+        decided = [decider.decide(stack.name, *pair) for pair in zip(stack.services, manifest.services, strict=True)]
+        manifests.append(replace(manifest, services=tuple(service for service, _ in decided)))
+        ignored.append(StackKeys(stack=stack.name, ignored=tuple(key for _, keys in decided for key in keys)))
+    used = dict.fromkeys(service.spec for manifest in manifests for service in manifest.services)
+    applied = replace(prepared, manifests=tuple(manifests), specs=tuple(decider.specs[digest] for digest in used))
+    return KeyDecision(applied, tuple(ignored) if decider.can_record else (), _refusal(decider.violations))
+
+
+def _refusal(violations: Sequence[Violation]) -> Rejected | None:
+    if not violations:
+        return None
+    first = violations[0]
+    return Rejected(code=first.code, message=first.message, hint=first.hint, violations=tuple(violations))
+
+
+class _Decider:
+    """Applies the rule to one service after another, and collects the resulting task specs and the violations."""
+
+    def __init__(self, view: View, specs: Iterable[SpecRow]) -> None:
+        self.specs = {row.digest: row for row in specs}
+        self.violations: list[Violation] = []
+        self.can_record = view.cluster is not None and view.cluster.feature_level >= COMPOSE_KEYS_LEVEL
+        self._view = view
+
+    def decide(self, stack: str, service: ServiceSpec, manifest: ServiceManifest) -> tuple[ServiceManifest, list[IgnoredKey]]:
+        """Return the service to deploy, and its keys that stay ignored."""
+        if not service.compose_keys:
+            return manifest, []
+        name = self._view.full_service_name(stack, service.name)
+        present = self._view.service_named(name)
+        keys = [key for key in service.compose_keys if self.can_record or key.name != "expose"]
+        task = self.specs[manifest.spec].spec
+        ignored = self._still_ignored(present, task, manifest.settings, keys) if present is not None else []
+        active = [key for key in keys if key not in ignored]
+        self.violations += [_violation(stack, service.name, key) for key in active if key.effect is KeyEffect.UNSUPPORTED]
+        task, settings = with_keys(task, manifest.settings, active)
+        digest = spec_digest(task)
+        self.specs.setdefault(digest, SpecRow(digest=digest, spec=task))
+        return replace(manifest, spec=digest, settings=settings), [_record(name, key) for key in ignored]
+
+    def _still_ignored(
+        self, present: Service, task: TaskSpec, settings: ServiceSettings, keys: Sequence[ComposeKey]
+    ) -> list[ComposeKey]:
+        """Return those of a deployed service's `keys` that must not take effect yet. `task` is its new spec without any of
+        them.
+        """
+        row = self._view.specs.get(present.submitted.spec)
+        if row is None:
+            return []
+        stored = row.spec, present.submitted.settings
+        ignored = [
+            key
+            for key in keys
+            if self._was_ignored(present, key)
+            and (key.effect is KeyEffect.UNSUPPORTED or (not key.confirmed and with_keys(*stored, (key,)) != stored))
+        ]
+        wanted, _ = with_keys(task, settings, (key for key in keys if key not in ignored))
+        if is_same_spec(row.spec, wanted):
+            return ignored
+        return [key for key in ignored if key.effect in (KeyEffect.HOST, KeyEffect.UNSUPPORTED)]
+
+    def _was_ignored(self, service: Service, key: ComposeKey) -> bool:
+        """Return True if `key` may have been ignored when `service` was last deployed."""
+        stack = self._view.stacks.get(service.stack)
+        if stack is None or stack.ignored_keys is None:
+            return True
+        return any((one.service, one.name, one.value) == (service.name, key.name, key.value) for one in stack.ignored_keys)
+
+
+def _record(service: str, key: ComposeKey) -> IgnoredKey:
+    return IgnoredKey(service=service, name=key.name, value=key.value, effect=key.effect, reason=key.reason)
+
+
+def _violation(stack: str, service: str, key: ComposeKey) -> Violation:
+    message = f"{stack}_{service}: {key.name}: {key.value} is not supported"
+    return Violation(code=UNSUPPORTED, message=message, hint=key.reason, stack=stack, key=key_path(service, key))

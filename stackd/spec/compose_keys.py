@@ -1,0 +1,64 @@
+"""The Compose keys that `docker stack deploy` and earlier releases of stackd ignore, such as `network_mode` and
+`container_name`.
+
+A service may have been deployed with such a key ignored, and an upgrade must not change it. The loader therefore keeps these
+keys out of the task spec and lists them in `ServiceSpec.compose_keys`. The manager decides which of them take effect
+(`manager.deploy.compose_keys`, docs/design/027).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from stackd.spec.names import PREDEFINED_NETWORKS
+from stackd.spec.stack import ComposeKey, KeyEffect, NetworkAttachment, ServiceSettings, ServiceSpec, TaskSpec
+
+NAMESPACE_KEYS = {"pid": "pid", "ipc": "ipc", "cgroupns_mode": "cgroup", "userns_mode": "userns"}
+"""Maps each formerly ignored key to the kernel namespace that its value `host` shares with the node."""
+
+CONFIRMABLE = ("container_name", "expose", "ipv4_address", "ipv6_address", "links", "network_mode", *NAMESPACE_KEYS)
+"""The keys that `x-stackd.confirm` may name."""
+
+UNSUPPORTED = "spec.key.unsupported"
+
+
+def with_keys(task: TaskSpec, settings: ServiceSettings, keys: Iterable[ComposeKey]) -> tuple[TaskSpec, ServiceSettings]:
+    """Return a service's task spec and settings with `keys` in effect. Applying a key twice changes nothing."""
+    for key in keys:
+        if key.effect is KeyEffect.UNSUPPORTED:
+            continue
+        if key.name == "expose":
+            settings = replace(settings, exposed_ports=tuple(map(int, key.value.split())))
+        else:
+            task = _with_key(task, key)
+    return task, settings
+
+
+def effective_task(service: ServiceSpec) -> TaskSpec:
+    """Return the task spec that `service` gets when it is deployed for the first time."""
+    return with_keys(service.task, service.settings, service.compose_keys)[0]
+
+
+def key_path(service: str, key: ComposeKey) -> str:
+    """Return the path of a Compose key in the stack file, for looking up its position."""
+    return key.path or f"services.{service}.{key.name}"
+
+
+def _with_key(task: TaskSpec, key: ComposeKey) -> TaskSpec:
+    if key.name in NAMESPACE_KEYS:
+        shared = tuple(sorted({*task.container.host_namespaces, NAMESPACE_KEYS[key.name]}))
+        return replace(task, container=replace(task.container, host_namespaces=shared))
+    if key.name == "network_mode":
+        ports = task.ports if key.value == "bridge" else ()  # Docker discards them as well
+        return replace(task, networks=(NetworkAttachment(network=key.value),), ports=ports)
+    return replace(task, networks=tuple(_attachment_with(one, key) for one in task.networks))
+
+
+def _attachment_with(attachment: NetworkAttachment, key: ComposeKey) -> NetworkAttachment:
+    if attachment.network in PREDEFINED_NETWORKS or key.network not in ("", attachment.network):
+        return attachment
+    if key.name in ("ipv4_address", "ipv6_address"):
+        return replace(attachment, addresses=tuple(sorted({*attachment.addresses, key.value})))
+    return replace(attachment, aliases=tuple(sorted({*attachment.aliases, key.value})))

@@ -1,0 +1,88 @@
+"""Reads CPU, memory and GPU settings, in `deploy.resources` and in the service-level keys of Compose such as `mem_limit`."""
+
+from __future__ import annotations
+
+import re
+
+from stackd.base.errors import StackdError
+from stackd.spec import shorthand
+from stackd.spec.document import DeviceRequestDocument
+from stackd.spec.nodes import Scalar, shortened
+from stackd.spec.read import keys
+from stackd.spec.read.amounts import number_or_text, written
+from stackd.spec.read.value import Value
+from stackd.spec.stack import ALL_DEVICES
+
+_MIN_NANO_CPUS = 1_000_000
+_MIN_MEMORY_BYTES = 4 * 1024 * 1024
+_CPU_LIST = re.compile(r"[0-9]{1,4}(-[0-9]{1,4})?(,[0-9]{1,4}(-[0-9]{1,4})?)*")
+
+
+def read_cpus(value: Value) -> str:
+    """Validate a `cpus` value and return it as written."""
+    text = written(value, shorthand.nano_cpus)
+    if 0 < shorthand.parse_or_default(shorthand.nano_cpus, text, 0) < _MIN_NANO_CPUS:
+        value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 0.001", "omit it for no limit")
+    return text
+
+
+def read_memory(value: Value) -> int:
+    amount = number_or_text(value, shorthand.byte_size, 0)
+    if 0 < amount < _MIN_MEMORY_BYTES:
+        value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 4M", "did you forget the unit?")
+    return amount
+
+
+def read_swap_limit(value: Value) -> int:
+    """Read `memswap_limit`, the limit for memory and swap together. -1 is unlimited."""
+    return -1 if isinstance(value.node, Scalar) and value.node.value in (-1, "-1") else read_memory(value)
+
+
+def read_cpuset(value: Value) -> str:
+    text = value.scalar_text() or ""
+    if text:
+        value.check_meaning(cpu_list, text)
+    return text
+
+
+def cpu_list(text: str) -> str:
+    """Return `text` if it is a list of CPU numbers and ranges. Raises StackdError `spec.cpus.bad`."""
+    if _CPU_LIST.fullmatch(text):
+        return text
+    raise StackdError(
+        "spec.cpus.bad", f'"{shortened(text)}" is not a list of CPUs', hint="use numbers and ranges, such as 0-3,8"
+    )
+
+
+def read_gpus(value: Value) -> tuple[DeviceRequestDocument, ...]:
+    """Read `gpus`: `all`, or a list of device requests."""
+    if value.is_list():
+        return tuple(map(_device_request, value.items()))
+    value.choice(("all",), of_form=True)
+    return (DeviceRequestDocument(count=ALL_DEVICES),)
+
+
+def read_device_requests(value: Value) -> tuple[DeviceRequestDocument, ...]:
+    """Read `deploy.resources.reservations.devices`."""
+    requests = tuple(map(_device_request, value.items()))
+    for item, request in zip(value.items(), requests, strict=True):
+        if not request.capabilities:
+            item.meaning_error("spec.device.bad", f"{item.path} has no capabilities", "add capabilities: [gpu]")
+    return requests
+
+
+def _device_request(value: Value) -> DeviceRequestDocument:
+    fields = value.fields(keys.DEVICE_REQUEST)
+    if "count" in fields and "device_ids" in fields:
+        value.meaning_error("spec.device.bad", f"{value.path} has both count and device_ids", "remove one of them")
+    return DeviceRequestDocument(
+        capabilities=fields.read("capabilities", Value.texts, ()),
+        driver=fields.read("driver", Value.text, ""),
+        count=fields.read("count", _count, 0 if "device_ids" in fields else ALL_DEVICES),
+        device_ids=fields.read("device_ids", Value.texts, ()),
+        options=fields.read("options", Value.labels, {}),
+    )
+
+
+def _count(value: Value) -> int:
+    return ALL_DEVICES if value.is_text() and value.text().lower() == "all" else value.integer(ALL_DEVICES)

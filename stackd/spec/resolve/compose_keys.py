@@ -1,0 +1,163 @@
+"""Collects a stack's formerly ignored Compose keys (see `spec.compose_keys`), and decides which of them stackd can honor.
+
+Nothing here is a load error, because files with any value for these keys have been deployed before. A key that can't be honored
+is marked as unsupported, and the cluster refuses it unless the service already runs without it.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from stackd.spec.compose_keys import NAMESPACE_KEYS
+from stackd.spec.deploy import GLOBAL_MODES, settings_of
+from stackd.spec.document import NetworkDocument, ServiceDocument, StackDocument
+from stackd.spec.names import name_of
+from stackd.spec.nodes import shortened
+from stackd.spec.ports import LARGEST_PORT
+from stackd.spec.resolve.references import networks_of
+from stackd.spec.stack import ComposeKey, KeyEffect, UpdateOrder
+
+MAX_EXPOSED_PORTS = 100
+"""Maximum number of `expose` ports that are stored. They only help to choose the port of a route."""
+
+_ALIAS = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,252}")
+_EXPOSED = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?(?:/tcp)?")
+
+_OWN_NAMESPACE = ("", "private", "shareable")
+
+_SHARED_NAMESPACE = (
+    "tasks are restarted, updated and moved one by one, so a task can't stay in another one's namespace; "
+    "run both programs in one image"
+)
+
+
+def compose_keys_of(document: StackDocument, stack: str) -> dict[str, tuple[ComposeKey, ...]]:
+    """Return the formerly ignored keys of each service. The alias of a link is a key of the service that it points to."""
+    found = {name: list(_own_keys(service, document, stack)) for name, service in document.services.items()}
+    for name, key in _links(document):
+        found[name].append(key)
+    return {
+        name: tuple(replace(key, confirmed=key.name in document.services[name].extension.confirm) for key in keys)
+        for name, keys in found.items()
+    }
+
+
+def _own_keys(service: ServiceDocument, document: StackDocument, stack: str) -> Iterator[ComposeKey]:
+    if service.network_mode:
+        yield _network_mode(service)
+    yield from _namespaces(service)
+    yield from _fixed_addresses(service, document, stack)
+    if service.container_name != service.name and _ALIAS.fullmatch(service.container_name):
+        yield ComposeKey(name="container_name", value=service.container_name, effect=KeyEffect.NAMES)
+    if ports := _exposed_ports(service.expose):
+        yield ComposeKey(name="expose", value=" ".join(map(str, ports)), effect=KeyEffect.NAMES)
+    for link in service.external_links:
+        name, _, alias = link.partition(":")
+        if alias not in ("", name):
+            yield _unsupported("external_links", link, f'give the other service the network alias "{shortened(alias)}" instead')
+    drivers = {document.networks[key].driver for key in service.networks if key in document.networks}
+    if service.mac_address and drivers & {"macvlan", "ipvlan"}:
+        yield _unsupported("mac_address", service.mac_address, "MAC addresses are assigned automatically; remove the key")
+
+
+def _unsupported(name: str, value: str, reason: str, path: str = "") -> ComposeKey:
+    return ComposeKey(name=name, value=shortened(value), effect=KeyEffect.UNSUPPORTED, reason=reason, path=path)
+
+
+def _network_mode(service: ServiceDocument) -> ComposeKey:
+    mode = service.network_mode
+    if mode.startswith(("service:", "container:")):
+        return _unsupported(
+            "network_mode", mode, f"{_SHARED_NAMESPACE}, or send the traffic through the other service's proxy port"
+        )
+    if mode not in ("host", "none", "bridge", "default"):
+        return _unsupported("network_mode", mode, "use host, none or bridge, or list the network under networks")
+    if service.networks:
+        return _unsupported("network_mode", mode, "the service also lists networks; remove one of the two keys")
+    effect = KeyEffect.HOST if mode == "host" else KeyEffect.REACH
+    return ComposeKey(name="network_mode", value="bridge" if mode == "default" else mode, effect=effect)
+
+
+def _namespaces(service: ServiceDocument) -> Iterator[ComposeKey]:
+    for name in NAMESPACE_KEYS:
+        value: str = getattr(service, name)
+        if value == "host":
+            yield ComposeKey(name=name, value=value, effect=KeyEffect.HOST)
+        elif value.startswith(("service:", "container:")):
+            yield _unsupported(name, value, _SHARED_NAMESPACE)
+        elif value not in _OWN_NAMESPACE:
+            yield _unsupported(name, value, "use host, or remove the key")
+
+
+def _fixed_addresses(service: ServiceDocument, document: StackDocument, stack: str) -> Iterator[ComposeKey]:
+    for key, attachment in service.networks.items():
+        for name, version in (("ipv4_address", 4), ("ipv6_address", 6)):
+            if not (text := getattr(attachment, name, "")):
+                continue
+            path, network = f"{service.path}.networks.{key}.{name}", document.networks.get(key)
+            if reason := _address_obstacle(text, version, network or NetworkDocument()) or _replica_obstacle(service):
+                yield _unsupported(name, text, reason, path)
+            else:
+                address = str(ipaddress.ip_address(text))
+                yield ComposeKey(
+                    name=name, value=address, effect=KeyEffect.REACH, network=name_of(stack, key, network), path=path
+                )
+
+
+def _address_obstacle(text: str, version: int, network: NetworkDocument) -> str:
+    """Return why a task can't have the address `text` on `network`, or "". The subnets of an external network are
+    unknown here.
+    """
+    try:
+        address = ipaddress.ip_address(text)
+        subnets = [ipaddress.ip_network(pool.subnet, strict=False) for pool in network.ipam.config if pool.subnet]
+    except ValueError:
+        return "write a valid IP address"
+    if address.version != version:
+        return f"write an IPv{version} address"
+    if not network.external and not any(address in subnet for subnet in subnets):
+        return "give the network a subnet that contains the address, under ipam.config"
+    return ""
+
+
+def _replica_obstacle(service: ServiceDocument) -> str:
+    """Return why two tasks of `service` would need a fixed address at the same time, or ""."""
+    settings = settings_of(service)
+    if settings.mode in GLOBAL_MODES or settings.replicas > 1:
+        return "only one task can have the address; use a single replica, or connect by service name"
+    if settings.drain_start_first or UpdateOrder.START_FIRST in (settings.update.order, settings.rollback.order):
+        return "the old and the new task can't have the address at the same time; use stop-first"
+    return ""
+
+
+def _exposed_ports(entries: tuple[str, ...]) -> list[int]:
+    """Return the lowest TCP ports of a service's `expose` list."""
+    ports: set[int] = set()
+    for found in filter(None, map(_EXPOSED.fullmatch, entries)):
+        first, last = max(int(found[1]), 1), min(int(found[2] or found[1]), LARGEST_PORT)
+        ports.update(range(first, last + 1)[:MAX_EXPOSED_PORTS])
+    return sorted(ports)[:MAX_EXPOSED_PORTS]
+
+
+def _links(document: StackDocument) -> Iterator[tuple[str, ComposeKey]]:
+    """Yield a key for each `SERVICE:ALIAS` link, with the name of the service that gets the key. An alias is visible to the
+    whole network, so it must not name two services.
+    """
+    taken = {name: name for name in document.services}
+    for service in document.services.values():
+        for link in service.links:
+            target, _, alias = link.partition(":")
+            if alias in ("", target) or target not in document.services:
+                continue
+            if not _ALIAS.fullmatch(alias):
+                yield service.name, _unsupported("links", link, "use letters, digits, - _ and . in the alias")
+            elif taken.get(alias, target) != target:
+                reason = f'an alias applies to the whole network, where it already names "{taken[alias]}"; use another alias'
+                yield service.name, _unsupported("links", link, reason)
+            elif alias not in taken and networks_of(service).keys() & networks_of(document.services[target]).keys():
+                taken[alias] = target
+                yield target, ComposeKey(name="links", value=alias, effect=KeyEffect.NAMES, path=f"{service.path}.links")

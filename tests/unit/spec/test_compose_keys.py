@@ -1,0 +1,102 @@
+"""Tests how the loader reads the keys that Compose has and Swarm lacks."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackd.spec.compose_keys import effective_task
+from stackd.spec.files import DictFiles
+from stackd.spec.load import load_stack
+from stackd.spec.load_context import FileText, LoadContext
+from stackd.spec.stack import DeviceRequest, Resources
+from tests.support.builders.spec import a_service, load, problem_of, service_file
+
+SUBNET = "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}"
+
+
+def test_service_level_resource_keys_become_limits_reservations_and_replicas():
+    service = a_service("mem_limit: 64m\nmemswap_limit: -1\nmem_reservation: 32m\ncpu_quota: 50000\ncpu_shares: 73\nscale: 3")
+    assert service.task.limits == Resources(nano_cpus=500_000_000, memory_bytes=64 << 20, memory_swap_bytes=-1, cpu_shares=73)
+    assert (service.task.reservations.memory_bytes, service.settings.replicas) == (32 << 20, 3)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        "scale: 2\ndeploy: {replicas: 0}",
+        "cpus: 1\ndeploy: {resources: {limits: {cpus: 2}}}",
+        "mem_limit: 1g\ndeploy: {resources: {limits: {memory: 2g}}}",
+        "memswap_limit: 1g",
+    ],
+)
+def test_contradicting_resource_keys_are_an_error(settings):
+    assert problem_of(service_file(settings)).code == "spec.resources.conflict"
+
+
+@pytest.mark.parametrize("settings", ["gpus: all", "deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}"])
+def test_both_ways_to_request_all_gpus_are_equal(settings):
+    assert a_service(settings).task.container.device_requests == (DeviceRequest(capabilities=("gpu",), count=-1),)
+
+
+@pytest.mark.parametrize("key", ["container_name: x", "network_mode: none", "pid: host", "expose: [1]", "ipc: service:x"])
+def test_formerly_ignored_key_is_listed_beside_an_unchanged_task_spec(key):
+    service, plain = a_service(key), a_service()
+    assert (service.task, service.settings, len(service.compose_keys)) == (plain.task, plain.settings, 1)
+
+
+def test_link_alias_becomes_a_name_of_the_linked_service():
+    db, _ = load("services: {web: {image: a, links: ['db:database']}, db: {image: b}}").spec.services
+    assert effective_task(db).networks[0].aliases == ("database", "db")
+
+
+@pytest.mark.parametrize(
+    ("settings", "rest", "reason"),
+    [
+        ("network_mode: container:vpn", "", "can't stay in another one's namespace"),
+        ("network_mode: host\nnetworks: [default]", "", "also lists networks"),
+        ("networks: {default: {ipv4_address: 10.8.0.2}}", SUBNET, "a subnet that contains the address"),
+        ("networks: {default: {ipv4_address: 10.9.0.2}}\nscale: 2", SUBNET, "single replica"),
+        ("external_links: ['other:db']", "", 'the network alias "db"'),
+    ],
+)
+def test_key_that_cannot_be_honored_is_reported_with_its_line_and_the_reason(settings, rest, reason):
+    (problem,) = load(service_file(settings, rest)).unsupported_keys()
+    assert reason in problem.hint
+    assert problem.position.line == 4
+
+
+@pytest.mark.parametrize(
+    ("upper", "hosts"),
+    [
+        ("!override b.example.com:80", ["b.example.com"]),
+        ("!reset null", []),
+        ("b.example.com:80", ["a.example.com", "b.example.com"]),
+    ],
+)
+def test_merge_tags_work_on_a_route(upper, hosts):
+    base = service_file("x-stackd: {route: 'a.example.com:80'}").encode()
+    override = FileText(f"services:\n  web:\n    x-stackd:\n      route: {upper}\n".encode(), "b.yaml")
+    (web,) = load_stack(base, LoadContext("a.yaml", "a", DictFiles({}), {}), (override,)).spec.services
+    assert [route.host for route in web.settings.routes] == hosts
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ("healthcheck: {test: [CMD-SHELL, a, '|', b]}", 'runs only "a"'),
+        ("healthcheck: {test: [CMD, a, '||', exit, '1']}", '"||" is an ordinary argument'),
+        ("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1777}}]", "1777 is a decimal"),
+    ],
+)
+def test_setting_that_does_not_mean_what_it_seems_causes_a_warning(settings, message):
+    (warning,) = load(service_file(settings)).warnings
+    assert message in warning.message
+
+
+def test_empty_yaml_documents_are_ignored_but_a_second_one_with_content_is_an_error():
+    assert load(f"---\n---\n{service_file()}---\n# end\n").spec.services
+    assert problem_of(f"{service_file()}---\na: b\n").code == "spec.yaml.documents"
+
+
+def test_tab_after_a_dash_is_named():
+    assert problem_of(service_file("ports:\n  -\t'80:80'")).code == "spec.yaml.tab"
