@@ -4,6 +4,9 @@
 # Change GREETING, save the file, and reload http://127.0.0.1:8080/.
 name: hello
 
+x-stackd:
+  executor: auto   # with Docker, run the image; without, run the command on the node's own files
+
 services:
   web:
     image: python:3-alpine

@@ -294,11 +294,14 @@ class Placement(Record):
 
 
 CONTAINER = "container"
-"""The value of `x-stackd.executor` that runs a service from its image on any node, with or without Docker Engine. If the key is
-unset, a node without Docker Engine runs the service on the node's own file system instead.
-"""
+"""The value of `x-stackd.executor` that runs a service from its image on any node, with or without Docker Engine."""
 
-EXECUTORS = ("docker", "process", CONTAINER)
+DOCKER, PROCESS = "docker", "process"
+
+AUTO = "auto"
+"""The value of `x-stackd.executor` that lets a node without Docker Engine run the command on its own files."""
+
+EXECUTORS = (DOCKER, PROCESS, CONTAINER, AUTO)
 
 
 DEFAULT_DRAIN_TIME = Duration(SECOND)
@@ -307,8 +310,8 @@ DEFAULT_DRAIN_TIME = Duration(SECOND)
 class TaskSpec(Record):
     """All settings of a service whose change replaces its tasks.
 
-    `force` is a counter of forced updates. `executor` selects how the task is run, with or without Docker Engine ("" lets the
-    node choose). With `fence`, the node stops the task when it has been cut off from the managers for too long. `drain_time_ns`
+    `force` is a counter of forced updates. `executor` selects how the task is run, with or without Docker Engine ("" is the
+    default). With `fence`, the node stops the task when it has been cut off from the managers for too long. `drain_time_ns`
     is the maximum time for connection draining before the task is stopped.
     """
 

@@ -3,6 +3,9 @@
 # A global service, which runs one task on every node. Typical for log shippers and monitoring agents.
 name: agent
 
+x-stackd:
+  executor: auto   # with Docker, run the image; without, run the command on the node's own files
+
 services:
   probe:
     image: python:3-alpine

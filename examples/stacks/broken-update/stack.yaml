@@ -3,6 +3,9 @@
 # Three healthy tasks, and an update that fails and is rolled back. See README.md.
 name: broken
 
+x-stackd:
+  executor: auto   # with Docker, run the image; without, run the command on the node's own files
+
 services:
   web:
     image: python:3-alpine

@@ -6,6 +6,9 @@ name: notes
 x-release: &release
   RELEASE: "1"
 
+x-stackd:
+  executor: auto   # with Docker, run the image; without, run the command on the node's own files
+
 services:
   migrate:
     image: python:3-alpine

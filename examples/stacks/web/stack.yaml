@@ -3,6 +3,9 @@
 # A web server that reads its program and settings from configs and a password from a secret, with a health check.
 name: web
 
+x-stackd:
+  executor: auto   # with Docker, run the image; without, run the command on the node's own files
+
 services:
   server:
     image: python:3-alpine

@@ -3,6 +3,9 @@
 # Four workers that crash occasionally and are restarted. An update replaces them two at a time.
 name: work
 
+x-stackd:
+  executor: auto   # with Docker, run the image; without, run the command on the node's own files
+
 services:
   worker:
     image: python:3-alpine

@@ -27,7 +27,7 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
-from stackd.spec.stack import CONTAINER, ContainerSpec, NetworkSpec, TaskSpec
+from stackd.spec.stack import AUTO, CONTAINER, ContainerSpec, NetworkSpec, TaskSpec
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ def with_container(context: TaskContext, container: ContainerSpec) -> TaskContex
 def check_executor(context: TaskContext, name: str) -> None:
     """Raise TaskFault if the task requires an executor other than `name`."""
     required = context.spec.executor
-    if required not in ("", CONTAINER, name):
+    if required not in ("", AUTO, CONTAINER, name):
         raise TaskFault("agent.executor.other", f"the service requires the {required} executor, but this node uses {name}")
 
 

@@ -32,6 +32,7 @@ class Assignment(Record):
     - `ports`: the service's stable numbers for ports published without an explicit number, if the task may use them.
     - `allowed`: the host paths and privileges that the task may use (`engine.policy`).
     - `attachments`: the task's addresses on cluster networks.
+    - `runs_image`: run the image even without Docker, although the spec doesn't say so.
     """
 
     id: TaskId
@@ -49,6 +50,7 @@ class Assignment(Record):
     ports: tuple[Port, ...] = ()
     allowed: tuple[str, ...] = EVERYTHING
     attachments: tuple[Attachment, ...] = ()
+    runs_image: bool = False
 
     @property
     def name(self) -> str:

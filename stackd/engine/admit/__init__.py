@@ -16,6 +16,7 @@ from stackd.engine.admit.ca import create_authority, finish_root_rotation, rotat
 from stackd.engine.admit.certificates import put_certificates
 from stackd.engine.admit.cluster import add_file_key, put_user, raise_level, remove_user, update_cluster
 from stackd.engine.admit.content_updates import update_file
+from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.deploy import deploy_revision, stage_content
 from stackd.engine.admit.effects import with_checked_effects
 from stackd.engine.admit.engine_requests import record_engine_request
@@ -136,7 +137,10 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
 
 
 def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
-    return with_checked_effects(draft, given, lambda: _apply(draft, dirty, given))
+    def checked() -> Applied:
+        return with_checked_effects(draft, given, lambda: _apply(draft, dirty, given))
+
+    return with_default_executors(draft, dirty, given, checked)
 
 
 def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:

@@ -12,16 +12,15 @@ from typing import NamedTuple
 
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import node_matches
+from stackd.engine.state.executor_choice import PER_NODE, chosen_executor, has_command
 from stackd.engine.state.host_policy import HOST, HostAccess, host_access_of, weakened_protection
 from stackd.engine.state.model import Service
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.view import View
-from stackd.spec.stack import TaskSpec
+from stackd.spec.stack import PROCESS, TaskSpec
 
 HOST_INTERFACE_DRIVERS = frozenset({"macvlan", "ipvlan"})
 """Network drivers that put a task directly on one of the host's interfaces."""
-
-_PROCESS = "process"
 
 
 class GrantedSpec(NamedTuple):
@@ -56,7 +55,9 @@ def held_access(view: View, granted: GrantedSpec, *, with_node_files: bool) -> I
         yield access._replace(path="") if is_unrestricted and "{{" in access.path else access
     if is_unrestricted:
         yield from admission_only_access(view, granted.spec)
-        if with_node_files and any(may_run_on_node_files(view, granted.spec, node.id) for node in view.nodes.values()):
+        if with_node_files and any(
+            may_run_on_node_files(view, granted.service, granted.spec, node.id) for node in view.nodes.values()
+        ):
             yield HostAccess("can read the files of nodes without Docker", "command")
 
 
@@ -71,13 +72,13 @@ def admission_only_access(view: View, spec: TaskSpec) -> Iterator[HostAccess]:
             yield HostAccess(f'joins the {network.spec.driver} network "{network.name}"', "networks")
 
 
-def may_run_on_node_files(view: View, spec: TaskSpec, node: NodeId) -> bool:
+def may_run_on_node_files(view: View, service: Service, spec: TaskSpec, node: NodeId) -> bool:
     """Return True if the node could run the task's command directly on the host's file system instead of inside the image."""
     status = view.node_statuses.get(node)
     return (
-        spec.executor in ("", _PROCESS)
-        and bool(spec.container.entrypoint or spec.container.command)
+        chosen_executor(service, spec) in (PER_NODE, PROCESS)
+        and has_command(spec)
         and status is not None
-        and _PROCESS in status.description.executors
+        and PROCESS in status.description.executors
         and node_matches(view, spec, node)
     )

@@ -18,6 +18,7 @@ from stackd.engine.admit.held_access import admission_only_access, granted_specs
 from stackd.engine.admit.inputs import Violation
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.revisions import last_good_revision
+from stackd.engine.state.executor_choice import PER_NODE, chosen_executor
 from stackd.engine.state.host_policy import (
     EVERYTHING,
     HOST,
@@ -30,7 +31,7 @@ from stackd.engine.state.host_policy import (
 from stackd.engine.state.model import Service
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.engine.state.view import View
-from stackd.spec.stack import TaskSpec
+from stackd.spec.stack import PROCESS, TaskSpec
 
 ENTRIES_MAX = 100
 """Maximum number of entries in an allowlist of host paths and privileges: more than can be reviewed, yet small enough to send
@@ -69,6 +70,8 @@ class HostAccessChecker:
             return EVERYTHING
         denied = [*denied_access(host_access_of(spec), allowed), *foreign_secrets(self._view, stack, spec, source)]
         denied += self._new_admission_only_access(spec, present)
+        if spec.executor == PROCESS and not self._uses_node_files(present):
+            denied.append(HostAccess("runs on the nodes' own files", "x-stackd.executor"))
         if present is not None and self._has_same_spec(present, spec):
             granted_by_admin = HOST in present.allowed and not source
             return present.allowed if denied or granted_by_admin else allowed
@@ -125,6 +128,11 @@ class HostAccessChecker:
         specs = granted_specs(self._view, present) if present is not None else ()
         kept = {access for one in specs if HOST not in one.allowed for access in admission_only_access(self._view, one.spec)}
         return [access for access in admission_only_access(self._view, spec) if access not in kept]
+
+    def _uses_node_files(self, present: Service | None) -> bool:
+        """Return True if an existing service already runs its command on the files of nodes without Docker."""
+        specs = granted_specs(self._view, present) if present is not None else ()
+        return any(chosen_executor(one.service, one.spec) in (PER_NODE, PROCESS) for one in specs)
 
     def _allowed(self, principal: Principal) -> tuple[str, ...]:
         """Return the allowlist of host paths and privileges that applies to a user or GitOps source."""

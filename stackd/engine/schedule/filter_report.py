@@ -43,7 +43,7 @@ def build_filter_report(view: View, service: Service, task: Task | None = None) 
     if row is None:
         return FilterReport(TaskRequirements(), ())
     volumes = persistent_volumes(row.spec)
-    demand = TaskRequirements.of(row.spec, network_drivers(view, row.spec), nodes_with_stale_copies(view, volumes))
+    demand = TaskRequirements.of(row.spec, network_drivers(view, row.spec), nodes_with_stale_copies(view, volumes), service)
     accounts = NodeSet(view)
     accounts.start_group(service, digest)
     nodes = accounts.all()

@@ -12,6 +12,7 @@ from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.state.constraints import matches
 from stackd.engine.state.resources import covers
 from stackd.engine.state.values import Availability, NodeState
+from stackd.spec.stack import AUTO, CONTAINER, PROCESS
 
 SHARES_PORTS = "ports-shared"
 """Feature flag of nodes that can load-balance a published port across several tasks."""
@@ -109,6 +110,19 @@ def _maps_ports(requirements: TaskRequirements, info: NodeInfo) -> bool:
     return "ports-map" in features or (requirements.uses_assigned_port and SHARES_ASSIGNED_PORTS in features)
 
 
+def _has_executor(requirements: TaskRequirements, info: NodeInfo) -> bool:
+    """Return True if the node has the required executor. Every node can run images, except some with the process executor."""
+    executors = info.status.description.executors
+    return requirements.executor in executors or (requirements.executor == CONTAINER and PROCESS not in executors)
+
+
+def _follows_assigned_executor(requirements: TaskRequirements, info: NodeInfo) -> bool:
+    """Return False for an older node that would reject the task, or run it on its own files instead of the image."""
+    description = info.status.description
+    is_affected = requirements.assigned_executor == AUTO or PROCESS in description.executors
+    return LEVEL_6_SPECS in description.features or not is_affected
+
+
 def _has_feature(feature: str) -> Callable[[TaskRequirements, NodeInfo], bool]:
     return lambda requirements, info: feature in info.status.description.features
 
@@ -130,8 +144,14 @@ FILTERS = (
     Filter(
         "schedule.executor_missing",
         "requested executor missing on {}",
-        lambda requirements, info: requirements.executor in info.status.description.executors,
+        _has_executor,
         of="executor",
+    ),
+    Filter(
+        "schedule.executor_outdated",
+        "stackd is too old to choose the executor on {}",
+        _follows_assigned_executor,
+        of="assigned_executor",
     ),
     Filter("schedule.plugin", "missing plugin on {}", _has_plugins, of="plugins"),
     # A node without per-task network namespaces cannot map a published port to a different target port.

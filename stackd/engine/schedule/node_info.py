@@ -13,13 +13,14 @@ import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.levels import required_level
+from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.ledger import Listener, listeners
-from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Node
+from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Node, Service
 from stackd.engine.state.resources import NOTHING, Generic, beyond, claim, minus, returned, still_offered
 from stackd.engine.state.status import NodeStatus
 from stackd.spec.docker_socket import CLUSTER
 from stackd.spec.mounts import LOCAL_DRIVER, contents_of
-from stackd.spec.stack import MountType, PublishMode, Resources, TaskSpec
+from stackd.spec.stack import AUTO, CONTAINER, MountType, PublishMode, Resources, TaskSpec
 from stackd.spec.templating import uses_task_port
 
 
@@ -42,7 +43,8 @@ class TaskRequirements:
     """The requirements that a node must meet to run the tasks of one spec.
 
     `shared_ports` are the ports that replicas may share on nodes that support it. `plugins` holds names such as "volume:nfs".
-    `platform` is (os, architecture), with "" for any. A `max_per_node` of 0 means no limit.
+    `platform` is (os, architecture), with "" for any. A `max_per_node` of 0 means no limit. `assigned_executor` is set
+    if the node learns from the assignment, and not from the spec, whether to run the image.
     """
 
     reservations: Resources = NOTHING
@@ -60,16 +62,23 @@ class TaskRequirements:
     side_files: bool = False
     api_socket: bool = False
     newer_settings: bool = False
+    assigned_executor: str = ""
 
     @classmethod
     def of(
-        cls, spec: TaskSpec, network_drivers: Iterable[str] = (), avoids: frozenset[NodeId] = frozenset()
+        cls,
+        spec: TaskSpec,
+        network_drivers: Iterable[str] = (),
+        avoids: frozenset[NodeId] = frozenset(),
+        service: Service | None = None,
     ) -> TaskRequirements:
         """Build the scheduling requirements of a task spec.
 
         `network_drivers` are the drivers of its networks. `avoids` are the nodes that it must not run on because they store
-        outdated data under the name of one of its volumes.
+        outdated data under the name of one of its volumes. `service` supplies the executor if the spec leaves it open.
         """
+        executor = spec.executor if service is None else chosen_executor(service, spec)
+        is_default_image = executor == CONTAINER and spec.executor != CONTAINER
         return cls(
             reservations=spec.reservations,
             ports=listeners(spec),
@@ -77,7 +86,7 @@ class TaskRequirements:
             maps_ports=any(port.published != port.target for port in spec.ports),
             uses_assigned_port=uses_task_port(spec),
             constraints=spec.placement.constraints,
-            executor=spec.executor,
+            executor=executor,
             plugins=_plugins(spec, network_drivers),
             platform=_platform(spec.container.platform),
             max_per_node=spec.placement.max_per_node,
@@ -86,6 +95,7 @@ class TaskRequirements:
             side_files=any(contents_of(spec)),
             api_socket=spec.docker_socket == CLUSTER,
             newer_settings=required_level(spec).level >= COMPOSE_KEYS_LEVEL,
+            assigned_executor=AUTO if spec.executor == AUTO else CONTAINER if is_default_image else "",
         )
 
 

@@ -84,7 +84,7 @@ class _GroupPlacer:
 
     def __init__(self, group: TaskGroup, nodes: NodeProvider) -> None:
         self.result = Placements()
-        self._requirements = TaskRequirements.of(group.spec, group.network_drivers, group.avoids)
+        self._requirements = TaskRequirements.of(group.spec, group.network_drivers, group.avoids, group.service)
         self._spread = group.spec.placement.spread
         self._filters = applicable_filters(self._requirements)
         self._nodes = nodes

@@ -88,7 +88,7 @@ class _ServiceRebalancer:
         self._service = service
         self._accounts = accounts
         self._wanted = DesiredSpec(draft, service)
-        self._requirements = TaskRequirements.of(self._wanted.spec)
+        self._requirements = TaskRequirements.of(self._wanted.spec, service=service)
         self._filters = applicable_filters(self._requirements)
         self.begun = False
 

@@ -193,6 +193,8 @@ class Service(Record, tag="service"):
     iteration: int = 0
     allowed: Annotated[tuple[str, ...], since(2)] = EVERYTHING
     next: Annotated[NextVersion | None, since(UPDATE_ORDER_LEVEL)] = None
+    default_executor: Annotated[str, since(6)] = ""
+    """The executor for specs that name none (see `executor_choice`)."""
 
     @property
     def key(self) -> str:

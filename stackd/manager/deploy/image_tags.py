@@ -14,6 +14,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 import msgspec
 
 from stackd.base.ids import BlobDigest, SpecDigest
+from stackd.engine.state.executor_choice import has_command
+from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.view import View
@@ -160,8 +162,11 @@ def _has_tag(view: View, spec: TaskSpec) -> bool:
         return False
     if spec.container.pull_policy not in ("", "missing"):  # other pull policies control updates themselves
         return False
-    runs_images = spec.executor == CONTAINER or any(
-        DOCKER in status.description.executors for status in view.node_statuses.values()
+    may_default_to_image = not spec.executor and not (has_command(spec) and HOST in cluster.allowed)
+    runs_images = (
+        spec.executor == CONTAINER
+        or may_default_to_image
+        or any(DOCKER in status.description.executors for status in view.node_statuses.values())
     )
     return runs_images and all(pushed.name != normalize_image_name(image) for pushed in cluster.images)
 

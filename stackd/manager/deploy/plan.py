@@ -16,6 +16,7 @@ from stackd.engine.forecast import RUNNING, STOPPED, Forecast, ForecastEvent, fo
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.base_version import base_version
+from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.model import Service
 from stackd.engine.state.store import Store, View
 from stackd.engine.state.task_state import TaskState
@@ -184,7 +185,7 @@ def _on_node_files(view: View, service: Service) -> tuple[str, ...]:
     filesystem instead of the service's image.
     """
     row = view.specs.get(service.spec)
-    if row is None or row.spec.executor == CONTAINER:
+    if row is None or chosen_executor(service, row.spec) == CONTAINER:
         return ()
     nodes = {task.node_id for task in view.tasks_of_service(service.id) if task.node_id and is_live(task)}
     statuses = [status for node in nodes if (status := view.node_statuses.get(node)) is not None]

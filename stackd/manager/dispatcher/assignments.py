@@ -21,6 +21,7 @@ from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
@@ -208,15 +209,15 @@ class NodeAssignments:
         if _is_finished(task, status):
             return _SentTask(assignment=self._assignment(task), files=frozenset(), networks=frozenset())
         return _SentTask(
-            assignment=self._assignment(task), files=_files(row), networks=_networks(row), registry=self._registry(row)
+            assignment=self._assignment(task), files=_files(row), networks=_networks(row), registry=self._registry(task, row)
         )
 
-    def _registry(self, row: SpecRow) -> str:
+    def _registry(self, task: Task, row: SpecRow) -> str:
         """Return the registry that the node pulls a task's image from, or "" if the task runs as a plain host process without
         an image.
         """
         node = self._view.node_statuses.get(self._node_id)
-        pulls = row.spec.executor == CONTAINER or (node is not None and _DOCKER in node.description.executors)
+        pulls = self._runs_image(task) or (node is not None and _DOCKER in node.description.executors)
         return registry_of(row.spec.container.image) if pulls else ""
 
     def _changed_logins(self) -> tuple[RegistryLogin, ...] | None:
@@ -263,7 +264,12 @@ class NodeAssignments:
             ports=self._allocated_ports(service, task) if service else (),
             allowed=_allowed(service, task) if service else (),
             attachments=task.attachments,
+            runs_image=self._runs_image(task),
         )
+
+    def _runs_image(self, task: Task) -> bool:
+        service, row = self._view.services.get(task.service_id), self._view.specs.get(task.spec)
+        return service is not None and row is not None and chosen_executor(service, row.spec) == CONTAINER
 
     def _allocated_ports(self, service: Service, task: Task) -> tuple[Port, ...]:
         """Return the host ports that the cluster chose for the service's ports that have no published port number. Return none

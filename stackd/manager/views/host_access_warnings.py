@@ -1,5 +1,5 @@
-"""Warnings about services that were deployed without the `host` permission, which grants full access to a node, but use
-something that needs it. Read-only.
+"""Warnings about services that use a node's own files without saying so, or use something that needs the `host` permission
+(full access to a node) without having it. Read-only.
 """
 
 from __future__ import annotations
@@ -7,25 +7,40 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.api.views import WarningView
-from stackd.base.ids import NodeId
 from stackd.engine.admit.held_access import admission_only_access, may_run_on_node_files
 from stackd.engine.state.host_policy import HOST
+from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
+from stackd.spec.stack import AUTO, PROCESS, TaskSpec
+
+_RUN_IMAGE = "`x-stackd: {executor: container}` to run its image"
 
 
 def host_access_warnings(view: View, stack: str) -> Iterator[WarningView]:
-    """Yield warnings for a stack's services that lack the `host` permission (full access to a node): one for each setting that
-    a new service could not use without it, and one if the service may run on a node's own filesystem instead of its image.
+    """Yield a warning for each of a stack's services that may run on a node's own files instead of its image, and for each
+    setting that a new service could not use without the `host` permission.
     """
     for service in sorted(view.services_of_stack(stack), key=lambda one: one.name):
         row = view.specs.get(service.spec)
-        if row is None or service.removing or HOST in service.allowed:
+        if row is None or service.removing:
             continue
-        for access in admission_only_access(view, row.spec):
+        for access in () if HOST in service.allowed else admission_only_access(view, row.spec):
             message = f"{service.name} {access.what}, which new services may do only with `host`"
             yield WarningView(message=message, hint="remove the setting, or ask an admin to deploy the service")
-        if any(may_run_on_node_files(view, row.spec, NodeId(node)) for node in view.ledger.live_tasks_by_node(service.id)):
-            yield WarningView(
-                message=f"{service.name} runs on a node's own files, and sees only the system's programs and the allowed paths",
-                hint="set x-stackd: {executor: container} to run its image, or ask an admin to deploy the service",
-            )
+        if row.spec.executor and HOST in service.allowed:
+            continue
+        if any(may_run_on_node_files(view, service, row.spec, node.id) for node in view.nodes.values()):
+            yield _node_files_warning(service, row.spec)
+
+
+def _node_files_warning(service: Service, spec: TaskSpec) -> WarningView:
+    if HOST not in service.allowed:
+        return WarningView(
+            message=f"{service.name} runs on a node's own files, and sees only the system's programs and the allowed paths",
+            hint=f"set {_RUN_IMAGE}, or ask an admin to deploy the service",
+        )
+    executor, where = (PROCESS, "") if service.default_executor else (AUTO, "on nodes without Docker, ")
+    return WarningView(
+        message=f"{where}{service.name} runs its command on the node's own files, not in the image {spec.container.image}",
+        hint=f"set `x-stackd: {{executor: {executor}}}` to keep this, or {_RUN_IMAGE}",
+    )

@@ -215,6 +215,11 @@ _REASONS: Mapping[str, Explain] = {
         7,
         "install what the executor {executor} needs on {node}",
     ),
+    "schedule.executor_outdated": _single_reason(
+        lambda demand, info: "the node's stackd is too old for a service that doesn't name its executor",
+        7,
+        "upgrade stackd on {node}, or set `executor: container` under `x-stackd`",
+    ),
     "schedule.plugin": _single_reason(
         lambda demand, info: f"the node lacks one of the plugins {', '.join(demand.plugins)}", 7, "install the plugin on {node}"
     ),

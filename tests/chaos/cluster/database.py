@@ -34,6 +34,7 @@ def stack_file(release: int, records: Path) -> str:
     """Return the stack file for one release of the database."""
     return f"""\
 name: {STACK}
+x-stackd: {{executor: auto}}
 services:
   db:
     image: {IMAGE}

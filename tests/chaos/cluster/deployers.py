@@ -64,6 +64,7 @@ class Release:
         """
         return f"""\
 name: {stack}
+x-stackd: {{executor: auto}}
 services:
   job:
     image: {IMAGE}

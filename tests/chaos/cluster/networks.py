@@ -18,6 +18,7 @@ _CHECKS = ("networks", "all nodes")
 
 STACK_FILE = """\
 name: {stack}
+x-stackd: {{executor: auto}}
 services:
   web:
     image: {image}

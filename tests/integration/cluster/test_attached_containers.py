@@ -22,6 +22,7 @@ SERVE = "mkdir -p /www; echo {name} > /www/index.html; exec httpd -f -p 80 -h /w
 
 STACK = """
 name: my
+x-stackd: {executor: process}
 services:
   web:
     image: python:3-alpine

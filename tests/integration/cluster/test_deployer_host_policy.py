@@ -11,6 +11,7 @@ import pytest
 from tests.support.hosts.cluster import Cluster, cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.node import STACKD, WAIT_SECONDS
+from tests.support.images.archives import busybox_image
 from tests.support.images.rootfs import busybox_archive
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
@@ -25,6 +26,7 @@ def cluster() -> Iterator[Cluster]:
         engine.import_image(IMAGE, busybox_archive())
         with cluster_of(2, engines=(engine,)) as cluster:
             cluster.form(managers=1)
+            cluster[1].load_image(busybox_image(name=IMAGE))
             yield cluster
 
 
@@ -56,6 +58,7 @@ services:
       mode: global
       labels: {{where: ../data}}
       restart_policy: {{condition: none}}
+    stop_grace_period: 0s
 """)
         command = [*self.manager.host_of.enter, *STACKD, "apply", "-f", str(file), "--context", str(self._context)]
         return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)

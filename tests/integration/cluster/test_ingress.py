@@ -53,6 +53,7 @@ ThreadingHTTPServer(("", 8000), Who).serve_forever()
 def stack(release: str = "one", order: str = "start-first") -> str:
     return f"""
 name: shop
+x-stackd: {{executor: auto}}
 services:
   web:
     image: {IMAGE}

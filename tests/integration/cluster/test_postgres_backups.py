@@ -41,6 +41,7 @@ returning 'wrote ' || n;
 """
 
 STACK = {
+    "x-stackd": {"executor": "auto"},
     "services": {
         "pg": {
             "image": IMAGE,

@@ -17,6 +17,7 @@ from tests.support.builders.sources import Repository
 from tests.support.builders.stack_files import workers
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.namespaces import Host
+from tests.support.images.archives import busybox_image
 from tests.support.pki.certificates import Authority
 from tests.support.servers.git import HTTPS_PORT, SSH_PORT, https_server, ssh_server
 
@@ -71,6 +72,8 @@ def cluster() -> Iterator[Cluster]:
             node.options = ("--hooks-addr", "127.0.0.1:8000")
         cluster.start()
         cluster.form(3)
+        for node in cluster.nodes:
+            node.load_image(busybox_image(name="python:3-alpine"))
         yield cluster
 
 

@@ -9,6 +9,7 @@ import pytest
 from tests.support.builders.sources import Repository
 from tests.support.builders.stack_files import workers
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
+from tests.support.images.archives import busybox_image
 
 pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(240)]
 
@@ -20,6 +21,8 @@ def cluster() -> Iterator[Cluster]:
     """Start three managers that sync the repository path `now`. The path `other` lacks its `shop` stack."""
     with cluster_of(3) as cluster:
         cluster.form(3)
+        for node in cluster.nodes:
+            node.load_image(busybox_image(name="python:3-alpine"))
         repository = Repository(cluster[0].home / "infra")
         repository.commit({"now/shop.yaml": SHOP, "now/blog.yaml": BLOG, "other/blog.yaml": BLOG})
         start_with(cluster, follower(cluster), *folder(cluster, "now"))

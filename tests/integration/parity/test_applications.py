@@ -30,13 +30,9 @@ def node(request: pytest.FixtureRequest) -> Iterator[RunningNode]:
 
 def deploy(node: RunningNode, stack: str, services: dict[str, object], *images: bytes, **more: object) -> None:
     for image in images:
-        (node.home / "image.tar").write_bytes(image)
-        if node.engine is not None:
-            node.engine.docker("load", "--input", str(node.home / "image.tar"))
-        else:
-            assert node.cli("image", "load", node.home / "image.tar", seconds=SECONDS).code == 0
+        node.load_image(image)
     file = node.home / f"{stack}.yaml"
-    file.write_text(json.dumps({"x-stackd": {"executor": "container"}, "services": services, **more}))
+    file.write_text(json.dumps({"services": services, **more}))
     done = node.cli("apply", "-f", file, "--yes", seconds=SECONDS)
     assert done.code == 0, done.out + done.err
 

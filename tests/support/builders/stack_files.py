@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 from pathlib import Path
+from typing import Any
 
 from stackd.api.views import TaskView
 from tests.support.hosts.node import RunningNode
@@ -89,6 +90,11 @@ services:
       update_config: {{{update}}}
       rollback_config: {{monitor: 200ms, parallelism: 0}}
 {extra}"""
+
+
+def mixed_workers(*arguments: Any, **options: Any) -> str:
+    """Return the stack file of `workers` for a cluster in which only the nodes with Docker have the image."""
+    return "x-stackd: {executor: auto}\n" + workers(*arguments, **options)
 
 
 def wait_for_signal_handlers(node: RunningNode, service: str = "work_job") -> list[TaskView]:

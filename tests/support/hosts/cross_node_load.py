@@ -83,6 +83,7 @@ def stack(release: str, order: str) -> str:
     return f"""
 name: many
 x-stackd: {{drain_time: 5s}}  # a busy machine may take longer than the usual second for an answer
+x-stackd: {{executor: auto}}
 services:{services}
   client:
     image: {IMAGE}

@@ -190,6 +190,17 @@ class RunningNode:
         self._bridges.update(self._interfaces())
         return self.cli("down", "--data-dir", self.data, *engine)
 
+    def load_image(self, archive: bytes) -> None:
+        """Load an image archive into this node's Docker Engine or image store."""
+        file = self.home / "image.tar"
+        file.write_bytes(archive)
+        if self.engine is not None:
+            self.engine.docker("load", "--input", str(file))
+        else:
+            done = self.cli("image", "load", file)
+            assert done.code == 0, done.err
+        file.unlink()
+
     def status(self) -> StatusView:
         with self.client() as client:
             return client.call(STATUS, Empty())

@@ -36,7 +36,13 @@ from stackd.agent.executor.process.monitor_client import MonitorClient, MonitorG
 from stackd.agent.executor.process.plan.build import resolve_privileges, stop_signal
 from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
 from stackd.agent.executor.process.plan.rootless import check_rootless, image_support_error, with_host_network
-from stackd.agent.executor.process.plan.unsupported import check_command, check_supported, host_network, runs_image
+from stackd.agent.executor.process.plan.unsupported import (
+    check_command,
+    check_supported,
+    host_network,
+    runs_image,
+    with_assigned_executor,
+)
 from stackd.agent.executor.process.prepare import in_thread, prepare_task
 from stackd.agent.executor.task_dir import exit_of
 from stackd.agent.executor.templates import expand_templates
@@ -63,7 +69,7 @@ class ProcessController:
 
     def __init__(self, host: ProcessHost, context: TaskContext) -> None:
         self._host = host
-        self._context = context
+        self._context = with_assigned_executor(context)
         self._directory = host.directory(context.id)
         self._cached_monitor: MonitorClient | None = None
         self._cause = ""

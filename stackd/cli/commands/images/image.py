@@ -54,7 +54,7 @@ _PUSHED = click.option("--pushed", is_flag=True, help="Operate on images pushed 
 def image() -> None:
     """Manage images.
 
-    Local images are used by services with `x-stackd: {executor: container}` on nodes without Docker Engine. Pushed images are
+    Local images are those that this node has pulled or loaded to run without Docker Engine. Pushed images are
     available to all nodes.
     """
 

@@ -21,9 +21,12 @@ _STARTER = """\
 # or deploy it to a running node with `stackd apply -f {folder}`.
 name: {name}
 
+x-stackd:
+  executor: auto                   # a node without Docker uses its own python3; `container` always runs the image
+
 services:
   web:
-    image: python:3-alpine         # a node without Docker uses the host's python3
+    image: python:3-alpine
     init: true                     # forwards the stop signal to the command
     command:
       - python3

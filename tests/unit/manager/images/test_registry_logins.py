@@ -117,7 +117,7 @@ def test_node_receives_only_the_registry_logins_that_its_tasks_need() -> None:
     assert [one.logins for one in session.changes([task.id])] == [()], "nothing pulls from there any more"
 
 
-@pytest.mark.parametrize(("executor", "told"), [("", None), ("container", ["shop.test"])])
+@pytest.mark.parametrize(("executor", "told"), [("process", None), ("container", ["shop.test"])])
 def test_node_that_runs_a_task_without_an_image_gets_no_registry_login(executor: str, told: list[str] | None) -> None:
     cluster = ToyCluster(nodes=1)
     logged_in(cluster, "shop.test")

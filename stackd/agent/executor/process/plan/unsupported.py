@@ -7,7 +7,10 @@ from __future__ import annotations
 import os
 import pwd
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
+
+import msgspec
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.monitor.rootfs.mountinfo import mounts
@@ -53,10 +56,15 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
         _check_ports(spec)
 
 
+def with_assigned_executor(context: TaskContext) -> TaskContext:
+    """Return the task with `executor: container` in its spec if the manager has decided that it runs its image."""
+    if not context.assignment.runs_image:
+        return context
+    return replace(context, spec=msgspec.structs.replace(context.spec, executor=CONTAINER))
+
+
 def runs_image(spec: TaskSpec) -> bool:
-    """Return True if a task run without Docker uses its image as its root filesystem. By default it runs on the host's
-    filesystem instead.
-    """
+    """Return True if a task run without Docker uses its image as its root filesystem, and not the host's files."""
     return spec.executor == CONTAINER
 
 
