@@ -41,7 +41,15 @@ VOLATILE_FIELDS = (
 )
 """Patterns of JSON fields whose value depends on the machine, the time or the version. The fields must still be present."""
 
-MAY_GROW = ("validation.items", "nodes.items.executors", "node.executors")
+MAY_GROW = (
+    "validation.items",
+    "nodes.items.executors",
+    "node.executors",
+    "plan.warnings",
+    "stacks.items.warnings",
+    "status.stacks.warnings",
+    "status.problems",
+)
 """JSON lists that a later release may extend with new warnings or executors. The recorded items must remain."""
 
 COMPARED_AFTER_RESTORE = ("service", "networks", "network", "configs", "config", "secrets", "secret", "users")

@@ -1,4 +1,4 @@
-"""Which executor runs a service's tasks: its image, or its command on a node's own files.
+"""Selection of what a service's tasks run: its image, or its command on a node's own files.
 
 A spec may name the executor. Otherwise `Service.default_executor` applies, which `admit.default_executor` sets once, so that
 neither later commits nor new nodes change what a service means.

@@ -59,8 +59,13 @@ def test_image_runs_identically_with_and_without_a_docker_engine(node: RunningNo
 def test_plan_says_when_a_service_runs_on_the_host_files_instead_of_its_image(process_node: RunningNode) -> None:
     file = process_node.home / "hello.yaml"
     file.write_text(web(free_port(), "hello"))
-    assert "because the service doesn't request its image" in process_node.cli("plan", "-f", file).out
-    file.write_text("name: hello\nservices: {web: {image: nginx}}\n")
-    refused = process_node.cli("apply", "-f", file, "--timeout", "20s")
-    assert refused.code != 0
-    assert "but has no command" in refused.err
+    plan = process_node.cli("plan", "-f", file).out
+    assert "because the service doesn't request its image" in plan
+    assert "set `x-stackd: {executor: process}` to keep this" in plan
+
+
+def test_service_without_a_command_or_executor_runs_its_image(process_node: RunningNode) -> None:
+    process_node.load_image(busybox_image(name="plain:1", Cmd=["sleep", "1000"]))
+    process_node.write("plain.yaml", "services: {web: {image: plain:1, pull_policy: never, stop_grace_period: 0s}}\n")
+    process_node.converged("plain_web")
+    assert process_node.cli("exec", "plain_web", "readlink", "/bin/sh").out == "busybox\n"
