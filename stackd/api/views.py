@@ -144,6 +144,7 @@ class ServiceView(View, frozen=True, kw_only=True):
     - `refused`: set if a task can't run under the current conditions.
     - `failures`: the number of failed tasks, until the service converges again.
     - `has_previous`: the service can be rolled back.
+    - `removing`: the service was removed, and its tasks have yet to stop. A new service may already have its name.
     """
 
     id: str
@@ -173,6 +174,7 @@ class ServiceView(View, frozen=True, kw_only=True):
     failures: int = 0
     problem: ProblemView | None = None
     has_previous: bool = True
+    removing: bool = False
 
 
 class WarningView(View, frozen=True, kw_only=True):

@@ -139,5 +139,5 @@ def main() -> NoReturn:
         cli.main(prog_name="stackd", complete_var=COMPLETE_VARIABLE)
     install_interrupt_handler()
     live = sys.stderr.isatty()
-    invocation = Invocation(interactive=live and sys.stdin.isatty(), live=live)
+    invocation = Invocation(interactive=live and sys.stdin.isatty(), live=live, attended=os.isatty(0) and os.isatty(1))
     run_and_exit(lambda: run(sys.argv[1:], invocation))

@@ -24,7 +24,8 @@ from stackd.engine.admit import admit
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.references import collect_objects
 from stackd.engine.admit.revert import revert_failed
-from stackd.engine.admit.revisions import finish_revisions, trim_revisions
+from stackd.engine.admit.revision_results import finish_revisions
+from stackd.engine.admit.revisions import trim_revisions
 from stackd.engine.admit.update_order import apply_pending_version
 from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints

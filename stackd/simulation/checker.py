@@ -23,6 +23,7 @@ from stackd.engine.state.store import Changes, Tables
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 from stackd.engine.step import step
 from stackd.simulation.invariants import TemporalInvariants
+from stackd.simulation.rollback_targets import RollbackTargets
 
 FULL_CHECK_ENTRIES = 4
 """Number of Raft log entries between two invariant checks of the whole simulated cluster state. In between, only the changed
@@ -150,6 +151,7 @@ class Checker:
         self.findings: list[str] = []
         self.observers: list[Observer] = []
         self.observers.append(TemporalInvariants(self._report).observe)
+        self.observers.append(RollbackTargets(self._report).observe)
         self._past = _PreviousView(start)
         self._saw_missed_work = False
         self._index = start.index

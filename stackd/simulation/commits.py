@@ -298,7 +298,7 @@ class CommitSimulation:
                 continue
             self.counts["reverted automatically"] += bool(row.back_from) and row.id not in self._revisions
             known = self._revisions.setdefault(row.id, ObservedRevision(row.label))
-            if row.finished_at and known.result is None:
+            if row.finished_at and known.result is not row.state:
                 known.result = row.state
                 self.counts[f"result {row.state}"] += 1
                 for what in self._result_violations(present, row):
@@ -321,8 +321,9 @@ class CommitSimulation:
                     if images[service.stack] in BAD or running[images[service.stack]] < REPLICAS:
                         yield f"the running tasks of {service.name} are {dict(running)}"
             case RevisionState.SUPERSEDED:
-                if own and all(not row.override for row in own):
-                    yield f"service {own[0].name} still belongs to this revision"
+                stacks = [view.stacks.get(name) for name in revision.stacks]
+                if all(stack is not None and stack.updated_at <= revision.created_at for stack in stacks):
+                    yield "none of its stacks has changed since"
             case RevisionState.FAILED | RevisionState.ROLLED_BACK:
                 if not revision.evidence:
                     yield f"no evidence of the failure was recorded: {revision.message}"

@@ -94,12 +94,14 @@ class DiffView(View, frozen=True, kw_only=True):
 class RollbackRevisionRequest(Message, frozen=True, kw_only=True):
     """Request to roll back all stacks deployed from a git repository to an earlier deployment ("" for the last successful one
     before the current one). `source` names the repository, and is needed only if that is ambiguous. `approve_prune` allows the
-    rollback even if it removes most current stacks.
+    rollback even if it removes most current stacks. If `latest` is set, the request is refused unless that is the ID of the
+    source's latest deployment, as it was in a preview.
     """
 
     revision: str = ""
     source: str = ""
     approve_prune: bool = False
+    latest: str = ""
 
 
 class RollbackRevisionResponse(Message, frozen=True, kw_only=True):
@@ -115,6 +117,19 @@ class RollbackRevisionResponse(Message, frozen=True, kw_only=True):
     gone: tuple[str, ...] = ()
 
 
+class RollbackPreview(View, frozen=True, kw_only=True):
+    """What a rollback to the deployment `target` would change in the services as they are now. `latest` is the ID of the
+    source's latest deployment, and `skipped` lists the newer commits that are passed over, newest first.
+    """
+
+    target: RevisionView
+    latest: str
+    changes: tuple[RevisionChangeView, ...]
+    skipped: tuple[RevisionView, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+PREVIEW_ROLLBACK = Unary("Control.PreviewRollback", RollbackRevisionRequest, RollbackPreview, needs=UserRole.VIEWER)
 DIFF = Unary("Control.Diff", DiffRequest, DiffView, needs=UserRole.VIEWER)
 ROLLBACK_REVISION = Unary("Control.GoBack", RollbackRevisionRequest, RollbackRevisionResponse, needs=UserRole.DEPLOYER)
 

@@ -56,7 +56,7 @@ def _now() -> Instant:
 @dataclass(slots=True)
 class Invocation:
     """Settings of one CLI run. `interactive` is True if the user can be prompted; `live` is True if lines on stderr can be
-    redrawn.
+    redrawn; `attended` is True if stdin and stdout are terminals.
     """
 
     connect: Connect = connect
@@ -67,6 +67,7 @@ class Invocation:
     host: str = ""
     context: str = ""
     output: str = "table"
+    attended: bool = False
 
     @contextmanager
     def daemon(self) -> Iterator[Daemon]:

@@ -24,7 +24,7 @@ from stackd.engine.admit.isolation import checked_isolation
 from stackd.engine.admit.ports import check_ports
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack
-from stackd.engine.admit.revisions import keep_manifests, latest_revision
+from stackd.engine.admit.revisions import has_converged, keep_manifests, latest_revision
 from stackd.engine.admit.services import change_service, drop_service, existing_spec
 from stackd.engine.admit.sources import approver_of, check_source_may_deploy, hold_source, reverts_on_failure
 from stackd.engine.admit.stack_objects import StackObjects, check_externals, check_networks, with_contents
@@ -188,6 +188,8 @@ class _Deployment:
         self._changed_objects: set[str] = set()
         self._changes = ChangeCollector(given.places)
         self._ignored_keys = {one.stack: one.ignored for one in given.ignored_keys}
+        self._has_run_before = bool(given.back_from) and has_converged(draft, given.source, given.label)
+        """True for a rollback to a revision that had converged. Its services need not wait for their dependencies."""
 
     def put_objects(self, manifest: StackManifest) -> None:
         """Write a stack's networks, configs and secrets. This happens before any service is written, because other stacks may
@@ -349,7 +351,7 @@ class _Deployment:
         """
         draft, spec = self._draft, self._keep_force(service, one.spec)
         version = NextVersion(spec=spec, settings=one.settings, spec_version=draft.next_version, at=draft.now, allowed=allowed)
-        if not self._given.back_from and may_wait(draft, service, version):
+        if not self._has_run_before and may_wait(draft, service, version):
             service = msgspec.structs.replace(
                 service, next=version, revision=self.revision_id, override=False, version=draft.next_version
             )

@@ -4,10 +4,12 @@ deleted.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import islice
 
+from stackd.base.ids import RevisionId
 from stackd.engine.slots.slot_set import task_name
-from stackd.engine.state.model import Revision
+from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import FailureEvidence
 from stackd.engine.state.view import View
@@ -20,14 +22,19 @@ reason.
 _FAILED_STATES = (TaskState.FAILED, TaskState.REJECTED)
 
 
-def evidence_of(view: View, revision: Revision) -> tuple[FailureEvidence, ...]:
-    """Return the error, exit code and last log lines of the last failed task of each service that a deployment changed."""
-    return tuple(_evidence(view, revision))[:SERVICES_MAX]
+def evidence_of(view: View, revision: Revision, failing: Iterable[Service]) -> tuple[FailureEvidence, ...]:
+    """Return the error, exit code and last log lines of the last failed task of each service that a deployment changed, and of
+    the `failing` services that it left unchanged.
+    """
+    changed = filter(None, map(view.services.get, revision.services))
+    unchanged = [service for service in failing if service.id not in revision.services]
+    sources = [*((service, revision.id) for service in changed), *((service, service.revision) for service in unchanged)]
+    return tuple(islice(_evidence(view, sources), SERVICES_MAX))
 
 
-def _evidence(view: View, revision: Revision) -> Iterator[FailureEvidence]:
-    for service in filter(None, map(view.services.get, revision.services)):
-        tasks = [task for task in view.tasks_of_service(service.id) if task.revision == revision.id]
+def _evidence(view: View, sources: Iterable[tuple[Service, RevisionId]]) -> Iterator[FailureEvidence]:
+    for service, revision in sources:
+        tasks = [task for task in view.tasks_of_service(service.id) if task.revision == revision]
         failed = [task for task in tasks if view.status_of(task.id).state in _FAILED_STATES]
         if failed:
             task = max(failed, key=lambda one: one.version)

@@ -12,7 +12,9 @@ from collections.abc import Iterator
 from stackd.engine.admit.deploy import deploy_revision
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.revision_results import failing_services
 from stackd.engine.admit.revisions import last_good_revision, latest_revision
+from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest
@@ -65,6 +67,8 @@ def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
             stacks.update((row.stack.name, row.stack) for row in rows if row is not None and name in ("", row.stack.name))
     if not stacks:
         raise Refusal("revision.gone", "there is no earlier revision that had converged")
+    if failed.state is RevisionState.FAILED and not _would_repair(view, failed, stacks):
+        raise Refusal("revision.unrelated", "the failed services have not changed since the last revision that had converged")
     target = max(targets, key=lambda one: one.created_at)
     return DeployRevision(
         label=target.label,
@@ -75,6 +79,17 @@ def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
         author=target.author,
         subject=target.subject,
         back_from=failed.label,
+    )
+
+
+def _would_repair(view: View, failed: Revision, stacks: dict[str, StackManifest]) -> bool:
+    """Return True if a failed service of a deployment has another definition in `stacks`, or none. Otherwise the deployment did
+    not cause the failure, and reverting it would only undo changes that work.
+    """
+    earlier = {view.full_service_name(stack.name, one.name): one for stack in stacks.values() for one in stack.services}
+    return any(
+        service.name not in earlier or not has_definition(view, service, earlier[service.name])
+        for service in failing_services(view, failed)
     )
 
 

@@ -12,6 +12,7 @@ from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.schedule.filters import FILTERS
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
+from stackd.engine.state.dirty import Scope
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
@@ -40,15 +41,16 @@ class StuckTask(NamedTuple):
     at: Instant
 
 
-def find_stuck_task(view: View, service: Service) -> StuckTask | None:
+def find_stuck_task(view: View, service: Service, scope: Scope = None) -> StuckTask | None:
     """Return why the service's first stuck replica cannot start, or None if waiting may still help.
 
     A slot is stuck if no node is suitable, if its last two tasks were rejected, or if one was and the restart delay is long.
+    With `scope`, only those slots are checked.
     """
     if service.removing or service.spec not in view.specs:
         return None
     wanted = DesiredSpec(view, service)
-    for slot in slots_of(view, service).values():
+    for slot in slots_of(view, service, scope).values():
         for task in slot.live:
             status = view.status_of(task.id)
             if status.state is TaskState.PENDING and status.reason in PERSISTENT_FAILURE_CODES:

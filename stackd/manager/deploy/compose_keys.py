@@ -17,11 +17,11 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import Rejected, Violation
+from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Service, SpecRow
 from stackd.engine.state.values import IgnoredKey, StackKeys
 from stackd.engine.state.view import View
-from stackd.manager.deploy.image_tags import is_same_spec
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.compose_keys import UNSUPPORTED, key_path, with_keys
 from stackd.spec.digest import spec_digest

@@ -13,7 +13,8 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 import msgspec
 
-from stackd.base.ids import BlobDigest, SpecDigest
+from stackd.base.ids import SpecDigest
+from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.executor_choice import has_command
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
@@ -23,7 +24,7 @@ from stackd.images.reference import normalize_image_name
 from stackd.manager.core.controller import Controller
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.digest import spec_digest
-from stackd.spec.stack import CONTAINER, ContainerSpec, FileRef, TaskSpec
+from stackd.spec.stack import CONTAINER, TaskSpec
 
 log = logging.getLogger(__name__)
 
@@ -169,29 +170,6 @@ def _has_tag(view: View, spec: TaskSpec) -> bool:
         or any(DOCKER in status.description.executors for status in view.node_statuses.values())
     )
     return runs_images and all(pushed.name != normalize_image_name(image) for pushed in cluster.images)
-
-
-def is_same_spec(stored: TaskSpec, wanted: TaskSpec) -> bool:
-    """Return True if a service's stored task spec matches the one that is being deployed.
-
-    The comparison ignores forced updates, the pinned image digest, and digests of external configs and secrets, which are
-    filled in later.
-    """
-    here, there = stored.container, wanted.container
-    container = msgspec.structs.replace(
-        here, digest=there.digest, configs=_unfilled(here.configs, there), secrets=_unfilled(here.secrets, there)
-    )
-    return msgspec.structs.replace(stored, force=wanted.force, container=container) == wanted
-
-
-def _unfilled(refs: tuple[FileRef, ...], wanted: ContainerSpec) -> tuple[FileRef, ...]:
-    open_ones = {(ref.source, ref.target): ref for ref in (*wanted.configs, *wanted.secrets) if not ref.digest}
-    return tuple(
-        msgspec.structs.replace(ref, digest=BlobDigest(""), template=other.template)
-        if (other := open_ones.get((ref.source, ref.target))) is not None
-        else ref
-        for ref in refs
-    )
 
 
 def _with_image(spec: TaskSpec, image: str) -> TaskSpec:

@@ -5,13 +5,18 @@ its stacks at once, from their stored definitions.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from typing import NamedTuple
+
+import msgspec
 
 from stackd.api.control.revisions import (
     DIFF,
+    PREVIEW_ROLLBACK,
     ROLLBACK_REVISION,
     DiffRequest,
     DiffView,
     RevisionChangeView,
+    RollbackPreview,
     RollbackRevisionRequest,
     RollbackRevisionResponse,
 )
@@ -19,7 +24,8 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.admit.revisions import last_good_revision, latest_revision
+from stackd.engine.admit.revisions import has_converged, last_good_revision, latest_revision
+from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision
@@ -65,6 +71,22 @@ class RevisionHandlers:
         changes = tuple(change for name in sorted(old | new) for change in _changes(self._view, old.get(name), new.get(name)))
         return DiffView(before=revision_view(self._view, before), after=revision_view(self._view, after), changes=changes)
 
+    @handles(PREVIEW_ROLLBACK)
+    async def preview_rollback(self, request: RollbackRevisionRequest, caller: Caller) -> RollbackPreview:
+        """Return what `roll_back` would change. Raises the same errors for the choice of the revision."""
+        view = self._view
+        target, manifests, gone = _plan_rollback(view, request)
+        later = [row for row in view.revisions.values() if row.source == target.source and row.created_at > target.created_at]
+        later = [row for row in later if not row.back_from and not manifests.keys().isdisjoint(row.stacks)]
+        later.sort(key=lambda row: (row.created_at, row.id), reverse=True)
+        return RollbackPreview(
+            target=revision_view(view, target),
+            latest=_latest_id(view, target.source),
+            changes=tuple(_rollback_changes(view, manifests, gone)),
+            skipped=tuple(revision_view(view, row) for row in later),
+            warnings=tuple(_rollback_warnings(view, target, manifests)),
+        )
+
     @handles(ROLLBACK_REVISION)
     async def roll_back(self, request: RollbackRevisionRequest, caller: Caller) -> RollbackRevisionResponse:
         """Redeploy all stacks of an earlier deployment, by default the last one that converged.
@@ -73,18 +95,7 @@ class RevisionHandlers:
         removed, or Unavailable if the repository files that it mounts are gone.
         """
         view = self._view
-        name, source = request.revision, request.source
-        target = find_revision(view, name, source) if name else _last_good(view, source)
-        manifests = _manifests(view, target)
-        owned = {stack.name for stack in view.stacks.values() if target.source and stack.owner.source == target.source}
-        gone = tuple(sorted(owned - manifests.keys()))
-        reason = reason_to_hold(len(gone), len(owned), len(manifests), has_moved=False)
-        if reason and not request.approve_prune:
-            message = (
-                f"rolling back to {target.label[:12]} would remove {len(gone)} of {len(owned)} running stacks: "
-                f"{', '.join(gone)}"
-            )
-            raise Refused("revision.prune", message, hint="pass --approve-prune to remove them (volumes are kept)")
+        target, manifests, gone = _plan_rollback(view, request)
         services = tuple(
             view.full_service_name(stack.name, service.name)
             for stack in manifests.values()
@@ -121,6 +132,67 @@ class RevisionHandlers:
     def _submission(self, name: str) -> int:
         service = self._view.service_named(name)
         return service.submitted.spec_version if service is not None else 0
+
+
+class _Rollback(NamedTuple):
+    """The deployment that a rollback returns to, its stack definitions by name, and the current stacks that it lacks."""
+
+    target: Revision
+    manifests: dict[str, StackManifest]
+    gone: tuple[str, ...]
+
+
+def _plan_rollback(view: View, request: RollbackRevisionRequest) -> _Rollback:
+    """Find the deployment to roll back to. Raises NotFound, or Refused if the rollback cannot proceed as requested."""
+    name, source = request.revision, request.source
+    target = find_revision(view, name, source) if name else _last_good(view, source)
+    if request.latest and request.latest != _latest_id(view, target.source):
+        message = f"cannot roll back: source {target.source} has deployed another revision since the preview"
+        raise Refused("revision.stale", message, hint="run `stackd rollback` again")
+    manifests = _manifests(view, target)
+    owned = {stack.name for stack in view.stacks.values() if target.source and stack.owner.source == target.source}
+    gone = tuple(sorted(owned - manifests.keys()))
+    if reason_to_hold(len(gone), len(owned), len(manifests), has_moved=False) and not request.approve_prune:
+        message = (
+            f"rolling back to {target.label[:12]} would remove {len(gone)} of {len(owned)} running stacks: {', '.join(gone)}"
+        )
+        raise Refused("revision.prune", message, hint="pass --approve-prune to remove them (volumes are kept)")
+    return _Rollback(target, manifests, gone)
+
+
+def _latest_id(view: View, source: str) -> str:
+    """Return the ID of a GitOps source's latest deployment, or "" for manual deployments, which are unrelated to each other."""
+    latest = latest_revision(view, source) if source else None
+    return latest.id if latest is not None else ""
+
+
+def _rollback_changes(view: View, manifests: dict[str, StackManifest], gone: Sequence[str]) -> Iterator[RevisionChangeView]:
+    """Yield the changes from the services as they are now to `manifests`, without the stacks in `gone`. Existing jobs stay."""
+    for stack in sorted((*manifests, *gone)):
+        present = {row.name: row for row in view.services_of_stack(stack) if not row.removing}
+        wanted = (
+            {view.full_service_name(stack, one.name): one for one in manifests[stack].services} if stack not in gone else {}
+        )
+        for name in sorted(present.keys() | wanted.keys()):
+            service, one = present.get(name), wanted.get(name)
+            if service is None or one is None:
+                yield RevisionChangeView(service=name, action="remove" if one is None else "create")
+            elif not service.iteration:
+                running = msgspec.structs.replace(service, next=None)
+                now = ServiceManifest(name=one.name, spec=service.spec, settings=service.settings)
+                yield from () if has_definition(view, running, one) else _updates(view, name, now, one)
+
+
+def _rollback_warnings(view: View, target: Revision, manifests: dict[str, StackManifest]) -> Iterator[str]:
+    """Yield what a user should know before a rollback: that the target never ran, and which jobs are not undone."""
+    if not has_converged(view, target.source, target.label):
+        result = f"{target.state.replace('_', ' ')}: {target.message}" if target.message else target.state
+        yield f"{target.label[:12]} has never run as a whole ({result})"
+    for stack in manifests.values():
+        for one in stack.services:
+            service = view.service_named(f"{stack.name}_{one.name}")
+            if service is not None and service.iteration and not has_definition(view, service, one):
+                yield f"the job {service.name} is not run again, and what its later version did is not undone"
 
 
 def find_revision(view: View, name: str, source: str = "") -> Revision:
@@ -187,19 +259,20 @@ def _changes(view: View, old: StackManifest | None, new: StackManifest | None) -
         if name not in before or name not in after:
             yield RevisionChangeView(service=scoped, action="create" if name in after else "remove")
             continue
-        for change in _changed(view, before[name], after[name]):
-            key, was, will = summarize_change(*change)
-            yield RevisionChangeView(service=scoped, action="update", field=key, before=was, after=will)
+        yield from _updates(view, scoped, before[name], after[name])
     if old is not None and new is not None:
         for kind, one, other in (("configs", old.configs, new.configs), ("secrets", old.secrets, new.secrets)):
             for name in _changed_files(one, other):
                 yield RevisionChangeView(service=stack.name, action="update", field=f"{kind}.{name}")
 
 
-def _changed(view: View, before: ServiceManifest, after: ServiceManifest) -> list[tuple[str, str, str]]:
+def _updates(view: View, service: str, before: ServiceManifest, after: ServiceManifest) -> Iterator[RevisionChangeView]:
+    """Yield the stack file keys that differ between two versions of a service."""
     old, new = view.specs.get(before.spec), view.specs.get(after.spec)
     specs = changed_fields(old.spec, new.spec) if old is not None and new is not None else []
-    return [*changed_fields(before.settings, after.settings), *specs]
+    for change in (*changed_fields(before.settings, after.settings), *specs):
+        key, was, will = summarize_change(*change)
+        yield RevisionChangeView(service=service, action="update", field=key, before=was, after=will)
 
 
 def _changed_files(before: Sequence[FileManifest], after: Sequence[FileManifest]) -> list[str]:

@@ -40,6 +40,7 @@ class CliRunner:
             now=lambda: NOW,
             environment=self.environment,
             interactive=self.interactive,
+            attended=self.interactive,
         )
         code = run(arguments, invocation)
         out, err = self._read()

@@ -363,7 +363,7 @@ def test_deployment_is_superseded_if_its_services_are_removed_before_running() -
     cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.settle()
     ended = revision(cluster, "a")
-    assert (ended.state, ended.message) == (RevisionState.SUPERSEDED, "all services of the revision were removed")
+    assert (ended.state, ended.message) == (RevisionState.SUPERSEDED, "services of the revision were removed")
 
 
 def test_change_event_uses_stack_file_keys_and_omits_environment_values() -> None:
@@ -558,7 +558,7 @@ def test_deploy_and_task_restart_emit_one_event_each() -> None:
     assert (event.subject, event.message, event.stack) == ("shop_web.1", "killed", "shop")
 
 
-def test_deployment_converges_despite_a_service_broken_by_an_earlier_one() -> None:
+def test_deployment_fails_while_a_service_broken_by_an_earlier_one_stays_broken() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, DB, label="c1")
     cluster.settle()
@@ -568,7 +568,7 @@ def test_deployment_converges_despite_a_service_broken_by_an_earlier_one() -> No
     cluster.deploy(broken, ("db", a_spec("v2"), settings(1)), label="c3")
     assert revision(cluster, "c3").state is RevisionState.ROLLING
     cluster.until(lambda: revision(cluster, "c3").state is not RevisionState.ROLLING)
-    assert revision(cluster, "c3").state is RevisionState.CONVERGED
+    assert revision(cluster, "c3").state is RevisionState.FAILED
 
 
 def test_deployment_is_not_superseded_by_one_that_changes_other_services() -> None:
@@ -604,4 +604,4 @@ def test_deployment_is_superseded_if_its_service_is_changed_manually_before_runn
     assert isinstance(cluster.submit(stage, by_hand), Applied)
     cluster.settle()
     ended = revision(cluster, "c2")
-    assert (ended.state, ended.message) == (RevisionState.SUPERSEDED, "the services of the revision were changed manually")
+    assert (ended.state, ended.message) == (RevisionState.SUPERSEDED, "services of the revision were changed manually")

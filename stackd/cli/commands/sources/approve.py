@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import click
 
-from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
+from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
 from stackd.api.control.sources import APPROVE_SOURCE, SOURCES, ApproveSourceRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.time import Duration
-from stackd.cli.commands.sources.status import format_status, wait_for_sources
+from stackd.cli.commands.sources.status import format_status
+from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
-from stackd.cli.render.formats import document
+from stackd.cli.render.formats import document, format_details
+from stackd.cli.wait.sources import wait_for_sources
 
 _REVISION = 12
 
@@ -22,11 +24,12 @@ _REVISION = 12
 @click.argument("source", default="")
 @click.argument("commit", default="")
 @click.option("--now", is_flag=True, help="Deploy immediately, even outside the source's deployment windows.")
+@yes_option
 @wait_options
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def approve(invocation: Invocation, source: str, commit: str, now: bool, detach: bool, timeout: Duration) -> None:
+def approve(invocation: Invocation, source: str, commit: str, now: bool, yes: bool, detach: bool, timeout: Duration) -> None:
     """Approve and deploy a pending commit.
 
     SOURCE is required if several sources have pending commits. If COMMIT (or a prefix) is given, only that commit is approved.
@@ -38,6 +41,9 @@ def approve(invocation: Invocation, source: str, commit: str, now: bool, detach:
         if not waiting.startswith(commit):
             hint = f"run `stackd approve {one.name}` to approve the pending commit"
             raise Refused("source.stale", f"the pending commit of {one.name} is {waiting[:_REVISION]}, not {commit}", hint=hint)
+        if will_ask(invocation, yes=yes):
+            click.echo(_describe_commit(daemon, one, waiting), err=True)
+            confirm(invocation, f"Deploy {waiting[:_REVISION]}?", yes=yes)
         earlier = daemon.call(SERVICES, ListRequest()).items
         daemon.call(APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now))
         click.echo(f"Approved: {waiting[:_REVISION]} of {one.name}.", err=True)
@@ -46,6 +52,22 @@ def approve(invocation: Invocation, source: str, commit: str, now: bool, detach:
             wait_for_sources(daemon, invocation, one.name, earlier, timeout)
         found = daemon.call(STATUS, Empty())
     click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
+
+
+def _describe_commit(daemon: Daemon, source: SourceView, commit: str) -> str:
+    """Describe a commit that awaits approval: its author and subject, and the stacks that wait."""
+    known = daemon.call(HISTORY, HistoryRequest(source=source.name, passed=True)).items
+    found = next((one for one in known if one.commit == commit), None)
+    return format_details(
+        {
+            "Source": source.name,
+            "Commit": commit,
+            "Author": found.author if found else "",
+            "Subject": found.subject if found else "",
+            "Replaces": source.label if source.label != commit else "",
+            "Stacks": ", ".join(wait.stack for wait in source.waits if wait.stack),
+        }
+    )
 
 
 def _find_pending_source(daemon: Daemon, name: str, now: bool) -> SourceView:

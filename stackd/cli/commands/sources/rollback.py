@@ -5,13 +5,25 @@ from __future__ import annotations
 import time
 
 import click
+import msgspec
 
-from stackd.api.control.revisions import DIFF, ROLLBACK_REVISION, DiffRequest, RollbackRevisionRequest, RollbackRevisionResponse
+from stackd.api.control.revisions import (
+    DIFF,
+    PREVIEW_ROLLBACK,
+    ROLLBACK_REVISION,
+    DiffRequest,
+    RevisionView,
+    RollbackPreview,
+    RollbackRevisionRequest,
+    RollbackRevisionResponse,
+)
 from stackd.api.control.service import SERVICES, ListRequest
+from stackd.base.errors import StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.history import change_line
-from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.confirm import confirm, will_ask, yes_option
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
@@ -19,6 +31,7 @@ from stackd.cli.wait.progress import create_display, wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
 _REVISION = 12
+_COMMITS_SHOWN = 10
 
 
 @click.command(epilog=example("stackd diff", "stackd diff 8c0d2e1f", "stackd diff 8c0d2e1f 3f2a91c0"))
@@ -44,24 +57,47 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
         click.echo(f" {change_line(change)}")
 
 
-@click.command(epilog=example("stackd rollback", "stackd rollback 8c0d2e1f", "stackd rollback --source shop --detach"))
+@click.command(
+    epilog=example(
+        "stackd rollback",
+        "stackd rollback --dry-run",
+        "stackd rollback 8c0d2e1f",
+        "stackd rollback --source shop --yes --detach",
+    )
+)
 @click.argument("revision", default="")
 @click.option("--source", default="", metavar="NAME", help="Source to roll back; required if there are several.")
 @click.option("--approve-prune", is_flag=True, help="Proceed even if the rollback removes most of the current stacks.")
+@click.option("--dry-run", is_flag=True, help="Only show what the rollback would change.")
+@yes_option
 @wait_options
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def rollback(invocation: Invocation, revision: str, source: str, approve_prune: bool, detach: bool, timeout: Duration) -> None:
+def rollback(
+    invocation: Invocation,
+    revision: str,
+    source: str,
+    approve_prune: bool,
+    dry_run: bool,
+    yes: bool,
+    detach: bool,
+    timeout: Duration,
+) -> None:
     """Roll back all stacks to an earlier revision.
 
-    REVISION is a commit hash or prefix from `stackd history`; the default is the last converged revision before the current
-    one. The source is held at that revision until it has a newer commit, or until `stackd source resume`. Volumes are not
-    changed.
+    REVISION is a commit hash or prefix from `stackd history`; the default is the last revision before the current one whose
+    services all ran. The changes are shown first, and on a terminal you are asked to confirm them. The source is held at that
+    revision until it has a newer commit, or until `stackd source resume`. Volumes are not changed.
     """
-    started = time.monotonic()
     request = RollbackRevisionRequest(revision=revision, source=source, approve_prune=approve_prune)
     with invocation.daemon() as daemon:
+        if dry_run:
+            preview = daemon.call(PREVIEW_ROLLBACK, request)
+            click.echo(document("RollbackPreview", preview) if invocation.as_json else _format_preview(preview))
+            return
+        request = _confirmed(daemon, invocation, request, yes=yes)
+        started = time.monotonic()
         earlier = daemon.call(SERVICES, ListRequest()).items
         done = daemon.call(ROLLBACK_REVISION, request)
         click.echo(_rollback_message(done), err=True)
@@ -78,6 +114,38 @@ def rollback(invocation: Invocation, revision: str, source: str, approve_prune: 
         click.echo(document("RollbackResult", {"changed": done.changed, "left": done.left, "revision": done.revision}))
     elif not detach:
         click.echo(f"Converged: {count(len(done.services), 'service')} in {format_short_duration(time.monotonic() - started)}.")
+
+
+def _confirmed(
+    daemon: Daemon, invocation: Invocation, request: RollbackRevisionRequest, *, yes: bool
+) -> RollbackRevisionRequest:
+    """Show what a rollback will change, and ask for confirmation on a terminal. Return the request for that rollback."""
+    try:
+        preview = daemon.call(PREVIEW_ROLLBACK, request)
+    except StackdError as error:
+        if error.code != "api.method.unknown":
+            raise
+        click.echo("warning: the manager runs an older stackd, which cannot show the changes in advance", err=True)
+        confirm(invocation, "Roll back?", yes=yes)
+        return request
+    click.echo(_format_preview(preview), err=True)
+    confirm(invocation, f"Roll back to {preview.target.commit[:_REVISION]}?", yes=yes)
+    latest = preview.latest if will_ask(invocation, yes=yes) else ""
+    return msgspec.structs.replace(request, revision=preview.target.id, latest=latest)
+
+
+def _format_preview(preview: RollbackPreview) -> str:
+    """Format the target of a rollback, the commits that it undoes, its changes and its warnings."""
+    lines = [f"Rollback to {_describe(preview.target)}"]
+    lines += [f"     undoes {_describe(one)}" for one in preview.skipped[:_COMMITS_SHOWN]]
+    if (more := len(preview.skipped) - _COMMITS_SHOWN) > 0:
+        lines.append(f"     and {count(more, 'more revision')}")
+    lines += [f" {change_line(change)}" for change in preview.changes] or ["No running service changes."]
+    return "\n".join((*lines, *(f"warning: {warning}" for warning in preview.warnings)))
+
+
+def _describe(revision: RevisionView) -> str:
+    return f"{revision.commit[:_REVISION]} ({revision.result.replace('_', ' ')}) {revision.subject}".rstrip()
 
 
 def _rollback_message(done: RollbackRevisionResponse) -> str:

@@ -4,27 +4,20 @@ sync.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from functools import partial
-
 import click
 
-from stackd.api.control.revisions import RevisionView
 from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
-from stackd.api.views import BackupView, NameView, NewerImageView, ServiceView, SourceView, StatusView
+from stackd.api.views import BackupView, NameView, NewerImageView, SourceView, StatusView
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import Duration, Instant
-from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
-from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, timeout_option
 from stackd.cli.render.formats import document, table, truncate_middle
 from stackd.cli.render.humanize import ago, count, format_expiry, parse_instant, yes_no
 from stackd.cli.render.problems import problem_blocks
 from stackd.cli.render.sources import source_row
-from stackd.cli.wait.progress import create_display, wait_for
-from stackd.cli.wait.revert import raise_if_reverted
-from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
+from stackd.cli.wait.sources import wait_for_sources
 
 _REVISION = 12
 _MESSAGE = 80
@@ -71,43 +64,6 @@ def sync(invocation: Invocation, source: str, approve_prune: bool, adopt: bool, 
             what = ", ".join(waiting.stack for waiting in one.waits if waiting.stack) or one.awaits[:_REVISION]
             hint = f"run `stackd source inspect {one.name}` for the reason, or `stackd approve {one.name}` to deploy it"
             raise Refused("source.waits", f"source {one.name}: {what} is waiting to be deployed", hint=hint)
-
-
-def wait_for_sources(
-    daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
-) -> None:
-    """Wait until the services deployed from the git repository or directory registered as `source` (from all of them if "")
-    converge. `earlier` is the state of the services before the sync.
-
-    Raises the same errors as `wait_for` if a rollout fails or times out. Also raises RolledBack if the current commit is
-    reverted, or was rolled back earlier and so isn't retried.
-    """
-    owned = {stack.name for stack in daemon.call(STATUS, Empty()).stacks if stack.source and source in ("", stack.source)}
-    services = [service for service in daemon.call(SERVICES, ListRequest()).items if service.stack in owned]
-    expectation = RolloutExpectation(
-        services=tuple(service.name for service in services),
-        earlier_rollouts=rollouts_of(earlier),
-        earlier_refusals=refusals_of(earlier),
-        submissions={service.name: service.spec_version for service in services},
-    )
-    try:
-        wait_for(daemon, create_display(invocation), expectation, timeout)
-    except (RolloutFailed, RolledBack, Superseded):
-        for one in daemon.call(STATUS, Empty()).sources:
-            if one.reverts and source in ("", one.name):
-                raise_if_reverted(daemon, partial(_is_revision_of, one.name, one.seen))
-        raise
-    for one in daemon.call(STATUS, Empty()).sources:
-        was_reverted = one.hold is not None and one.hold.commit == one.seen and one.hold.principal.startswith("system:")
-        if source in ("", one.name) and (one.state == "rolled_back" or was_reverted):
-            commit = (one.seen if was_reverted else one.label)[:_REVISION]
-            back = f", and the source was reverted to {one.label[:_REVISION]}" if was_reverted else ""
-            why = f"source {one.name}: {commit} was rolled back{back}"
-            raise RolledBack("rollout.rolled_back", why, hint=f"run `stackd history {commit}` for details")
-
-
-def _is_revision_of(source: str, commit: str, revision: RevisionView) -> bool:
-    return (revision.source, revision.commit) == (source, commit)
 
 
 def format_status(status: StatusView, now: Instant) -> str:

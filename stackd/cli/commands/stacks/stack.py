@@ -8,6 +8,7 @@ from stackd.api.control.service import REMOVE_STACK, SERVICES, STACKS, TASKS, Li
 from stackd.api.rpc.method import Empty
 from stackd.api.views import StackView
 from stackd.cli.commands.stacks.deploy import deploy
+from stackd.cli.core.confirm import confirm, yes_option
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, override_option
@@ -82,10 +83,12 @@ def ps(invocation: Invocation, name: str, no_history: bool, no_trunc: bool) -> N
 @stack.command(epilog=example("stackd stack rm shop"))
 @click.argument("names", nargs=-1, required=True)
 @override_option
+@yes_option
 @host_option
 @pass_invocation
-def rm(invocation: Invocation, names: tuple[str, ...], override: bool) -> None:
+def rm(invocation: Invocation, names: tuple[str, ...], override: bool, yes: bool) -> None:
     """Remove one or more stacks. Volumes are kept."""
+    confirm(invocation, f"Stop and remove all services of {', '.join(names)}? Volumes are kept.", yes=yes)
     with invocation.daemon() as daemon:
         for name in names:
             daemon.call(REMOVE_STACK, NameRequest(name=name, override=override))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.api.control.revisions import DIFF, ROLLBACK_REVISION, DiffRequest, RollbackRevisionRequest
+from stackd.api.control.revisions import DIFF, PREVIEW_ROLLBACK, ROLLBACK_REVISION, DiffRequest, RollbackRevisionRequest
 from stackd.api.control.service import HISTORY, STATUS, HistoryRequest
 from stackd.api.control.sources import (
     APPROVE_SOURCE,
@@ -17,7 +17,7 @@ from stackd.api.control.sources import (
 )
 from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import NotFound, Refused, Unavailable
-from stackd.engine.admit.inputs import PutSource, PutUser, UpdateCluster
+from stackd.engine.admit.inputs import PutSource, PutUser, ScaleService, UpdateCluster
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.manager.deploy.revisions import RevisionHandlers
@@ -191,5 +191,32 @@ def test_deployer_can_roll_back_to_a_commit_using_the_host_privileges_granted_to
         for commit, image in (("aaaa1111", "v1"), ("bbbb2222", "v2")):
             await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision=commit), deployer)
             assert repository.images() == {"shop_web": image}
+
+    play(story)
+
+
+def test_rollback_preview_compares_with_what_runs_and_is_refused_once_it_is_outdated() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1", blog="v1")
+        await repository.push("bbbb2222", shop="v2", blog="v1", wiki="v1")
+        await manager.submit(ScaleService(name="blog_web", replicas=4, principal=SYSTEM, override=True))
+
+        preview = await manager.calls.call(PREVIEW_ROLLBACK, RollbackRevisionRequest(), ANN)
+        assert (preview.target.commit, [one.commit for one in preview.skipped]) == ("aaaa1111", ["bbbb2222"])
+        assert [(one.service, one.action, one.before, one.after) for one in preview.changes] == [
+            ("blog_web", "update", "4", "1"),
+            ("shop_web", "update", "v2", "v1"),
+            ("wiki_web", "remove", "", ""),
+        ]
+        assert (repository.images()["shop_web"], preview.warnings) == ("v2", ())
+
+        await repository.push("cccc3333", shop="v3", blog="v1", settle=False)
+        with pytest.raises(Refused, match="since the preview"):
+            await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(latest=preview.latest), ANN)
+        await repository.push("dddd4444", shop="v4", blog="v1")
+        unproven = await manager.calls.call(PREVIEW_ROLLBACK, RollbackRevisionRequest(revision="cccc"), ANN)
+        assert unproven.warnings == ("cccc3333 has never run as a whole (superseded: superseded by dddd4444)",)
 
     play(story)

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import io
 import json
 from collections.abc import Sequence
 
+import pytest
+
 from stackd.api.control.revisions import (
     DIFF,
+    PREVIEW_ROLLBACK,
     ROLLBACK_REVISION,
     DiffRequest,
     DiffView,
+    RollbackPreview,
     RollbackRevisionRequest,
     RollbackRevisionResponse,
 )
@@ -25,6 +30,51 @@ def gone_back(*services: str, **fields: object) -> RollbackRevisionResponse:
 
 def pushed(stackd: CliRunner, snapshots: Sequence[object]) -> None:
     stackd.control.pushed = [snapshots]
+
+
+@pytest.fixture(autouse=True)
+def previewed(stackd: CliRunner) -> None:
+    skipped = (a_revision(commit=NEWER, result="failed", subject="break it"),)
+    preview = RollbackPreview(
+        target=a_revision(id="r1"), latest="r2", changes=a_revision().changes, skipped=skipped, warnings=("mind the job",)
+    )
+    stackd.control.handlers[PREVIEW_ROLLBACK] = lambda _: preview
+    stackd.control.handlers[ROLLBACK_REVISION] = lambda _: gone_back()
+
+
+def rollbacks(stackd: CliRunner) -> list[RollbackRevisionRequest]:
+    return [request for method, request in stackd.control.calls if method is ROLLBACK_REVISION]
+
+
+def test_rollback_dry_run_shows_the_changes_and_makes_none(stackd: CliRunner) -> None:
+    assert stackd("rollback", "--dry-run").out == (
+        "Rollback to 8c0d2e1f9a7b (converged) shop: web 1.26\n"
+        "     undoes 3f2a91c0aa7b (failed) break it\n"
+        " ~ shop_web  image: nginx:1.25 -> nginx:1.26  (shop/stack.yaml:6)\n"
+        " - shop_old\n"
+        "warning: mind the job\n"
+    )
+    assert json.loads(stackd("rollback", "--dry-run", "-o", "json").out)["kind"] == "RollbackPreview"
+    assert rollbacks(stackd) == []
+
+
+@pytest.mark.parametrize(
+    ("terminal", "environment", "options", "answer", "sent"),
+    [
+        (True, {}, (), "y", [RollbackRevisionRequest(revision="r1", latest="r2")]),
+        (True, {}, (), "n", []),
+        (True, {}, ("--yes",), "n", [RollbackRevisionRequest(revision="r1")]),
+        (True, {"CI": "true"}, (), "n", [RollbackRevisionRequest(revision="r1")]),
+        (False, {}, (), "n", [RollbackRevisionRequest(revision="r1")]),
+    ],
+)
+def test_rollback_asks_only_a_user_at_a_terminal(stackd, monkeypatch, terminal, environment, options, answer, sent) -> None:
+    stackd.interactive = terminal
+    stackd.environment |= environment
+    monkeypatch.setattr("sys.stdin", io.StringIO(f"{answer}\n"))
+    done = stackd("rollback", "--detach", *options)
+    assert " - shop_old" in done.err
+    assert (done.code, rollbacks(stackd)) == (0 if sent else 3, sent)
 
 
 def test_diff_prints_one_line_per_change(stackd: CliRunner) -> None:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import io
 from pathlib import Path
 
 import msgspec
+import pytest
 
 from stackd.api.control.service import SYNC, ListRequest, SyncRequest
 from stackd.api.control.sources import (
@@ -158,6 +160,32 @@ def test_sync_with_wait_waits_for_the_services_deployed_from_git_and_reports_fai
     stackd.control.pushed = [(running,)]
     done = stackd("sync", "main", "--wait")
     assert (done.code, "source main: blog is waiting to be deployed" in done.err) == (3, True)
+
+
+def test_sync_with_wait_succeeds_when_its_own_commit_removes_a_service(stackd: CliRunner) -> None:
+    renamed, leaving = a_service(spec_version=7), a_service("shop_old", removing=True, converged=False)
+    stackd.control.service_list = (renamed, leaving)
+    stackd.control.pushed = [(renamed, leaving), (renamed,)]
+    done = stackd("sync", "main", "--wait")
+    assert done.code == 0, done.err
+
+
+@pytest.mark.parametrize(("state", "code"), [("converged", 0), ("failed", 5), ("rolled_back", 6), ("superseded", 7)])
+def test_sync_with_wait_exits_with_the_recorded_result_of_the_commit(stackd: CliRunner, state: str, code: int) -> None:
+    stackd.control.state = a_status(sources=(a_source(state=state),))
+    stackd.control.service_list, stackd.control.pushed = (a_service(),), [(a_service(),)]
+    assert stackd("sync", "main", "--wait").code == code
+
+
+def test_approve_shows_the_commit_and_asks_on_a_terminal(stackd: CliRunner, monkeypatch: pytest.MonkeyPatch) -> None:
+    with_sources(stackd, a_source(awaits="3f2a91c0aa7b4c5d"))
+    stackd.control.handlers[APPROVE_SOURCE] = lambda _: a_source()
+    stackd.interactive = True
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
+    declined = stackd("approve", "--detach")
+    assert (declined.code, "3f2a91c0aa7b4c5d" in declined.err) == (3, True)
+    assert not [one for one in stackd.control.requests if isinstance(one, ApproveSourceRequest)]
+    assert stackd("approve", "--detach", "--yes").code == 0
 
 
 def test_approve_command_sends_the_hash_of_the_commit_that_awaits_approval(stackd: CliRunner) -> None:

@@ -1,0 +1,22 @@
+"""The confirmation prompt of commands that scripts may run without `--yes`."""
+
+from __future__ import annotations
+
+import click
+
+from stackd.base.control_characters import escape_line
+from stackd.base.errors import Refused
+from stackd.cli.core.invocation import Invocation
+
+yes_option = click.option("--yes", "-y", is_flag=True, help="Don't ask for confirmation. Only a terminal is asked, never CI.")
+
+
+def will_ask(invocation: Invocation, *, yes: bool) -> bool:
+    """Return True if the user is to be asked: stdin and stdout are terminals, $CI is unset, and `--yes` was not given."""
+    return invocation.attended and "CI" not in invocation.environment and not yes
+
+
+def confirm(invocation: Invocation, question: str, *, yes: bool) -> None:
+    """Ask `question` if a user is at the terminal. Raises Refused("cli.declined") unless the answer is yes."""
+    if will_ask(invocation, yes=yes) and not click.confirm(escape_line(question), err=invocation.live):
+        raise Refused("cli.declined", "nothing was changed")

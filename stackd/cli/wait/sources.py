@@ -1,0 +1,80 @@
+"""Waits for the commits of GitOps sources, and ends with the result that `stackd history` records for them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from stackd.api.control.revisions import RevisionView
+from stackd.api.control.service import SERVICES, STATUS, ListRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.views import ServiceView, SourceView, StatusView
+from stackd.base.time import Duration
+from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
+from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.wait.progress import create_display, wait_for
+from stackd.cli.wait.revert import raise_if_reverted
+from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
+
+_COMMIT = 12
+
+
+def wait_for_sources(
+    daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
+) -> None:
+    """Wait until the services deployed from the git repository or directory registered as `source` (from all of them if "")
+    converge, and those that it removed are gone. `earlier` is the state of the services before the sync.
+
+    Raises the same errors as `wait_for` if a rollout fails or times out. Also raises RolledBack if the current commit is
+    reverted, or was rolled back earlier and so isn't retried.
+    """
+    status = daemon.call(STATUS, Empty())
+    expectation = _expectation(status, source, daemon.call(SERVICES, ListRequest()).items, earlier)
+    try:
+        wait_for(daemon, create_display(invocation), expectation, timeout)
+    except (RolloutFailed, RolledBack, Superseded):
+        for one in _selected(daemon.call(STATUS, Empty()), source):
+            if one.reverts:
+                raise_if_reverted(daemon, partial(_is_revision_of, one.name, one.seen))
+        raise
+    for one in _selected(daemon.call(STATUS, Empty()), source):
+        _raise_unless_converged(one)
+
+
+def _selected(status: StatusView, source: str) -> list[SourceView]:
+    return [one for one in status.sources if source in ("", one.name)]
+
+
+def _expectation(
+    status: StatusView, source: str, services: Sequence[ServiceView], earlier: Sequence[ServiceView]
+) -> RolloutExpectation:
+    """Return what to wait for after a sync. If a commit has already failed, tasks that were stuck before the sync count too."""
+    owned = {stack.name for stack in status.stacks if stack.source and source in ("", stack.source)}
+    ours = [service for service in services if service.stack in owned]
+    submissions = {service.name: service.spec_version for service in ours if not service.removing}
+    has_failed = any(one.state == "failed" for one in _selected(status, source))
+    return RolloutExpectation(
+        services=tuple(submissions),
+        gone=tuple(dict.fromkeys(service.name for service in ours if service.name not in submissions)),
+        earlier_rollouts=rollouts_of(earlier),
+        earlier_refusals={} if has_failed else refusals_of(earlier),
+        submissions=submissions,
+    )
+
+
+def _raise_unless_converged(source: SourceView) -> None:
+    """Raise the error for the recorded result of a source's commit, if the commit has ended without converging."""
+    was_reverted = source.hold is not None and source.hold.commit == source.seen and source.hold.principal.startswith("system:")
+    commit = (source.seen if was_reverted else source.label)[:_COMMIT]
+    subject, hint = f"source {source.name}: {commit}", f"run `stackd history {commit}` for details"
+    if was_reverted or source.state == "rolled_back":
+        back = f", and the source was reverted to {source.label[:_COMMIT]}" if was_reverted else ""
+        raise RolledBack("rollout.rolled_back", f"{subject} was rolled back{back}", hint=hint)
+    if source.state == "failed":
+        raise RolloutFailed("rollout.failed", f"{subject} has failed", hint=hint)
+    if source.state == "superseded":
+        raise Superseded("rollout.superseded", f"{subject} was superseded before it converged", hint=hint)
+
+
+def _is_revision_of(source: str, commit: str, revision: RevisionView) -> bool:
+    return (revision.source, revision.commit) == (source, commit)

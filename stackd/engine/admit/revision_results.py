@@ -1,0 +1,226 @@
+"""The result of each deployment (a revision): converged, failed, rolled back or superseded (design/025).
+
+A revision has converged once all services of all its stacks run as it defines them at the same time, including those that it
+did not change. Only such a revision is a default target for a rollback.
+
+A failure of a service that the revision changed ends it at once. A failure of another service counts when nothing is in
+progress any more. A revision is superseded if one of its services is redefined or removed first, and none of its own changes
+fails. The result of the latest revision is corrected if its services recover.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from stackd.engine.admit.failure_evidence import evidence_of
+from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.schedule.stuck_tasks import find_stuck_task
+from stackd.engine.slots.health import DEGRADED, FAILED, service_health
+from stackd.engine.state.definitions import has_definition
+from stackd.engine.state.dirty import REVERTING, Dirty, Scope
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.manifest import ServiceManifest
+from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.values import RevisionState, RolloutState
+from stackd.engine.state.view import View
+
+_FAILURES = (RevisionState.FAILED, RevisionState.ROLLED_BACK)
+_ROLLBACK_STATES = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
+
+
+class _Result(NamedTuple):
+    state: RevisionState
+    message: str = ""
+
+
+_ROLLING = _Result(RevisionState.ROLLING)
+_CONVERGED = _Result(RevisionState.CONVERGED, "all services have converged")
+
+
+class _Member(NamedTuple):
+    """A service that a revision defines. `service` is None if it was removed since.
+
+    `is_replaced` means that it was removed or has another definition now. `is_undone` means that the service itself is rolling
+    back, or has rolled back, from the revision's version.
+    """
+
+    service: Service | None
+    is_replaced: bool = False
+    is_undone: bool = False
+
+
+def finish_revisions(draft: Draft, dirty: Dirty) -> None:
+    """Record the results of the revisions that are new or have a service to reconcile."""
+    rows = (draft.services.get(key) or draft.former(Service, key) for key in dirty.services)
+    stacks = {row.stack for row in rows if row is not None}
+    for revision in _open_revisions(draft, stacks):
+        result = _result(draft, revision, dirty)
+        if _is_news(revision.state, result.state):
+            _finish(draft, revision, result)
+            dirty.garbage = dirty.garbage or not _is_all_new(draft, revision)
+
+
+def failing_services(view: View, revision: Revision) -> list[Service]:
+    """Return the services of a revision that have failed with its definition."""
+    members = [one for one in _members(view, revision) if not one.is_replaced]
+    return [one.service for one in members if one.service and _service_result(view, one, None).state in _FAILURES]
+
+
+def _open_revisions(draft: Draft, stacks: set[str]) -> list[Revision]:
+    """Return the revisions whose result may have changed because services of `stacks` did, oldest first: those in progress, and
+    the latest one of each stack unless it has converged.
+    """
+    found = {
+        row.id: row
+        for row in draft.revisions_in(RevisionState.ROLLING)
+        if row.id in draft.changed(Revision) or not stacks.isdisjoint(row.stacks)
+    }
+    rows = [row for name in stacks if (row := draft.stacks.get(name)) is not None]
+    latest = [latest_revision(draft, source) for source in {row.owner.source for row in rows} if source]
+    latest += [draft.revisions.get(row.revision) for row in rows if not row.owner.source]
+    found |= {row.id: row for row in latest if row is not None and row.finished_at and row.state is not RevisionState.CONVERGED}
+    return sorted(found.values(), key=lambda row: (row.created_at, row.id))
+
+
+def _is_news(recorded: RevisionState, found: RevisionState) -> bool:
+    """Return True if the state `found` is to replace the `recorded` state of a revision."""
+    if recorded is RevisionState.ROLLING:
+        return found is not recorded
+    return found is RevisionState.CONVERGED or (recorded, found) == _FAILURES
+
+
+def _result(view: View, revision: Revision, dirty: Dirty) -> _Result:
+    """Return the present result of a revision.
+
+    The slots that `dirty` marks are checked first, and the ledger next. Both usually show that the rollout is still in
+    progress, so that all tasks are scanned only near its end.
+    """
+    members = list(_members(view, revision))
+    replaced = [one.service for one in members if one.is_replaced]
+    present = [(one.service, one) for one in members if one.service is not None and not one.is_replaced]
+    own = [(service, one) for service, one in present if service.revision == revision.id]
+    others = [] if replaced else [(service, one) for service, one in present if service.revision != revision.id]
+
+    def marked(pairs: list[tuple[Service, _Member]]) -> Iterator[_Result]:
+        return (_service_result(view, one, dirty.services[row.id]) for row, one in pairs if row.id in dirty.services)
+
+    def whole(pairs: list[tuple[Service, _Member]]) -> Iterator[_Result]:
+        return (_service_result(view, one, None) for _, one in pairs)
+
+    if (result := _failure_first(marked(own))) is not _CONVERGED:
+        return result
+    if _ROLLING in marked(others) or any(view.ledger.underway.count(service.id) for service, _ in own):
+        return _ROLLING
+    if (result := _failure_first(whole(own))) is not _CONVERGED:
+        return result
+    if replaced:
+        return _Result(RevisionState.SUPERSEDED, _superseded_reason(view, revision, replaced))
+    return _progress_first(whole(others))
+
+
+def _failure_first(results: Iterable[_Result]) -> _Result:
+    """Combine the results of services: the first failure, even if other services are still in progress."""
+    combined = _CONVERGED
+    for result in results:
+        if result.state in _FAILURES:
+            return result
+        combined = result if result is _ROLLING else combined
+    return combined
+
+
+def _progress_first(results: Iterable[_Result]) -> _Result:
+    """Combine the results of services: in progress while any service is, and then the first failure."""
+    combined = _CONVERGED
+    for result in results:
+        if result is _ROLLING:
+            return result
+        combined = result if combined is _CONVERGED else combined
+    return combined
+
+
+def _members(view: View, revision: Revision) -> Iterator[_Member]:
+    """Yield the services that a revision defines. A rollback does not cover the existing jobs, which it leaves unchanged."""
+    for service, wanted in _definitions(view, revision):
+        if service is None or service.removing:
+            yield _Member(None, is_replaced=True)
+        elif revision.back_from and service.iteration and service.revision != revision.id:
+            continue
+        elif wanted is not None and has_definition(view, service, wanted):
+            yield _Member(service)
+        elif _is_undone(view, service, revision):
+            yield _Member(service, is_undone=True)
+        else:
+            yield _Member(
+                service, wanted is not None or service.override or _later_revision(view, service, revision) is not None
+            )
+
+
+def _definitions(view: View, revision: Revision) -> Iterator[tuple[Service | None, ServiceManifest | None]]:
+    """Yield each service of a revision with its definition. If the definitions are not stored, yield the services that the
+    revision changed and the others of its stacks, without one.
+    """
+    for row in filter(None, map(view.manifests.get, revision.manifests)):
+        yield from ((view.service_named(f"{row.stack.name}_{one.name}"), one) for one in row.stack.services)
+    if not revision.manifests:
+        present = [row.id for stack in revision.stacks for row in view.services_of_stack(stack) if not row.removing]
+        yield from ((view.services.get(key), None) for key in dict.fromkeys((*revision.services, *present)))
+
+
+def _later_revision(view: View, service: Service, revision: Revision) -> Revision | None:
+    """Return the revision that last changed a service, if it is newer than `revision`."""
+    other = view.revisions.get(service.revision)
+    return other if other is not None and other.id != revision.id and other.created_at >= revision.created_at else None
+
+
+def _is_undone(view: View, service: Service, revision: Revision) -> bool:
+    """Return True if the service has begun a rollback from the version that it had in `revision`."""
+    rollout = view.rollouts.get(service.id)
+    if rollout is None or rollout.state not in _ROLLBACK_STATES or service.next is not None:
+        return False
+    return rollout.started_at >= revision.created_at and _later_revision(view, service, revision) is None
+
+
+def _service_result(view: View, member: _Member, scope: Scope) -> _Result:
+    """Return the result that one service gives its revision, judging by the replica slots in `scope`."""
+    service = member.service
+    assert service is not None
+    rollout = view.rollouts.get(service.id)
+    if member.is_undone and rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED:
+        return _Result(RevisionState.ROLLED_BACK, f"{service.name}: {rollout.message}")
+    if rollout is not None and rollout.state is RolloutState.ROLLBACK_STARTED:
+        return _ROLLING
+    health = service_health(view, service, scope)
+    if health.health == FAILED:
+        return _Result(RevisionState.FAILED, f"{service.name}: {health.message}")
+    stuck = find_stuck_task(view, service, scope) if health.health == DEGRADED and service.next is None else None
+    if stuck is not None and stuck.at >= service.updated_at:  # an older one is about to be replaced
+        return _Result(RevisionState.FAILED, stuck.reason)
+    return _CONVERGED if health.converged else _ROLLING
+
+
+def _superseded_reason(view: View, revision: Revision, replaced: list[Service | None]) -> str:
+    """Describe what superseded a revision. `replaced` has its redefined services, and None for each removed one."""
+    rows = [row for row in replaced if row is not None]
+    if later := [found for row in rows if (found := _later_revision(view, row, revision)) is not None]:
+        return f"superseded by {max(later, key=lambda one: one.created_at).label}"
+    return "services of the revision were changed manually" if rows else "services of the revision were removed"
+
+
+def _is_all_new(view: View, revision: Revision) -> bool:
+    """Return True if a deployment created all its stacks, in which case it replaced nothing that needs garbage collection."""
+    stacks = [view.stacks.get(name) for name in revision.stacks]
+    return bool(stacks) and all(stack is not None and stack.created_at >= revision.created_at for stack in stacks)
+
+
+def _finish(draft: Draft, revision: Revision, result: _Result) -> None:
+    state, message = result
+    is_bad = state in _FAILURES
+    evidence = evidence_of(draft, revision, failing_services(draft, revision)) if is_bad else ()
+    draft.put(msgspec.structs.replace(revision, state=state, message=message, finished_at=draft.now, evidence=evidence))
+    if revision.reverts and is_bad:
+        draft.more[REVERTING] = None
+    stack = revision.stacks[0] if len(revision.stacks) == 1 else ""
+    draft.event(f"revision.{state}", revision.label, message, stack=stack, principal=revision.principal, revision=revision.id)

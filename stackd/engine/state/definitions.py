@@ -1,0 +1,51 @@
+"""Comparison of stored services with their definitions in a deployment. No I/O.
+
+A stored task spec differs from the deployed one in ways that are no change of its definition: the counter of forced updates,
+and what the engine fills in, which is the content of external configs and secrets and the default Docker socket.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from stackd.base.ids import BlobDigest
+from stackd.engine.state.manifest import ServiceManifest
+from stackd.engine.state.model import Service
+from stackd.engine.state.view import View
+from stackd.spec.stack import ContainerSpec, FileRef, TaskSpec
+
+
+def has_definition(view: View, service: Service, wanted: ServiceManifest) -> bool:
+    """Return True if the service's last submitted spec and settings are those of the manifest `wanted`."""
+    service = service.submitted
+    if service.settings != wanted.settings:
+        return False
+    if service.spec == wanted.spec:
+        return True
+    stored, deployed = view.specs.get(service.spec), view.specs.get(wanted.spec)
+    if stored is None or deployed is None or stored.spec.container.digest != deployed.spec.container.digest:
+        return False
+    return is_same_spec(stored.spec, deployed.spec)
+
+
+def is_same_spec(stored: TaskSpec, wanted: TaskSpec) -> bool:
+    """Return True if a service's stored task spec is the one that a deployment of `wanted` results in, whatever digest
+    its image tag is resolved to.
+    """
+    here, there = stored.container, wanted.container
+    container = msgspec.structs.replace(
+        here, digest=there.digest, configs=_unfilled(here.configs, there), secrets=_unfilled(here.secrets, there)
+    )
+    socket = stored.docker_socket if wanted.docker_socket else ""
+    return msgspec.structs.replace(stored, force=wanted.force, docker_socket=socket, container=container) == wanted
+
+
+def _unfilled(refs: tuple[FileRef, ...], wanted: ContainerSpec) -> tuple[FileRef, ...]:
+    """Return `refs` without the content digests of the configs and secrets that are external in `wanted`."""
+    external = {(ref.source, ref.target): ref for ref in (*wanted.configs, *wanted.secrets) if not ref.digest}
+    return tuple(
+        msgspec.structs.replace(ref, digest=BlobDigest(""), template=other.template)
+        if (other := external.get((ref.source, ref.target))) is not None
+        else ref
+        for ref in refs
+    )

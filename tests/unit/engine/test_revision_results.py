@@ -1,0 +1,163 @@
+"""Tests of the result of a revision, which covers all services of its stacks, and of the rollback target that follows."""
+
+from __future__ import annotations
+
+from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ScaleService
+from stackd.engine.admit.revisions import last_good_revision, latest_revision
+from stackd.engine.state.task_state import TaskState
+from stackd.spec.stack import FailureAction, UpdateConfig
+from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
+from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, once, settings
+from tests.unit.engine.test_moved_sources import INFRA
+from tests.unit.engine.test_revert import a_cluster_with_source, commit, results
+
+
+def release(cluster, label, version, *, migration=ENDING, proxy="p1", **fields):
+    """Deploy a commit with a migration job, a service that waits for it and an independent one, and let it take its course."""
+    cluster.deploy(
+        ("migrate", a_job_spec(version, migration), JOB),
+        ("web", a_spec(version), after("migrate", COMPLETED)),
+        ("proxy", a_spec(proxy), settings()),
+        source="infra",
+        label=label,
+        **fields,
+    )
+    cluster.rounds(25)
+
+
+def states(cluster):
+    return [state for _, state, _ in results(cluster)]
+
+
+def test_commit_after_a_failed_migration_has_failed_too_and_is_no_rollback_target():
+    cluster = ToyCluster()
+    release(cluster, "one", "v1")
+    release(cluster, "two", "v2", migration=FLAPPING)
+    release(cluster, "unrelated", "v2", migration=FLAPPING, proxy="p2")
+    unrelated = latest_revision(cluster.view, "infra")
+    release(cluster, "three", "v3", migration=FLAPPING, proxy="p2")
+    assert states(cluster) == ["converged", "failed", "failed", "failed"]
+    assert [one.task for one in unrelated.evidence] == ["shop_migrate.1"]
+    assert last_good_revision(cluster.view, "infra").label == "one"
+
+
+def test_commit_that_changes_nothing_has_the_result_of_the_state_it_describes():
+    cluster = ToyCluster()
+    release(cluster, "one", "v1")
+    release(cluster, "readme", "v1")
+    release(cluster, "two", "v2", migration=FLAPPING)
+    release(cluster, "readme again", "v2", migration=FLAPPING)
+    assert states(cluster) == ["converged", "converged", "failed", "failed"]
+
+
+def test_rollback_to_a_commit_that_never_ran_still_waits_for_its_migration():
+    cluster = ToyCluster()
+    release(cluster, "one", "v1")
+    release(cluster, "two", "v2", migration=FLAPPING)
+    release(cluster, "three", "v3", migration=FLAPPING)
+    release(cluster, "two", "v2", migration=FLAPPING, back_from="three")
+    assert cluster.images() == ["v1"]
+    assert states(cluster)[-1] == "failed"
+
+
+def test_rollback_converges_although_the_failed_job_stays():
+    cluster = ToyCluster()
+    release(cluster, "one", "v1")
+    release(cluster, "two", "v2", migration=FLAPPING)
+    release(cluster, "one", "v1", back_from="two")
+    assert states(cluster) == ["converged", "failed", "converged"]
+
+
+def test_commit_is_superseded_if_any_of_its_services_is_replaced_before_running():
+    cluster = a_cluster_with_source()
+    commit(cluster, "first", "v1", "v1")
+    cluster.round()
+    commit(cluster, "second", "v1", "v2")
+    cluster.settle()
+    assert states(cluster) == ["superseded", "converged"]
+
+
+def test_commit_does_not_converge_beside_a_crash_loop_from_an_earlier_one():
+    cluster = a_cluster_with_source()
+    looping = ("worker", a_spec(FLAPPING), settings(update=UpdateConfig(monitor_ns=SECOND)))
+    for version in ("v1", "v2"):
+        cluster.deploy(("web", a_spec(version), settings()), looping, source="infra", label=version)
+        cluster.rounds(30)
+    assert cluster.images() == ["v2"]
+    assert "converged" not in states(cluster)
+
+
+def test_manual_deployment_that_was_scaled_or_partly_removed_before_running_is_superseded():
+    for change in (
+        ScaleService(name="shop_worker", replicas=0, principal=TEST_USER),
+        RemoveService(name="shop_worker", principal=TEST_USER),
+    ):
+        cluster = ToyCluster()
+        cluster.deploy(("web", a_spec(), settings()), ("worker", a_spec(FLAPPING), settings()))
+        cluster.submit(change)
+        cluster.rounds(10)
+        assert states(cluster) == ["superseded"]
+
+
+def test_commit_with_a_new_service_that_cannot_start_fails_and_converges_once_it_can():
+    cluster = ToyCluster()
+    cluster.broken.add("v1")
+    cluster.run(source="infra")
+    cluster.until(lambda: states(cluster) == ["failed"])
+    cluster.broken.clear()
+    cluster.settle()
+    assert states(cluster) == ["converged"]
+
+
+def test_failed_commit_converges_when_a_forced_update_repairs_it():
+    cluster = ToyCluster()
+    release(cluster, "one", "v1")
+    cluster.broken.add(ENDING)
+    release(cluster, "two", "v2")
+    assert states(cluster) == ["converged", "failed"]
+    cluster.broken.clear()
+    cluster.submit(ForceUpdate(name="shop_migrate", principal=TEST_USER))
+    cluster.settle()
+    assert states(cluster) == ["converged", "converged"]
+
+
+def test_commit_during_an_update_that_is_rolled_back_is_rolled_back_too():
+    cluster = ToyCluster()
+    careful = settings(update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.ROLLBACK))
+    for label, web, proxy, rounds in (("one", "v1", "p1", 20), ("two", BAD, "p1", 1), ("three", BAD, "p2", 20)):
+        cluster.deploy(("web", a_spec(web), careful), ("proxy", a_spec(proxy), settings()), source="infra", label=label)
+        cluster.rounds(rounds)
+    assert states(cluster) == ["converged", "rolled_back", "rolled_back"]
+
+
+def test_automatic_revert_covers_a_bad_commit_that_another_one_followed_at_once():
+    cluster = a_cluster_with_source()
+    commit(cluster, "good", "v1", "v1")
+    cluster.settle()
+    commit(cluster, "bad", "v1", BAD)
+    cluster.round()
+    commit(cluster, "unrelated", "v2", BAD)
+    cluster.rounds(40)
+    assert results(cluster)[-1] == ("good", "converged", "unrelated")
+
+
+def test_commit_is_not_reverted_for_a_service_that_failed_by_itself():
+    cluster = a_cluster_with_source()
+    cache = ("cache", a_spec(restart=once()), settings())
+    cluster.deploy(("web", a_spec("v1"), settings()), cache, source="infra", principal=INFRA, label="one")
+    cluster.settle()
+    cluster.report(cluster.running("shop_cache")[0], TaskState.FAILED, error="killed")
+    cluster.deploy(("web", a_spec("v2"), settings()), cache, source="infra", principal=INFRA, label="two")
+    cluster.rounds(30)
+    assert (states(cluster), cluster.images()) == (["converged", "failed"], ["v2"])
+    assert "revision.stays" in cluster.event_kinds()
+
+
+def test_failure_after_a_rollback_does_not_return_to_the_commit_that_was_rolled_back():
+    cluster = ToyCluster()
+    release(cluster, "one", "v1")
+    release(cluster, "unwanted", "v2")
+    release(cluster, "one", "v1", back_from="unwanted")
+    release(cluster, "three", "v3", migration=FLAPPING)
+    assert last_good_revision(cluster.view, "infra").label == "one"
