@@ -21,6 +21,7 @@ import msgspec
 from stackd.base.ids import Entropy, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.admit import admit
+from stackd.engine.admit.handover import finish_handovers
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.references import collect_objects
 from stackd.engine.admit.revert import revert_failed
@@ -103,6 +104,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("changes", partial(_mark_changed, draft, dirty))
     for service_id in services:
         guard(service_id, partial(_finalize_service, draft, dirty, service_id))
+    run_stage("handovers", partial(finish_handovers, draft, dirty))
     run_stage("revisions", partial(finish_revisions, draft, dirty))
     if dirty.garbage or CONTENT in dirty.services:
         run_stage("objects", partial(collect_objects, draft))
@@ -150,7 +152,7 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
             dirty.waiting.add(service_id)
     slots = SlotSet(draft, service, dirty.services[service_id])
     reconcile_volumes(slots)
-    if service.removing:
+    if service.is_shutting_down:
         reaper.remove_all(slots)
         return
     count_failures(slots)

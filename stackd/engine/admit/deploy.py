@@ -18,6 +18,7 @@ from stackd.engine.admit.changes import ChangeCollector
 from stackd.engine.admit.content_updates import update_content_users
 from stackd.engine.admit.dependency_checks import check_dependencies
 from stackd.engine.admit.docker_socket import with_docker_socket
+from stackd.engine.admit.handover import begin_handovers
 from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
 from stackd.engine.admit.isolation import checked_isolation
@@ -87,6 +88,7 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
         record_volume_locations(draft, given.homes)
         for name in given.prune:
             deployment.prune_stack(name)
+    begin_handovers(draft, deployment.removed)
     deployment.update_content_users()
     hold_source(draft, given)
     if not deployment.touched and (present := _existing_revision(draft, given)) is not None:
@@ -183,6 +185,7 @@ class _Deployment:
         self.rights = HostAccessChecker(draft, given.principal, given.role)
         self.services: list[ServiceId] = []
         self.written: list[Service] = []
+        self.removed: list[Service] = []
         self.touched = False
         self._objects = StackObjects(draft, dirty, given)
         self._changed_objects: set[str] = set()
@@ -209,8 +212,9 @@ class _Deployment:
 
     def put_stack(self, manifest: StackManifest) -> None:
         draft = self._draft
+        restored = self._restore_serving(manifest)
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}
-        wrote = manifest.name in self._changed_objects
+        wrote = restored or manifest.name in self._changed_objects
         for one in manifest.services:
             name = self._name_of(manifest.name, one.name, present)
             service = present.pop(name, None)
@@ -225,6 +229,20 @@ class _Deployment:
             wrote = True
         wrote = self._objects.drop_unlisted(manifest) or wrote
         self._put_stack_row(manifest, wrote)
+
+    def _restore_serving(self, manifest: StackManifest) -> bool:
+        """Undo the removal of the services that still serve their host names and are in the stack again, so that their tasks
+        keep running. Return True if there are any.
+        """
+        names = {f"{manifest.name}_{one.name}" for one in manifest.services}
+        found = [row for row in self._draft.services_of_stack(manifest.name) if row.keeps_serving and row.name in names]
+        for row in found:
+            version, revision = self._draft.next_version, self.revision_id
+            restored = msgspec.structs.replace(row, removing=False, keeps_serving=False, version=version, revision=revision)
+            self._draft.put(restored, "added to the stack again")
+            self._changes.created(row.name)
+            self.services.append(row.id)
+        return bool(found)
 
     def _name_of(self, stack: str, key: str, present: Collection[str]) -> str:
         """Return the full name of the service defined under `key` in a stack file. A standalone service keeps its short
@@ -256,6 +274,7 @@ class _Deployment:
 
     def _drop(self, service: Service, why: str) -> None:
         drop_service(self._draft, self._dirty, service, why)
+        self.removed.append(service)
         self._changes.removed(service.name)
         self._draft.event(
             "service.removing",
@@ -409,6 +428,7 @@ class _Deployment:
             self.touched = True
             for service in self._draft.services_of_stack(name):
                 if not service.removing:
+                    self.removed.append(service)
                     self._changes.removed(service.name)
             drop_stack(self._draft, self._dirty, stack, "the stack was removed from its source", self._given.principal)
 

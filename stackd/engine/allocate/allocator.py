@@ -86,7 +86,7 @@ def _allocate_service(
     service = draft.services.get(service_id)
     if service is None:
         return
-    if service.removing:
+    if service.is_shutting_down:
         drop_endpoint(draft, service)
         return
     try:

@@ -4,7 +4,7 @@ A task is "prepared" while it waits on its node in the READY state. A "move" rep
 rules run in order, and each sees the results of the earlier ones:
 
   - A task prepared for an update on a node that it must leave is removed. The updater creates another one later.
-  - When the new task of a move is running or times out, the old task is stopped.
+  - When the new task of a move has stayed up or times out, the old task is stopped.
   - A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
   - A task that has ended is replaced if its restart policy allows.
   - A prepared task is started once its delay has passed and the task that it replaces has stopped.
@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from stackd.base.time import Instant, after
 from stackd.engine.slots.fence import fence_end
+from stackd.engine.slots.probation import probation_end
 from stackd.engine.slots.restart_attempts import attempts_after, attempts_so_far, failure_count, last_attempt
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.rollout import active_rollout
@@ -58,7 +59,9 @@ def _drop_prepared(slots: SlotSet, slot: Slot) -> None:
 def _finish_moves(slots: SlotSet, slot: Slot) -> None:
     draft = slots.draft
     for replacement in [task for task in slot.live if is_move_replacement(task)]:
-        runs = draft.status_of(replacement.id).state is TaskState.RUNNING
+        on_probation_until = probation_end(draft, slots.service, slot, replacement)
+        draft.wake(on_probation_until, slots.service.id)
+        runs = draft.status_of(replacement.id).state is TaskState.RUNNING and not on_probation_until
         left = next((task for task in slot.live if task.id == replacement.replaces), None)
         if left is not None and runs:
             slots.stop(left, "the replacement task is running")

@@ -62,7 +62,7 @@ def reap(slots: SlotSet) -> None:
             _delete_task(draft, task)
         elif task.desired is TaskState.REMOVE:
             draft.wake(fence_end(draft, task), service.id)
-    if not service.removing:
+    if not service.is_shutting_down:
         _trim_history(draft, service, in_scope)
     elif not draft.has_tasks(service.id):
         draft.delete(Rollout, service.id)

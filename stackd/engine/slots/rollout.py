@@ -23,7 +23,7 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, PreviousSpec, RolloutState
 from stackd.engine.state.view import View
-from stackd.spec.stack import FailureAction, UpdateConfig
+from stackd.spec.stack import FailureAction, UpdateConfig, UpdateOrder
 
 
 def update_config_of(service: Service, rollout: Rollout | None) -> UpdateConfig:
@@ -130,11 +130,13 @@ def count_failures(slots: SlotSet) -> None:
 
 def progress_deadline(rollout: Rollout, config: UpdateConfig) -> Instant:
     """Return the time by which a rolling update must have replaced another task before it counts as stalled, or 0 if there is
-    no deadline. The `delay` between batches and the final `monitor` period do not count.
+    no deadline. The `delay` between batches, the probation of start-first tasks and the final `monitor` period do not count.
     """
     if not config.progress_deadline_ns or rollout.monitor_until:
         return Instant(0)
     began = max(rollout.progress_at or rollout.started_at, *rollout.not_before, 0)
+    if config.order is UpdateOrder.START_FIRST:
+        began = after(Instant(began), config.monitor_ns)
     return after(Instant(began), config.progress_deadline_ns)
 
 

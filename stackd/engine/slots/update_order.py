@@ -85,11 +85,11 @@ def _dependency_blockers(view: View, service: Service) -> Iterator[UpdateBlocker
 
 
 def _removed_volume_users(view: View, service: Service) -> Iterator[UpdateBlocker]:
-    """Yield removed services of the stack that still run on this service's volumes, as happens when a service is renamed."""
+    """Yield removed services that still run on this service's volumes, as happens when a service or stack is renamed."""
     volumes = set(persistent_volumes(spec_of(view, service.spec)))
     if not volumes:
         return
-    for other in [one for one in view.services_of_stack(service.stack) if one.removing and one.spec in view.specs]:
+    for other in [one for one in view.removed_services() if one.id != service.id and one.spec in view.specs]:
         is_shared = not volumes.isdisjoint(persistent_volumes(spec_of(view, other.spec)))
         if is_shared and not all(is_down(view, task) for task in view.each_task_of_service(other.id)):
             yield UpdateBlocker(other, f"waits until the removed service {other.name} has stopped using its volume")

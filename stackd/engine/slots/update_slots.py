@@ -11,15 +11,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stackd.base.ids import NodeId
+from stackd.engine.slots.probation import probation_end
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_finished, is_live
+from stackd.engine.slots.slots import Slot, accepts_tasks, is_finished, is_live
 from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.state.dirty import GLOBAL_MODES, SlotKey
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
-from stackd.engine.state.view import SLOTS_PER_BLOCK, View
+from stackd.engine.state.view import SLOTS_PER_BLOCK
 
 END_OF_SLOTS: SlotKey = (2**31, NodeId(""))
 """Saved position of a rolling update that has passed all replica slots. It sorts after every real slot number."""
@@ -31,7 +32,7 @@ class UpdateSlot:
 
     `new` is the active task with the desired spec, if any, and `old` the other active tasks. `up` is True if an old task is
     starting or running. `clean_end` is True if the last task had the desired spec and needs no restart. `moving` is True if the
-    new task was allowed to start but is not running yet.
+    new task was allowed to start but is not running yet, or is on probation.
     """
 
     slot: Slot
@@ -66,7 +67,7 @@ def update_slot_of(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
     old = [task for task in live if task is not new and task.id not in movers]
     up = any(view.status_of(task.id).state in (TaskState.STARTING, TaskState.RUNNING) for task in old)
     clean_end = not live and wanted.is_up_to_date(slot.latest)
-    return UpdateSlot(slot, new, old, up, clean_end, moving=_is_in_transition(view, wanted, slot))
+    return UpdateSlot(slot, new, old, up, clean_end, moving=_is_in_transition(slots, slot))
 
 
 def needs_update(slots: SlotSet, update_slot: UpdateSlot) -> bool:
@@ -89,13 +90,16 @@ def _is_given_up(slots: SlotSet, update_slot: UpdateSlot) -> bool:
     )
 
 
-def _is_in_transition(view: View, wanted: DesiredSpec, slot: Slot) -> bool:
-    """Return True if a replica's replacement task has been allowed to start but is not running yet, so that it counts against
-    the update's parallelism.
+def _is_in_transition(slots: SlotSet, slot: Slot) -> bool:
+    """Return True if a replica's replacement task has been allowed to start but is not running yet or on probation, so that
+    it counts against the update's parallelism.
 
     A task of an update that a newer one has superseded counts only once it is starting.
     """
+    view, wanted = slots.draft, slots.wanted
     for task in slot.live:
+        if not is_move_replacement(task) and probation_end(view, slots.service, slot, task):
+            return True
         state = view.status_of(task.id).state
         released = task.replaces and not slot.is_held(task) and state < TaskState.RUNNING
         if released and (state >= TaskState.STARTING or wanted.is_up_to_date(task)):

@@ -8,9 +8,9 @@ Deliberate differences from SwarmKit:
 - A start-first task is released once its node has accepted it. If it can never fit beside the old task, the scheduler switches
   its slot to stop-first.
 
-A slot is *in transition* while its new task is released but not yet running. At most `parallelism` slots are in transition or
-in their update delay. Broken tasks usually fail immediately, so each slot also waits out the start of its monitor period. A
-broken image thus affects only `parallelism` tasks.
+A slot is *in transition* while its new task is released but not yet running, or on probation. At most `parallelism` slots are
+in transition or in their update delay. Broken tasks usually fail immediately, so each slot also waits out the start of its
+monitor period. A broken image thus affects only `parallelism` tasks.
 
 A new spec during an update needs no special handling: tasks that match it count as done.
 """
@@ -23,6 +23,7 @@ from itertools import chain
 
 from stackd.base.time import MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.slots.health import explain_rollout_delay
+from stackd.engine.slots.probation import EARLY_FAILURE_WINDOW, probation_end
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout import (
     active_rollout,
@@ -51,11 +52,6 @@ PREEMPTION_DELAY_NS = Duration(10 * SECOND)
 advance for other replicas are cancelled to free their resources.
 
 It is longer than a task takes to stop, so that capacity which is about to be freed is used first.
-"""
-
-EARLY_FAILURE_WINDOW = Duration(500 * MILLISECOND)
-"""Time within which a broken program usually exits, for example on a missing file, a bad setting or a refused connection. A
-rolling update waits this long after each new task starts, unless its `monitor` period is shorter.
 """
 
 LOOKAHEAD_MAX = 4
@@ -109,15 +105,17 @@ def _is_open(view: View, service: Service) -> bool:
 def _prune_slot(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
     """Stop the tasks of a replica that a rolling update has made redundant, and return the replica's progress in the update.
 
-    All old tasks are redundant once the new one is running. Before that, only the newest running old task is kept, with its
-    replacement if it is moving to another node. Replacements created in advance for an outdated spec are removed.
+    All old tasks are redundant once the new one is running and has ended its probation. Before that, only the newest running
+    old task that is not on probation itself is kept, with its replacement if it is moving to another node.
+    Replacements created in advance for an outdated spec are removed.
     """
     update_slot = update_slot_of(slots, slot)
     if update_slot is None or not update_slot.old:
         return update_slot
     held = [task for task in update_slot.old if slot.is_held(task)] if len(slot.live) > 1 else []
-    new_runs = update_slot.new is not None and _runs(slots.draft, update_slot.new)
-    running_old = next((task for task in reversed(update_slot.old) if _runs(slots.draft, task)), None)
+    new_runs = update_slot.new is not None and _has_stayed_up(slots, slot, update_slot.new)
+    running = [task for task in update_slot.old if _runs(slots.draft, task)]
+    running_old = next((task for task in reversed(running) if _has_stayed_up(slots, slot, task)), next(iter(running), None))
     for task in update_slot.old:
         if task in held:
             slots.remove(task, "prepared for an update that was superseded")
@@ -136,25 +134,38 @@ def _runs(view: View, task: Task) -> bool:
     return view.status_of(task.id).state is TaskState.RUNNING
 
 
+def _has_stayed_up(slots: SlotSet, slot: Slot, task: Task) -> bool:
+    """Return True if the task is running and not on probation. If it is on probation, set a timer for the end."""
+    end = probation_end(slots.draft, slots.service, slot, task)
+    slots.draft.wake(end, slots.service.id)
+    return not end and _runs(slots.draft, task)
+
+
 def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateSlot]) -> Rollout:
-    """Add the replicas whose new task is now running or has failed to a rolling update's progress, each only once, and start
+    """Add the replicas whose new task has stayed up or has failed to a rolling update's progress, each only once, and start
     the update's `delay` for each.
     """
     draft, config = slots.draft, update_config_of(slots.service, rollout)
-    done = 0
+    done: list[Task] = []
     for update_slot in update_slots:
         for task in list(update_slot.slot.tasks):
-            runs_or_ran = draft.status_of(task.id).state in (TaskState.RUNNING, TaskState.COMPLETE)
-            if task.replaces and not is_move_replacement(task) and (runs_or_ran or task.id in rollout.failed):
+            if not task.replaces or is_move_replacement(task):
+                continue
+            has_completed = draft.status_of(task.id).state is TaskState.COMPLETE
+            if has_completed or task.id in rollout.failed or _has_stayed_up(slots, update_slot.slot, task):
                 slots.change(task, replaces="", order=None)
                 counted = update_slot.slot.key in rollout.failed_slots and task.id not in rollout.failed
-                done += task.rollout == rollout.generation and not counted
+                done += [task] if task.rollout == rollout.generation and not counted else []
     if not done:
         return rollout
-    delays = tuple(at for at in rollout.not_before if at > draft.now)
-    if rest := max(config.delay_ns, min(config.monitor_ns, EARLY_FAILURE_WINDOW)):
-        delays += (after(draft.now, rest),) * done
-    return put_rollout(draft, rollout, done=rollout.done + done, not_before=delays, progress_at=draft.now)
+    delays = tuple(at for at in (*rollout.not_before, *(_delay_end(draft, config, task) for task in done)) if at > draft.now)
+    return put_rollout(draft, rollout, done=rollout.done + len(done), not_before=delays, progress_at=draft.now)
+
+
+def _delay_end(view: View, config: UpdateConfig, new: Task) -> Instant:
+    """Return the time at which the slot of a task that has just been updated stops counting against the parallelism."""
+    started = view.status_of(new.id).running_at if _runs(view, new) else view.now
+    return max(after(view.now, config.delay_ns), after(started, min(config.monitor_ns, EARLY_FAILURE_WINDOW)))
 
 
 def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> None:

@@ -69,17 +69,19 @@ def _copy_for(view: View, holder: Holder, name: str) -> Volume | None:
     used by another service.
 
     Services that share a volume run on the same node, pairing equal slot numbers if there are several copies. Global services
-    have a copy on every node and pin no other service.
+    have a copy on every node and pin no other service. A name template is the same volume only for equal slot numbers, and
+    never if it contains the service's name or ID.
     """
     copies = sorted(view.copies_of(name), key=lambda copy: copy.key)
     own = next((copy for copy in copies if holder in copy.holders), None)
-    if own is not None or "{{" in name:
+    is_template = "{{" in name
+    if own is not None or (is_template and ".Service" in name):
         return own
     shared = [
         (other.slot != holder.slot, copy.key, copy)
         for copy in copies
         for other in copy.holders
-        if other.slot and other.service != holder.service
+        if other.slot and other.service != holder.service and (other.slot == holder.slot or not is_template)
     ]
     return min(shared, key=lambda one: one[:2])[2] if shared else None
 

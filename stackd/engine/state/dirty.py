@@ -11,9 +11,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
-from stackd.engine.state.model import Task
+from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
-from stackd.spec.stack import ServiceMode
+from stackd.spec.stack import MountType, ServiceMode
 
 SlotKey = tuple[int, NodeId]
 """Key of a slot within its service: (number, "") for a replicated service, or (0, node ID) for a global one."""
@@ -120,14 +120,16 @@ class Dirty:
 
     def mark_dependents(self, view: View, service: ServiceId) -> list[ServiceId]:
         """Mark for reconciliation the services that may be waiting for `service`: those with it in their `depends_on` and, if
-        it is being removed, those in its stack that have no running task.
+        it is being removed, those without a running task: in its stack or, if it has volumes, in any stack.
 
         Return the services that were not marked before.
         """
         row = view.services.get(service)
         others = view.dependents_of(row) if row is not None else []
-        if row is not None and row.removing and row.stack in view.stacks:
-            others += [one for one in view.services_of_stack(row.stack) if not view.ledger.running.count(one.id)]
+        if row is not None and row.removing:
+            neighbours = view.services_of_stack(row.stack) if row.stack in view.stacks else []
+            waiting = view.services.values() if _mounts_volumes(view, row) else neighbours
+            others += [one for one in waiting if not one.removing and not view.ledger.running.count(one.id)]
         new = [other.id for other in others if other.id not in self.services]
         self.mark_waiting(new)
         return new
@@ -144,3 +146,8 @@ class Dirty:
     def mark_all(self, view: View) -> None:
         self.mark(row.id for row in view.services.values())
         self.capacity_changed = self.garbage = self.subnets = True
+
+
+def _mounts_volumes(view: View, service: Service) -> bool:
+    row = view.specs.get(service.spec)
+    return row is not None and any(mount.type is MountType.VOLUME and mount.source for mount in row.spec.container.mounts)

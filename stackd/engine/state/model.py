@@ -70,6 +70,9 @@ UPDATE_ORDER_LEVEL = 4
 DOCKER_API_LEVEL = 6
 """Cluster feature level from which a service's choice of Docker socket and the spelling of its Docker spec are stored."""
 
+HANDOVER_LEVEL = 6
+"""Cluster feature level from which a removed service can keep serving its host names until its successor is ready."""
+
 AUDIT_LEVEL = 6
 """Cluster feature level (the set of features that all managers support) from which audit events are kept after they drop out of
 the buffer of recent events.
@@ -195,10 +198,17 @@ class Service(Record, tag="service"):
     next: Annotated[NextVersion | None, since(UPDATE_ORDER_LEVEL)] = None
     default_executor: Annotated[str, since(6)] = ""
     """The executor for specs that name none (see `executor_choice`)."""
+    keeps_serving: Annotated[bool, since(HANDOVER_LEVEL)] = False
+    """True while a removed service keeps its tasks, addresses and routes for a handover (`admit.handover`)."""
 
     @property
     def key(self) -> str:
         return self.id
+
+    @property
+    def is_shutting_down(self) -> bool:
+        """Return True if the service was removed and no longer serves."""
+        return self.removing and not self.keeps_serving
 
     @property
     def submitted(self) -> Service:

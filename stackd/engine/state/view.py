@@ -106,7 +106,7 @@ def buckets_of(row: Row) -> tuple[str, ...]:
         case Service():
             needs = row.settings.depends_on + (row.next.settings.depends_on if row.next is not None else ())
             depends = {f"dependents:{row.stack}_{one.service}": None for one in needs}
-            return (f"stack:{row.stack}", *depends, *(() if row.removing else (f"name:{row.name}",)))
+            return (f"stack:{row.stack}", *depends, "removed-services" if row.removing else f"name:{row.name}")
         case Revision():
             return (f"revision:{row.state}",)
         case Node():
@@ -301,6 +301,10 @@ class View:
     def services_of_stack(self, stack: str) -> list[Service]:
         """Return the services of a stack, including those being removed."""
         return self._rows(Service, f"stack:{stack}")
+
+    def removed_services(self) -> list[Service]:
+        """Return the services that are being removed."""
+        return self._rows(Service, "removed-services")
 
     def dependents_of(self, service: Service) -> list[Service]:
         """Return the services of the same stack that depend on `service`, including those being removed."""

@@ -200,7 +200,7 @@ class RouteTable:
         were added, removed or changed.
         """
         service = self._view.services.get(id)
-        routes = routes_of(self._view, service) if service is not None and not service.removing else ()
+        routes = routes_of(self._view, service) if service is not None and not service.is_shutting_down else ()
         current = {f"{route.host}{route.path}": route for route in routes}
         before = self._routes.pop(id, {})
         changed = {key for key in before.keys() | current.keys() if before.get(key) != current.get(key)}

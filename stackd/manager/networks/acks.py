@@ -17,6 +17,7 @@ from collections.abc import Iterable, Mapping
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.model import Task
+from stackd.engine.state.routes import routes_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 
@@ -114,7 +115,7 @@ class AckTracker:
 
 def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
     """Return those of the `stopping` tasks whose connections are worth draining: they have a network or a published port, and
-    another running task of their service can take over the clients.
+    another running task of their service, or the service that has its host name now, can take over the clients.
     """
     has_replacement: dict[ServiceId, bool] = {}
     found = []
@@ -123,7 +124,7 @@ def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
         if not task.attachments and (row is None or not row.spec.ports):
             continue
         if task.service_id not in has_replacement:
-            has_replacement[task.service_id] = any(
+            has_replacement[task.service_id] = _had_routes(view, task.service_id) or any(
                 _keeps_running(view, other) for other in view.each_task_of_service(task.service_id)
             )
         if has_replacement[task.service_id]:
@@ -134,6 +135,11 @@ def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
 def is_stopping(view: View, task: Task) -> bool:
     """Return True if the task is running but its desired state is to stop."""
     return task.desired > TaskState.COMPLETE and view.status_of(task.id).state is TaskState.RUNNING
+
+
+def _had_routes(view: View, service_id: ServiceId) -> bool:
+    service = view.services.get(service_id)
+    return service is not None and service.removing and bool(routes_of(view, service))
 
 
 def _keeps_running(view: View, task: Task) -> bool:

@@ -157,7 +157,7 @@ class NetworkDirectory:
                 yield held.network, NetworkService(id=id, name=guest.name, stack="")
         service = self._view.services.get(id)
         row = self._view.specs.get(service.spec) if service is not None else None
-        if service is None or row is None or service.removing:
+        if service is None or row is None or service.is_shutting_down:
             return
         endpoint = self._view.endpoints.get(id)
         virtual = {one.network: one for one in endpoint.virtual} if endpoint is not None else {}

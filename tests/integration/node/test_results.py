@@ -52,7 +52,7 @@ def test_crash_looping_service_is_never_reported_as_converged(process_node: Runn
     assert {services["shop_web"].health for services in seen} == {"degraded"}
 
 
-def test_good_deployment_converges_although_another_service_failed_earlier(process_node: RunningNode) -> None:
+def test_good_change_is_deployed_beside_a_failed_service_but_converges_only_with_it(process_node: RunningNode) -> None:
     node = process_node
     node.write("one.yaml", workers(name="one", replicas=1))
     node.converged("one_job")
@@ -60,9 +60,11 @@ def test_good_deployment_converges_although_another_service_failed_earlier(proce
     node.eventually(lambda: node.status().sources[0].state == "failed", "the update has failed")
     node.write("two.yaml", workers(name="two", replicas=1))
     node.converged("two_job")
-    node.eventually(lambda: node.status().sources[0].state == "converged", "the revision of the good one has converged")
+    node.eventually(lambda: node.status().sources[0].state == "failed", "the revision that includes both stacks has failed")
     status = node.status()
     assert (status.sources[0].standing, status.health, status.converged) == ("failed", "failed", False)
+    node.write("one.yaml", workers(name="one", replicas=1))
+    node.eventually(lambda: node.status().sources[0].state == "converged", "the revision with the repair has converged")
 
 
 def test_stack_is_not_pruned_when_its_directory_becomes_a_dangling_symlink(process_node: RunningNode) -> None:

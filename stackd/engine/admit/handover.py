@@ -1,0 +1,117 @@
+"""Handover of host names: a service that a deployment removes keeps serving until the service that takes over its route has
+converged, as when a service or stack is renamed (design/025).
+
+The other services that the deployment removes from the same stack stay too, because the routed one may need them, and stop
+after it. They all count as removed: their names are free, and they claim nothing. There is no handover if old and new services
+cannot run side by side.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+import msgspec
+
+from stackd.base.ids import TaskId
+from stackd.engine.schedule.stuck_tasks import PERSISTENT_FAILURE_CODES
+from stackd.engine.slots.health import service_health
+from stackd.engine.slots.slots import is_down, spec_of
+from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import HANDOVER_LEVEL, Service
+from stackd.engine.state.routes import has_ingress_node, routes_of
+from stackd.engine.state.view import View
+
+
+def begin_handovers(draft: Draft, removed: Iterable[Service]) -> None:
+    """Keep the services that a deployment has just `removed` running, in each stack whose host names move to other services."""
+    rows = [row for one in removed if (row := draft.services.get(one.id)) is not None and not row.iteration]
+    if not rows or draft.level < HANDOVER_LEVEL or not has_ingress_node(draft):
+        return
+    remaining = _Remaining(draft)
+    for group in _by_stack(rows):
+        if remaining.can_run_beside(group) and any(map(remaining.is_awaited, group)):
+            for service in group:
+                draft.put(msgspec.structs.replace(service, keeps_serving=True))
+
+
+def finish_handovers(draft: Draft, dirty: Dirty) -> None:
+    """Let the removed services that still serve stop, once they are no longer needed or are in the way."""
+    serving = [row for row in draft.removed_services() if row.keeps_serving]
+    if not serving or not dirty.services:
+        return
+    remaining = _Remaining(draft)
+    for group in _by_stack(serving):
+        for service in _unneeded(draft, remaining, group):
+            draft.put(msgspec.structs.replace(service, keeps_serving=False), "its host names were handed over")
+            draft.more[service.id] = None
+
+
+def _unneeded(view: View, remaining: _Remaining, group: list[Service]) -> list[Service]:
+    """Return those of a stack's removed but serving services that may stop now. Those with a route stop first."""
+    if not remaining.can_run_beside(group):
+        return group
+    if any(map(remaining.is_awaited, group)):
+        return []
+    if routed := [service for service in group if routes_of(view, service)]:
+        return routed
+    stopping = [row for row in view.services_of_stack(group[0].stack) if row.removing and routes_of(view, row)]
+    is_quiet = all(is_down(view, task) for row in stopping for task in view.each_task_of_service(row.id))
+    return group if is_quiet else []
+
+
+def _by_stack(services: Iterable[Service]) -> list[list[Service]]:
+    groups: defaultdict[str, list[Service]] = defaultdict(list)
+    for service in services:
+        groups[service.stack].append(service)
+    return list(groups.values())
+
+
+class _Remaining:
+    """The services that are not being removed, indexed by their routes and by what only one service can use at a time."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._routes: dict[tuple[str, str], Service] = {}
+        self._exclusive: set[object] = set()
+        for row in view.services.values():
+            if not row.removing and row.submitted.spec in view.specs:
+                self._routes.update(((route.host, route.path), row) for route in routes_of(view, row.submitted))
+                self._exclusive |= _exclusive_resources(view, row.submitted)
+
+    def can_run_beside(self, removed: list[Service]) -> bool:
+        """Return True if the `removed` services share no name, volume or port with the remaining ones, and may run twice."""
+        view = self._view
+        return not any(spec_of(view, row.spec).fence or self._exclusive & _exclusive_resources(view, row) for row in removed)
+
+    def is_awaited(self, removed: Service) -> bool:
+        """Return True if a removed service can still answer requests, and the service that takes over one of its routes is not
+        ready. That includes the services which were deployed with the successor, because it may need them.
+        """
+        view = self._view
+        if not view.ledger.running.count(removed.id):
+            return False
+        successors = filter(None, (self._routes.get((route.host, route.path)) for route in routes_of(view, removed)))
+        needed = {
+            row.id: row
+            for successor in successors
+            for row in view.services_of_stack(successor.stack)
+            if row.revision == successor.revision and not row.removing
+        }
+        if any(task.service_id in needed and _lacks_room(view, task.id) for task in view.waiting_tasks()):
+            return False  # the removed services may hold the resources that it waits for
+        return not all(service_health(view, row).converged for row in needed.values())
+
+
+def _exclusive_resources(view: View, service: Service) -> set[object]:
+    """Return the name, volumes and published ports of a service."""
+    spec = spec_of(view, service.spec)
+    ports = ((port.protocol, port.published) for port in spec.ports if port.published)
+    return {("name", service.name), *(("volume", name) for name in persistent_volumes(spec)), *ports}
+
+
+def _lacks_room(view: View, task: TaskId) -> bool:
+    reason = view.status_of(task).reason
+    return bool(reason) and reason not in PERSISTENT_FAILURE_CODES

@@ -1,0 +1,119 @@
+"""Tests that a renamed service or stack takes over host names and volumes in a safe order."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from stackd.engine.admit.inputs import RemoveStack
+from stackd.engine.state.model import ENTRY_LABEL
+from stackd.engine.state.task_state import TaskState
+from stackd.spec.stack import Mount, MountType, Port, Resources, Route
+from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
+
+ROUTED = settings(routes=(Route(host="shop.example.com", port=80),))
+
+
+def with_volume(name):
+    spec = a_spec()
+    mounts = (Mount(type=MountType.VOLUME, source=name, target="/data"),)
+    return msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, mounts=mounts))
+
+
+def serving(*services, **fields):
+    cluster = ToyCluster(nodes=0)
+    cluster.join(1, labels={ENTRY_LABEL: "on"})
+    cluster.deploy(*services, **fields)
+    cluster.settle()
+    return cluster
+
+
+def live(cluster):
+    """Return the names of the services with a task that runs and is meant to."""
+    tasks = [one for one in cluster.view.tasks.values() if one.desired is TaskState.RUNNING is cluster.state(one)]
+    return sorted(cluster.view.services.get(one.service_id).name for one in tasks)
+
+
+def timeline(cluster, rounds=20):
+    seen = [live(cluster)]
+    for _ in range(rounds):
+        cluster.round()
+        seen += [live(cluster)] if live(cluster) != seen[-1] else []
+    return seen
+
+
+def test_renamed_service_runs_until_its_successor_has_converged():
+    cluster = serving(("proxy", a_spec(), ROUTED))
+    cluster.deploy(("nginx", a_spec(), ROUTED))
+    seen = timeline(cluster)
+    assert (seen[0], seen[-1], [] in seen) == (["shop_proxy"], ["shop_nginx"], False)
+    assert [row.name for row in cluster.services()] == ["shop_nginx"]
+
+
+def test_services_behind_the_host_name_of_a_renamed_stack_stop_last():
+    services = ("proxy", a_spec(), ROUTED), ("app", a_spec(), settings())
+    cluster = serving(*services, source="git")
+    cluster.deploy(*services, stack="store", source="git", prune=("shop",))
+    assert timeline(cluster) == [
+        ["shop_app", "shop_proxy"],
+        ["shop_app", "store_app", "store_proxy"],
+        ["store_app", "store_proxy"],
+    ]
+
+
+def test_old_service_keeps_serving_if_its_successor_fails_and_a_rollback_restores_it():
+    cluster = serving(("proxy", a_spec(), ROUTED))
+    (task,) = cluster.running("shop_proxy")
+    cluster.deploy(("nginx", a_spec(BAD), ROUTED))
+    assert timeline(cluster) == [["shop_proxy"]]
+    cluster.new_leader()
+    cluster.deploy(("proxy", a_spec(), ROUTED))
+    assert timeline(cluster) == [["shop_proxy"]]
+    assert (cluster.running("shop_proxy"), cluster.health("shop_proxy").converged) == ([task], True)
+
+
+def test_removing_the_stack_ends_a_handover():
+    cluster = serving(("proxy", a_spec(), ROUTED))
+    cluster.deploy(("nginx", a_spec(BAD), ROUTED))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
+    cluster.until(lambda: not cluster.services())
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        with_volume("data"),
+        a_spec(ports=(Port(target=80, published=8080),)),
+        a_spec(fence=True),
+        a_spec(reservations=Resources(nano_cpus=6 * 10**9)),
+    ],
+    ids=["volume", "port", "fence", "no-room"],
+)
+def test_old_service_stops_at_once_if_both_cannot_run_side_by_side(spec):
+    cluster = serving(("proxy", spec, ROUTED))
+    cluster.deploy(("nginx", spec, ROUTED))
+    assert timeline(cluster) == [[], ["shop_nginx"]]
+
+
+def test_removed_service_whose_host_name_nobody_takes_stops_at_once():
+    cluster = serving(("proxy", a_spec(), ROUTED))
+    cluster.deploy(("worker", a_spec(), settings()))
+    assert live(cluster) == []
+
+
+def test_database_of_a_renamed_stack_starts_only_after_the_old_one_has_stopped():
+    database = ("db", with_volume("shop_data"), settings())
+    cluster = serving(database, source="git")
+    cluster.deploy(database, stack="store", source="git", prune=("shop",))
+    assert cluster.tasks("store_db") == []
+    cluster.settle()
+    assert live(cluster) == ["store_db"]
+
+
+def test_renamed_service_finds_the_volumes_of_its_slots():
+    spec = with_volume("data-{{.Task.Slot}}")
+    cluster = serving(("db", spec, settings(2)))
+    cluster.join(2)
+    cluster.deploy(("postgres", spec, settings(2)))
+    cluster.settle()
+    assert [task.node_id for task in cluster.running("shop_postgres")] == ["node1", "node1"]
