@@ -17,6 +17,7 @@ from typing import assert_never
 from stackd import __version__
 from stackd.agent.exec import ExecHandler
 from stackd.agent.executor.base import Executor
+from stackd.agent.host_shutdown import HostShutdown
 from stackd.agent.ingress import IngressNode
 from stackd.agent.logs import LogStreams
 from stackd.agent.node_describer import NodeDescriber
@@ -86,6 +87,9 @@ HEARTBEAT_SPREAD = 0.1
 that lost their leader at the same time don't send heartbeats in lockstep.
 """
 
+RESTORE_TIMEOUT_SECONDS = 60.0
+"""Maximum time that a host shutdown waits for an agent that is still starting."""
+
 Connect = Callable[[], Awaitable[Stream[FromManager, FromAgent]]]
 
 
@@ -144,6 +148,9 @@ class Agent:
         self._tasks: TaskSet | None = None
         self._backups: VolumeBackupRunner | None = None
         self._heartbeat_due = asyncio.Event()
+        self._restored = asyncio.Event()
+        """Set once the tasks of the previous agent process have been loaded."""
+        self._shutdown = HostShutdown(self.send_heartbeat_now, lambda: not self._disconnect_reason)
         self._connection_task: asyncio.Task[None] | None = None
         self._disconnect_reason = "not connected yet"
         """The reason why the agent has no session with a manager, or "" while it has one."""
@@ -188,6 +195,22 @@ class Agent:
         await self._ingress.remove()
         await self._mesh.remove()
 
+    async def running_tasks(self) -> tuple[str, ...]:
+        """Return the names of the tasks that are starting or running on this host. Raises Unavailable if the executor doesn't
+        start.
+        """
+        return tuple(runner.assignment.name for runner in (await self._restored_tasks()).started())
+
+    async def stop_for_host(self) -> tuple[str, ...]:
+        """Stop all tasks because the host is shutting down, and return the names of those that didn't stop in time."""
+        self._describer.is_host_stopping = True
+        return tuple(runner.assignment.name for runner in await self._shutdown.stop_tasks(await self._restored_tasks()))
+
+    async def _restored_tasks(self) -> TaskSet:
+        if not await wait_event(self._restored, RESTORE_TIMEOUT_SECONDS) or self._tasks is None:
+            raise Unavailable("daemon.tasks.not_stopped", "cannot stop the tasks: the executor has not started")
+        return self._tasks
+
     async def wait_idle(self) -> None:
         """Wait until no task is left on this host. A task's record in the store may be deleted before its container is."""
         if self._tasks is not None:
@@ -210,6 +233,7 @@ class Agent:
                 lease = LeaseKeeper(self._node_id, self._state, self._clock, tasks)
                 group.create_task(lease.run(), name="lease")
                 await tasks.restore()
+                self._restored.set()
                 paused_tasks = PausedTasks(self._state, tasks.runner)
                 self._backups = VolumeBackupRunner(
                     self._executor.volumes, tasks, paused_tasks, lambda: self._describer.description.hostname
@@ -362,6 +386,7 @@ class Agent:
                     self._ingress.apply(message)
                 case LeaseRenewal(number=number):
                     lease.renew(number)
+                    self._shutdown.on_renewal(message)
                 case NodeConfig():
                     self._on_config(message)
                 case Goodbye():

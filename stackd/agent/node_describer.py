@@ -19,7 +19,7 @@ from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.filters import FETCHES_FILES, LEVEL_6_SPECS, PROVIDES_API_SOCKET
-from stackd.engine.state.values import NodeCondition, NodeDescription
+from stackd.engine.state.values import HOST_SHUTDOWN, NodeCondition, NodeDescription
 
 log = logging.getLogger(__name__)
 
@@ -48,6 +48,7 @@ class NodeDescriber:
         """The current warnings of the executor, the routing mesh and the ingress proxy, joined by semicolons."""
         self.is_stale = True
         """True if the description must be refreshed before the next heartbeat."""
+        self.is_host_stopping = False
         self._node_id = node_id
         self._executor = executor
         self._store = store
@@ -60,7 +61,7 @@ class NodeDescriber:
     @property
     def condition(self) -> NodeCondition | None:
         """Return the condition that prevents this node from running tasks, or None if the node is healthy."""
-        return self._health.condition
+        return HOST_SHUTDOWN if self.is_host_stopping else self._health.condition
 
     async def refresh(self) -> NodeDescription | None:
         """Collect the node's platform, resources, features and warnings again, and return the description if it has changed.

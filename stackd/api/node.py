@@ -6,7 +6,7 @@ this node and are never forwarded.
 
 from __future__ import annotations
 
-from stackd.api.rpc.method import Empty, Message, Unary, methods_in
+from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.api.views import AttachmentView
 from stackd.spec.stack import StackSpec
 
@@ -156,6 +156,13 @@ class AttachRequest(Message, frozen=True, kw_only=True):
     container: str
 
 
+class StopTasksProgress(Message, frozen=True, kw_only=True):
+    """The names of the tasks that still run while the node stops them for a host shutdown. `done` marks the last message."""
+
+    running: tuple[str, ...] = ()
+    done: bool = False
+
+
 LOCAL_NODE = Unary("Node.Info", Empty, LocalNodeView, local=True)
 INIT_CLUSTER = Unary("Node.Init", InitRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)
 JOIN_CLUSTER = Unary("Node.Join", JoinClusterRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)
@@ -166,5 +173,6 @@ RELEASE = Unary("Node.Release", ReleaseRequest, ReleaseView, local=True)
 INVITE = Unary("Node.Invite", InviteRequest, Invitation, local=True)
 ATTACH = Unary("Node.Attach", AttachRequest, AttachmentView, local=True)
 DETACH = Unary("Node.Detach", AttachRequest, Empty, local=True)
+STOP_TASKS = Streaming("Node.StopTasks", Empty, StopTasksProgress, local=True)
 
 NODE_METHODS = methods_in(globals())

@@ -6,9 +6,14 @@ The entry points import the components lazily, so that client commands start qui
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from stackd.daemon.options import Observer, UpOptions
 
-__all__ = ["Observer", "UpOptions", "run_down", "run_up"]
+if TYPE_CHECKING:
+    from stackd.api.node import StopTasksProgress
+
+__all__ = ["Observer", "UpOptions", "run_down", "run_stop_tasks", "run_up"]
 
 
 def run_up(options: UpOptions, observer: Observer | None = None) -> int:
@@ -29,3 +34,10 @@ def run_down(options: UpOptions, observer: Observer | None = None) -> int:
     from stackd.daemon.main import run_node_down
 
     return run_node_down(options, observer)
+
+
+def run_stop_tasks(options: UpOptions) -> list[StopTasksProgress]:
+    """Stop the tasks of a node whose daemon is not running, for a shutdown of the host. Raises StackdError."""
+    from stackd.daemon.main import stop_node_tasks
+
+    return stop_node_tasks(options)

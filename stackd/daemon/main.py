@@ -24,8 +24,8 @@ from stackd.api.cluster import CLUSTER_METHODS
 from stackd.api.content import CONTENT_METHODS
 from stackd.api.control.service import DOWN, METHODS, DownRequest
 from stackd.api.local_images import IMAGE_METHODS
-from stackd.api.node import NODE_METHODS
-from stackd.api.rpc.method import AnyMethod, Caller
+from stackd.api.node import NODE_METHODS, StopTasksProgress
+from stackd.api.rpc.method import AnyMethod, Caller, Empty
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.transport.paths import socket_path
@@ -34,6 +34,7 @@ from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.daemon.executors import PROCESS
 from stackd.daemon.listeners.dashboard import build_dashboard_listener
+from stackd.daemon.local_api.host_shutdown import HostShutdownHandlers
 from stackd.daemon.local_api.images import ImageHandlers
 from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.options import Observer, UpOptions
@@ -117,8 +118,9 @@ class Node:
             return supervisor.executor.images.logins.find(image) if supervisor.executor is not None else None
 
         dashboard = build_dashboard_listener(supervisor, self._options.page_address, self._options.page_url)
+        images = ImageHandlers(supervisor.data_dir, login_for)
         own = RpcRouter(
-            handlers_of(NodeHandlers(supervisor), ImageHandlers(supervisor.data_dir, login_for), dashboard), called=called
+            handlers_of(NodeHandlers(supervisor), HostShutdownHandlers(supervisor), images, dashboard), called=called
         )
         own_methods = (*NODE_METHODS, *IMAGE_METHODS)
 
@@ -232,6 +234,11 @@ async def _run_down(options: UpOptions, observer: Observer | None) -> int:
     return 0
 
 
+async def _run_stop_tasks(options: UpOptions) -> list[StopTasksProgress]:
+    async with _node(options) as node:
+        return [one async for one in HostShutdownHandlers(node.supervisor).stop_tasks(Empty(), local_caller(os.geteuid()))]
+
+
 def run_node(options: UpOptions, observer: Observer | None) -> int:
     """Run a node in the foreground until it is stopped. This is the implementation of `stackd.daemon.run_up`."""
     _set_up_process(options)
@@ -244,6 +251,12 @@ def run_node_down(options: UpOptions, observer: Observer | None) -> int:
     """
     _set_up_process(options)
     return asyncio.run(_run_down(options, observer))
+
+
+def stop_node_tasks(options: UpOptions) -> list[StopTasksProgress]:
+    """Stop the tasks of a node whose daemon isn't running. This is the implementation of `stackd.daemon.run_stop_tasks`."""
+    _set_up_process(options)
+    return asyncio.run(_run_stop_tasks(options))
 
 
 SWITCH_SECONDS = 0.0005

@@ -91,6 +91,7 @@ class TaskRunner:
         self._prepare_again = False
         self._fenced = False
         self._fenced_off = False
+        self._is_host_stopping = False
         self._running: Operation | None = None
         self._scope: asyncio.Timeout | None = None
 
@@ -151,6 +152,19 @@ class TaskRunner:
         self._fenced = False
         self.reconsider()
 
+    def stop_for_host(self) -> None:
+        """Stop the task or block its start, because the host is shutting down. A stop that is already under way continues, so
+        that the task gets its stop signal only once.
+        """
+        is_stopping = self.assignment.desired > TaskState.COMPLETE or self._fenced_off
+        self._is_host_stopping = self._is_host_stopping or not is_stopping
+        self.reconsider()
+
+    @property
+    def is_started(self) -> bool:
+        """Return True if the task's program is starting or running."""
+        return TaskState.STARTING <= self.status.state <= TaskState.RUNNING
+
     def reconsider(self) -> None:
         """Cancel the task's current lifecycle step (such as prepare or start) if its desired state now calls for another."""
         if self._running is not None and self._scope is not None and self._running != self._operation():
@@ -179,6 +193,10 @@ class TaskRunner:
         """Return the lifecycle step (such as prepare, start or stop) that the task's current and desired states call for."""
         if not self._host_known:
             return self._adopt
+        if self._is_host_stopping and self.is_started:
+            return self._stop_for_host
+        if self._is_host_stopping and not is_terminal(self.status.state) and self.assignment.desired <= TaskState.COMPLETE:
+            return self._idle
         if self._fenced_off and not is_terminal(self.status.state) and self.assignment.desired <= TaskState.COMPLETE:
             return self._fence_off
         match next_step(self.status.state, self.assignment.desired):
@@ -236,7 +254,7 @@ class TaskRunner:
         """Return the lifecycle steps that are retried even after permanent errors. A task that can't be stopped may still be
         running.
         """
-        return self._adopt, self._stop, self._fence_off, self._remove
+        return self._adopt, self._stop, self._fence_off, self._stop_for_host, self._remove
 
     async def _retry(self, operation: Operation) -> None:
         backoff = Backoff(RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS)
@@ -355,6 +373,17 @@ class TaskRunner:
         ended = await self.controller.stop()
         error = "fenced: this node was cut off from the cluster for longer than its lease"
         self._transition(TaskState.FAILED, "fenced", error=error, exit_code=None if ended is None else ended.code)
+
+    async def _stop_for_host(self) -> None:
+        """Stop the task because the host is shutting down. Unless the manager has asked for that meanwhile, the task is FAILED
+        whatever its exit code, so that it is restarted.
+        """
+        ended = await self.controller.stop()
+        exit_code = None if ended is None else ended.code
+        if self.assignment.desired > TaskState.COMPLETE:
+            self._transition(TaskState.SHUTDOWN, "shutdown", exit_code=exit_code)
+        else:
+            self._transition(TaskState.FAILED, "shutdown", error="stopped because the host shut down", exit_code=exit_code)
 
     async def _remove(self) -> None:
         await self.controller.remove()

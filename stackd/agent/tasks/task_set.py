@@ -83,6 +83,7 @@ class TaskSet:
         """Set whenever a task's status changes."""
         self._sequence = 0
         self._fenced = False
+        self._is_host_stopping = False
         self._swept = False
         self._idle = asyncio.Event()
         self._idle.set()
@@ -176,6 +177,22 @@ class TaskSet:
         self._fenced = False
         for runner in self._runners.values():
             runner.unfence()
+
+    def stop_for_host(self) -> None:
+        """Stop all tasks and block new ones for the rest of this agent's life, because the host is shutting down."""
+        self._is_host_stopping = True
+        for runner in self._runners.values():
+            runner.stop_for_host()
+
+    def started(self) -> list[TaskRunner]:
+        """Return the state machines of the tasks that are starting or running."""
+        return [runner for runner in self._runners.values() if runner.is_started]
+
+    async def wait_stopped(self) -> None:
+        """Wait until no task is starting or running."""
+        while self.started():
+            self._status_changed.clear()
+            await self._status_changed.wait()
 
     async def restore(self) -> None:
         """Load the tasks that a previous agent process saved, and wait until each has been looked up on the host."""
@@ -285,6 +302,8 @@ class TaskSet:
         self._runners[stored.assignment.id] = runner
         if self._fenced:
             runner.fence()
+        if self._is_host_stopping:
+            runner.stop_for_host()
         self._idle.clear()
         self._group.create_task(self._run(runner), name=f"task {stored.assignment.id}")
         return runner

@@ -157,9 +157,12 @@ class Welcome(Record, tag="welcome"):
 class LeaseRenewal(Record, tag="renewal"):
     """The manager's acknowledgement of a heartbeat. It extends the time for which the agent may keep running tasks that must
     never run on two nodes at once, counted from when the agent sent that heartbeat.
+
+    `is_down` is True if the node's tasks are being moved to other nodes, because of a condition that it has reported.
     """
 
     number: int
+    is_down: bool = False
 
 
 class Goodbye(Record, tag="goodbye"):

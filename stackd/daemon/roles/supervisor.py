@@ -152,6 +152,11 @@ class Supervisor:
             await self._agent.wait_idle()
 
     @property
+    def agent(self) -> Agent | None:
+        """Return the node's agent, or None while the node is in no cluster."""
+        return self._agent
+
+    @property
     def agent_message(self) -> str:
         """Return a description of what the node's agent is waiting for, or ""."""
         return self._agent.message if self._agent is not None else ""

@@ -18,7 +18,7 @@ from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey, slot_key
 from stackd.engine.state.model import Node, Service, SpecRow, Task
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.state.values import Availability, NodeState
+from stackd.engine.state.values import HOST_SHUTDOWN, Availability, NodeState
 from stackd.engine.state.view import View
 from stackd.spec.digest import without_placement
 from stackd.spec.stack import TaskSpec, UpdateOrder
@@ -154,7 +154,14 @@ def is_lost(view: View, task: Task) -> bool:
     if not task.node_id:
         return False
     status = view.node_statuses.get(task.node_id)
-    return status is None or (status.state is NodeState.DOWN and not _may_still_run(view, status, task))
+    if status is None:
+        return True
+    return status.state is NodeState.DOWN and not is_shutting_down(status) and not _may_still_run(view, status, task)
+
+
+def is_shutting_down(status: NodeStatus) -> bool:
+    """Return True if a node is stopping its tasks for a shutdown of its host. It confirms each stop, as a drained node does."""
+    return status.trouble == HOST_SHUTDOWN.reason
 
 
 def _may_still_run(view: View, status: NodeStatus, task: Task) -> bool:
@@ -164,7 +171,8 @@ def _may_still_run(view: View, status: NodeStatus, task: Task) -> bool:
     The agent there is still connected but cannot stop tasks, so no timeout helps: only the node can confirm that the task has
     ended.
     """
-    return status.state is NodeState.DOWN and bool(status.trouble) and spec_of(view, task.spec).fence
+    has_fault = bool(status.trouble) and not is_shutting_down(status)
+    return status.state is NodeState.DOWN and has_fault and spec_of(view, task.spec).fence
 
 
 def node_condition(view: View, node_id: NodeId) -> str:
@@ -181,6 +189,8 @@ def node_eviction_reason(view: View, node_id: NodeId) -> str:
     status = view.node_statuses.get(node_id)
     if node is None or status is None:
         return "the node was removed"
+    if status.state is NodeState.DOWN and is_shutting_down(status):
+        return status.trouble
     if status.state is NodeState.DOWN:
         return f"the node is unhealthy: {status.trouble}" if status.trouble else "the node is down"
     return "the node is being drained" if node.availability is Availability.DRAIN else ""

@@ -97,6 +97,10 @@ class NodeCondition(Record):
     lasting: bool = False
 
 
+HOST_SHUTDOWN = NodeCondition(reason="the host is shutting down", unattended=True, lasting=True)
+"""The condition that a node reports while it stops its tasks for a shutdown or reboot. Other nodes take over at once."""
+
+
 class NodeCertificate(Record):
     """Summary of a node's certificate: its role, its issuer (see `CertificateAuthority`) and its expiry time."""
 

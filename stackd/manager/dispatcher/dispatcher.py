@@ -18,6 +18,7 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import RegisterNode, Rejected
+from stackd.engine.slots.slots import is_shutting_down
 from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Task
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
 from stackd.engine.state.store import Changes
@@ -32,6 +33,7 @@ from stackd.manager.dispatcher.session import ROUTING_FEATURES, AgentSession, He
 from stackd.manager.ingress.routes import RouteTable
 from stackd.manager.networks.acks import ConnectedAcks
 from stackd.manager.networks.draining import ConnectionDrainer
+from stackd.manager.networks.endpoints import is_down
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.manager.networks.routing_mesh import MeshPorts
 
@@ -102,7 +104,8 @@ class Dispatcher:
             for status in self._view.node_statuses.values()
             if status.id not in self._sessions and ROUTING_FEATURES & set(status.description.features)
         )
-        known = (status.id for status in self._view.node_statuses.values() if status.state != NodeState.DOWN)
+        statuses = self._view.node_statuses.values()
+        known = (status.id for status in statuses if status.state != NodeState.DOWN or is_shutting_down(status))
         self._liveness.expect(node_id for node_id in known if node_id not in self._sessions)
         for status in self._view.node_statuses.values():
             self._check_manager_reachable(status)
@@ -269,6 +272,7 @@ class Dispatcher:
             address,
             self._now,
             self.drainer.release_drained,
+            lambda: is_down(self._view.node_statuses.get(hello.node_id)),
         )
         if former := self._sessions.get(hello.node_id):
             former.end("the session was replaced by a newer session of the same node")

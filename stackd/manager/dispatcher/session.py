@@ -128,11 +128,13 @@ class AgentSession:
         address: str,
         now: Now | None = None,
         confirmed: Callable[[], None] = lambda: None,
+        is_down: Callable[[], bool] = lambda: False,
     ) -> None:
         """Create a session with one agent. `confirmed` is called whenever the agent acknowledges a network or routing
-        update.
+        update. `is_down` says whether the node is marked as down.
         """
         self._confirmed = confirmed
+        self._is_down = is_down
         self._faults = faults
         self._failed_feeds: set[Feed[Any]] = set()
         self.node_id = hello.node_id
@@ -321,7 +323,7 @@ class AgentSession:
             self._due.clear()
             if number := self._renewal:
                 self._renewal = 0
-                await self._stream.send(LeaseRenewal(number=number))
+                await self._stream.send(LeaseRenewal(number=number, is_down=self._is_down()))
             if self._config != self._sent_config:
                 self._sent_config = self._config
                 await self._stream.send(self._config)

@@ -15,6 +15,7 @@ import pytest
 
 from stackd.base.errors import Retry, TaskFault
 from tests.support.builders.docker import a_context
+from tests.support.hosts.dockerd import USES_CONTAINERD_STORE
 from tests.support.images.rootfs import busybox_archive
 
 if TYPE_CHECKING:
@@ -158,7 +159,7 @@ def test_unknown_image_tag_is_a_permanent_fault_with_the_registrys_message(
 ) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(image=f"{registry.address}/shop:2")) as task:
-            with pytest.raises(TaskFault, match="manifest unknown") as raised:
+            with pytest.raises(TaskFault, match="shop:2: not found" if USES_CONTAINERD_STORE else "manifest unknown") as raised:
                 await task.prepare()
             assert (raised.value.code, raised.value.retry) == ("agent.docker.image", Retry.NEVER)
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from stackd.cli.commands.host.unit_file import SHUTDOWN_UNIT, shutdown_unit_text
 from tests.integration.install.conftest import run
 from tests.support.hosts.node import free_port
 
@@ -68,8 +69,10 @@ def test_service_unit_keeps_tasks_and_options_across_reinstall_and_removal(home:
 
 @pytest.mark.needs("systemd")
 @pytest.mark.parametrize("scope", [(), ("--user",)])
-def test_generated_unit_passes_systemd_analyze_verify(programs: Path, tmp_path: Path, scope: tuple[str, ...]) -> None:
+def test_generated_units_pass_systemd_analyze_verify(programs: Path, tmp_path: Path, scope: tuple[str, ...]) -> None:
     unit = tmp_path / "stackd.service"
     unit.write_text(run(programs / "stackd", "service-unit", "install", "--dry-run", *scope))
+    shutdown = tmp_path / SHUTDOWN_UNIT
+    shutdown.write_text(shutdown_unit_text([str(programs / "stackd")], user=bool(scope)))
     environment = {**os.environ, "XDG_RUNTIME_DIR": str(tmp_path)}
-    run("systemd-analyze", *scope, "verify", unit, env=environment)
+    run("systemd-analyze", *scope, "verify", unit, shutdown, env=environment)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import DAY, SECOND
 from stackd.engine.admit.inputs import FullPass, RaiseLevel, ReportNode
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import Availability, NodeCondition, NodeState
+from stackd.engine.state.values import HOST_SHUTDOWN, Availability, NodeCondition, NodeState
 from stackd.spec.stack import Mount, MountType, ServiceMode
 from tests.support.builders.engine import NO_WAIT, QUICK, ContainerSpec, TaskSpec, ToyCluster, a_spec, settings
 
@@ -171,3 +172,25 @@ def test_unhealthy_node_keeps_its_tasks_until_all_managers_are_upgraded() -> Non
     cluster.submit(RaiseLevel(level=2))
     cluster.report_condition(1, ENGINE_LONG_DOWN)
     assert state_of(cluster) == (NodeState.DOWN, ENGINE_DOWN.reason)
+
+
+@pytest.mark.parametrize("fence", [False, True])
+def test_task_on_a_host_that_shuts_down_is_replaced_only_after_it_has_stopped(fence: bool) -> None:
+    cluster = a_cluster(replicas=1, spec=replace(a_spec(), restart=NO_WAIT, fence=fence))
+    (task,) = cluster.running()
+    number = int(task.node_id.removeprefix("node"))
+    cluster.report_condition(number, HOST_SHUTDOWN)
+    assert state_of(cluster, number) == (NodeState.DOWN, "the host is shutting down")
+    assert cluster.view.tasks[task.id].desired is TaskState.SHUTDOWN
+    assert [one.desired for one in cluster.live() if one.id != task.id] == [TaskState.READY]
+    cluster.report(task, TaskState.SHUTDOWN)
+    cluster.settle()
+    assert [one.node_id != task.node_id for one in cluster.running()] == [True]
+
+
+def test_task_is_replaced_if_its_host_goes_silent_during_the_shutdown() -> None:
+    cluster = a_cluster(replicas=1)
+    (task,) = cluster.running()
+    cluster.report_condition(int(task.node_id.removeprefix("node")), HOST_SHUTDOWN)
+    cluster.submit(ReportNode(id=task.node_id, state=NodeState.DOWN, message="heartbeat failure"))
+    assert [one.desired for one in cluster.live() if one.id != task.id] == [TaskState.RUNNING]

@@ -8,13 +8,21 @@ from pathlib import Path
 import click
 
 from stackd.api.control.service import VERSION, VersionResponse
-from stackd.api.node import LOCAL_NODE
+from stackd.api.node import LOCAL_NODE, LocalNodeView
 from stackd.api.rpc.method import Empty
 from stackd.api.transport.paths import socket_path
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.cli.commands.host.daemon import daemon
 from stackd.cli.commands.host.systemd import ServiceManager
-from stackd.cli.commands.host.unit_file import UNIT, options_in, program, unit_text, with_options
+from stackd.cli.commands.host.unit_file import (
+    SHUTDOWN_UNIT,
+    UNIT,
+    options_in,
+    program,
+    shutdown_unit_text,
+    unit_text,
+    with_options,
+)
 from stackd.cli.core.groups import LazyGroup
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example
@@ -23,6 +31,10 @@ from stackd.util.files import write_atomic
 
 START_SECONDS = 30.0
 """Maximum time to wait for the daemon to respond after its systemd unit starts."""
+
+CONNECT_SECONDS = 10.0
+"""Time that a new daemon has to connect to a manager before the command reports that it is waiting."""
+
 _POLL_INTERVAL_SECONDS = 0.1
 
 _USER = click.option("--user", is_flag=True, help="Use a systemd user service, which doesn't need root.")
@@ -39,6 +51,7 @@ _ROOT = click.option(
     commands_at={
         "install": "stackd.cli.commands.host.service_unit:install",
         "remove": "stackd.cli.commands.host.service_unit:remove",
+        "stop-tasks": "stackd.cli.commands.host.stop_tasks:stop_tasks",
     },
     epilog=example("stackd service-unit install", "stackd service-unit remove"),
 )
@@ -56,14 +69,15 @@ def service_unit() -> None:
 )
 @_USER
 @_ROOT
-@click.option("--dry-run", is_flag=True, help="Print the unit file without installing it.")
+@click.option("--dry-run", is_flag=True, help="Print the daemon's unit file without installing it.")
 @click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[OPTIONS OF stackd daemon]")
 @pass_invocation
 def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool, options: tuple[str, ...]) -> None:
     """Install the systemd service, enable it and start it.
 
     The unit runs this stackd executable. Daemon options are saved in a separate environment file, and are kept until you pass
-    new ones. Run the command again after an upgrade to update the unit.
+    new ones. Run the command again after an upgrade to update the unit. A second unit, stackd-shutdown.service, stops the tasks
+    when the host shuts down.
     """
     manager = _manager(invocation, user, root)
     environment = _read(manager.options)
@@ -78,6 +92,7 @@ def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool
     if not root:
         _check_no_manual_daemon(invocation, data_dir, manager)
     is_new = _write(manager.unit, text, keep=True)
+    _write(manager.shutdown_unit, shutdown_unit_text(program(sys.argv[0], sys.executable), user=user), keep=True)
     if options:
         is_new |= _write(manager.options, environment)
     if root:
@@ -109,7 +124,10 @@ def remove(invocation: Invocation, user: bool, root: Path | None) -> None:
         return
     manager.check()
     manager.call("disable", *(() if root else ("--now",)), UNIT)
+    if manager.shutdown_unit.exists() and not root:
+        manager.call("stop", SHUTDOWN_UNIT)
     try:
+        manager.shutdown_unit.unlink(missing_ok=True)
         manager.unit.unlink()
     except OSError as error:
         raise _file_error(manager.unit, error) from error
@@ -190,8 +208,14 @@ def _wait_for_daemon(invocation: Invocation, data_dir: Path, manager: ServiceMan
         raise StackdError("cli.unit.silent", message, hint=f"check its log: {command}")
     click.echo(f"stackd {response.version} is running as a service (pid {response.pid}, data in {response.data_dir}).")
     with invocation.daemon() as client:
+        poll_until(lambda: _is_settled(client.call(LOCAL_NODE, Empty())), CONNECT_SECONDS, _POLL_INTERVAL_SECONDS)
         if waits_for := client.call(LOCAL_NODE, Empty()).message:
             click.echo(waits_for, err=True)
+
+
+def _is_settled(node: LocalNodeView) -> bool:
+    """Return True if a node that has just started is working, or waits for something that only the user can provide."""
+    return not node.message or node.state in ("idle", "locked")
 
 
 def _running_daemon(invocation: Invocation, data_dir: Path) -> VersionResponse | None:

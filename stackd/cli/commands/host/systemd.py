@@ -10,10 +10,13 @@ from pathlib import Path
 
 from stackd.api.transport.paths import default_data_dir
 from stackd.base.errors import StackdError
-from stackd.cli.commands.host.unit_file import UNIT
+from stackd.cli.commands.host.unit_file import SHUTDOWN_UNIT, UNIT
 
 _TIMEOUT_SECONDS = 120.0
 """Timeout for `systemctl`. Stopping a busy daemon can take the unit's TimeoutStopSec, or longer on a slow host."""
+
+_STATE_TIMEOUT_SECONDS = 20.0
+_RUNNING_STATES = (b"initializing", b"starting", b"running", b"degraded", b"maintenance")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +46,21 @@ class ServiceManager:
         config = Path(environment.get("XDG_CONFIG_HOME") or os.path.join(home, ".config"))
         data_dir = default_data_dir({name: value for name, value in environment.items() if name != "STACKD_DATA_DIR"})
         return cls(config / "systemd/user" / UNIT, config / "stackd/daemon.env", data_dir, ("--user",))
+
+    @property
+    def shutdown_unit(self) -> Path:
+        return self.unit.with_name(SHUTDOWN_UNIT)
+
+    def keeps_running(self) -> bool:
+        """Return True if systemd says that it is not shutting down. Return False if it can't be asked."""
+        command = ("systemctl", *self.scope, "is-system-running")
+        try:
+            done = subprocess.run(
+                command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_STATE_TIMEOUT_SECONDS, check=False
+            )
+        except (OSError, subprocess.TimeoutExpired):
+            return False
+        return done.stdout.strip() in _RUNNING_STATES
 
     def check(self) -> None:
         """Raise StackdError("cli.unit.no_systemd") if systemd isn't available."""

@@ -1,6 +1,6 @@
-"""Generates the daemon's systemd unit and environment file. The `service_unit` module installs them.
+"""Generates the daemon's systemd units and environment file. The `service_unit` module installs them.
 
-`packaging/stackd.service` has the same text, for manual installation; a test keeps the two equal.
+`packaging/` has the same units, for manual installation; a test keeps them equal.
 """
 
 from __future__ import annotations
@@ -11,25 +11,29 @@ from collections.abc import Sequence
 from pathlib import Path
 
 UNIT = "stackd.service"
+SHUTDOWN_UNIT = "stackd-shutdown.service"
 
 PROGRAM_ON_PATH = ("/usr/bin/env", "stackd")
 """Command that finds stackd on $PATH, for a unit that doesn't know where it is installed."""
 
 _UNIT_TEMPLATE = """\
 # systemd unit for a stackd node, as written by `stackd service-unit install`. To install it manually, copy
-# it to /etc/systemd/system/stackd.service, then run `systemctl enable --now stackd`. Put local changes in
-# `systemctl edit stackd`, so that they survive upgrades.
+# it and stackd-shutdown.service to /etc/systemd/system, then run `systemctl enable --now stackd`. Put local
+# changes in `systemctl edit stackd`, so that they survive upgrades.
 
 [Unit]
 Description=stackd container orchestrator
+Wants={wants}{shutdown_unit}
 {order}
 [Service]
 Type=exec
+Environment=STACKD_OPTIONS=
 # Set `stackd daemon` options in this file, for example STACKD_OPTIONS="--metrics-addr 10.0.0.1:9323"
 EnvironmentFile=-{options_file}
 ExecStart={program} daemon{data_dir} --log-level info $STACKD_OPTIONS
 {state}
-# Stop only the daemon. Tasks keep running, and the daemon adopts them at its next start.
+# Stop only the daemon. Tasks keep running, and the daemon adopts them at its next start. systemd logs them
+# as left-over processes, which is harmless.
 KillMode=process
 KillSignal=SIGTERM
 TimeoutStopSec=30
@@ -54,19 +58,53 @@ LimitCORE=0
 WantedBy={target}
 """
 
+_SHUTDOWN_UNIT_TEMPLATE = """\
+# Stops stackd's tasks when the host shuts down, as written by `stackd service-unit install`. stackd.service starts this
+# unit but never stops it, so a restart of the daemon leaves tasks running.
+
+[Unit]
+Description=stackd tasks (stopped at shutdown)
+# Units stop in reverse order, so everything listed here is still up while the tasks stop.
+After={unit}{needed_by_tasks}
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+Environment=STACKD_OPTIONS=
+EnvironmentFile=-{options_file}
+ExecStop={program} service-unit stop-tasks --only-at-shutdown{scope}{data_dir} $STACKD_OPTIONS
+
+# The command sets its own limit, from the tasks' stop_grace_period.
+TimeoutStopSec=infinity
+
+# If the daemon isn't running, the command loads the cluster's keys itself.
+LimitCORE=0
+"""
+
 _SYSTEM = {
+    "wants": "network-online.target ",
+    "needed_by_tasks": " docker.service containerd.service network-online.target nss-lookup.target remote-fs.target",
+    "scope": "",
     "order": """\
-Wants=network-online.target
 # Start after Docker Engine if it is installed, but don't require it. Wait for time sync, because a manager that starts alone
 # relies on the host's clock.
-After=network-online.target docker.service time-sync.target
+After=network-online.target docker.service remote-fs.target time-sync.target
 """,
     "options_file": "/etc/default/stackd",
     "data_dir": " --data-dir /var/lib/stackd",
     "state": "StateDirectory=stackd\nStateDirectoryMode=0700\n",
     "target": "multi-user.target",
 }
-_USER = {"order": "", "options_file": "%E/stackd/daemon.env", "data_dir": "", "state": "", "target": "default.target"}
+_USER = {
+    "wants": "",
+    "needed_by_tasks": "",
+    "scope": " --user",
+    "order": "",
+    "options_file": "%E/stackd/daemon.env",
+    "data_dir": "",
+    "state": "",
+    "target": "default.target",
+}
 
 _ASSIGNMENT = re.compile(r"""^STACKD_OPTIONS=((?:"(?:[^"\\]|\\.)*"|'[^']*'|\\.|[^"'\\\n])*)\n?""", re.MULTILINE | re.DOTALL)
 """Matches the assignment of STACKD_OPTIONS (the daemon's command-line options) in a systemd environment file. Quotes and
@@ -76,7 +114,17 @@ backslashes can continue the value on the next line.
 
 def unit_text(program: Sequence[str], *, user: bool = False) -> str:
     """Return the text of a system or user unit that runs `program daemon`."""
-    return _UNIT_TEMPLATE.format(program=" ".join(map(_quote_exec_argument, program)), **(_USER if user else _SYSTEM))
+    return _fill(_UNIT_TEMPLATE, program, user)
+
+
+def shutdown_unit_text(program: Sequence[str], *, user: bool = False) -> str:
+    """Return the text of the system or user unit that stops the tasks at shutdown."""
+    return _fill(_SHUTDOWN_UNIT_TEMPLATE, program, user)
+
+
+def _fill(template: str, program: Sequence[str], user: bool) -> str:
+    command = " ".join(map(_quote_exec_argument, program))
+    return template.format(program=command, unit=UNIT, shutdown_unit=SHUTDOWN_UNIT, **(_USER if user else _SYSTEM))
 
 
 def with_options(text: str, options: Sequence[str]) -> str:

@@ -452,3 +452,26 @@ def test_finished_task_keeps_its_error_while_docker_is_unavailable() -> None:
             assert bench.runner.status == finished
 
     scenario(main)
+
+
+def test_task_that_is_stopped_for_a_host_shutdown_has_failed() -> None:
+    async def main(host: FakeHost) -> None:
+        async with working(host) as bench:
+            await bench.reach(TaskState.RUNNING)
+            bench.runner.stop_for_host()
+            await bench.reach(TaskState.FAILED)
+            assert bench.runner.status.error == "stopped because the host shut down"
+
+    scenario(main)
+
+
+def test_task_does_not_start_during_a_host_shutdown() -> None:
+    async def main(host: FakeHost) -> None:
+        async with working(host) as bench:
+            bench.runner.stop_for_host()
+            await asyncio.sleep(60)
+            assert bench.state < TaskState.STARTING
+            bench.set_desired(TaskState.SHUTDOWN)
+            await bench.reach(TaskState.SHUTDOWN)
+
+    scenario(main)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor.base import TaskContext
+from stackd.agent.executor.docker.engine.engine import remapped_root
 from stackd.agent.executor.docker.secret_files import ContainerFiles, memory_directory
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest
@@ -81,3 +82,14 @@ def test_secret_directory_is_on_a_tmpfs() -> None:
     assert place is not None
     assert place.parts[1] in ("run", "dev")
     assert place.name == "data1"
+
+
+@pytest.mark.needs("root")
+def test_file_owner_is_shifted_by_dockers_user_namespace(tmp_path: Path) -> None:
+    info = {"DockerRootDir": "/var/lib/docker/100000.200000"}
+    assert remapped_root(info) == (0, 0)
+    root = remapped_root(info | {"SecurityOptions": ["name=seccomp,profile=builtin", "name=userns"]})
+    task = a_task(c1=b"config", s1=b"one", s2=b"two")
+    config = task.spec.container.configs[0]
+    status = Path(ContainerFiles(tmp_path / "c", tmp_path / "m", lambda: root).write(task, NODE)[0].source).stat()
+    assert (status.st_uid, status.st_gid) == (100_000 + int(config.uid), 200_000 + int(config.gid))

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from stackd.api.control.service import VERSION, VersionResponse
+from stackd.api.node import STOP_TASKS, StopTasksProgress
 from stackd.api.rpc.method import Empty
 from stackd.cli.commands.host import service_unit, unit_file
 from tests.support.fakes.cli_runner import CliRunner
@@ -30,6 +31,10 @@ class Host:
         failing = f"echo '{words}' >&2; exit 1" if words else ""
         self._program.write_text(f'#!/bin/sh\necho "$@" >> {self._calls}\n{failing}\ntest "$2" != "{self.unknown}"\n')
         self._program.chmod(0o755)
+
+    def set_state(self, state: str) -> None:
+        """Make `systemctl is-system-running` print `state`."""
+        self._program.write_text(f"#!/bin/sh\necho {state}\nexit 1\n")
 
     def calls(self) -> list[str]:
         """Return the `systemctl` calls made since this method was last called."""
@@ -168,7 +173,35 @@ def test_service_unit_remove_stops_the_service_and_is_idempotent(stackd: CliRunn
     stackd("service-unit", "install", "--user")
     host.calls()
     assert stackd("service-unit", "remove", "--user").out == f"Removed {host.unit}.\n"
-    assert host.calls() == ["--user show-environment", "--user disable --now stackd.service", "--user daemon-reload"]
-    assert not host.unit.exists()
+    assert host.calls() == [
+        "--user show-environment",
+        "--user disable --now stackd.service",
+        "--user stop stackd-shutdown.service",
+        "--user daemon-reload",
+    ]
+    assert list(host.unit.parent.iterdir()) == []
     assert stackd("service-unit", "remove", "--user").out == f"{host.unit} does not exist.\n"
     assert host.calls() == []
+
+
+def test_packaged_shutdown_unit_matches_the_generated_one() -> None:
+    assert SHIPPED.with_name(unit_file.SHUTDOWN_UNIT).read_text() == unit_file.shutdown_unit_text(unit_file.PROGRAM_ON_PATH)
+
+
+@pytest.mark.parametrize(("state", "stops"), [("running", False), ("degraded", False), ("stopping", True), ("offline", True)])
+def test_shutdown_unit_stops_tasks_only_while_the_host_shuts_down(
+    stackd: CliRunner, host: Host, state: str, stops: bool
+) -> None:
+    stackd.control.handlers[STOP_TASKS] = lambda _: iter([StopTasksProgress(done=True)])
+    host.set_state(state)
+    (line,) = (line for line in unit_file.shutdown_unit_text(["stackd"]).splitlines() if line.startswith("ExecStop="))
+    ended = stackd(*line.replace("$STACKD_OPTIONS", "--log-level debug --data-dir /srv/stackd").split()[1:])
+    assert (ended.code, "All tasks have stopped" in ended.out, bool(stackd.control.requests)) == (0, stops, stops)
+
+
+def test_stop_tasks_fails_if_a_task_is_left_or_an_option_is_unknown(stackd: CliRunner) -> None:
+    stackd.control.handlers[STOP_TASKS] = lambda _: iter([StopTasksProgress(running=("shop_db.1",), done=True)])
+    assert stackd("service-unit", "stop-tasks", "--dry-run").code == 64
+    assert stackd.control.requests == []
+    ended = stackd("service-unit", "stop-tasks")
+    assert (ended.code, "shop_db.1" in ended.err) == (1, True)
