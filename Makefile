@@ -25,7 +25,7 @@ define environment
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
 
-.PHONY: help env demo test test-long test-lowest test-targets check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
+.PHONY: help env demo test test-long test-current test-lowest test-targets check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
   churn attack soak commits mutants release-record clean $(GATE_BUILDS)
 
 help:            ## list the targets
@@ -59,6 +59,29 @@ test-long: $(STAMP)  ## run the tests with real applications and clients that ar
 test-lowest:     ## run the unit tests and one deployment with the oldest allowed dependencies (Python 3.11 or 3.12)
 	$(call environment,build/lowest,requirements-lowest.txt)
 	build/lowest/bin/pytest -q -p no:cacheprovider tests/unit $(DEPLOY)
+
+# SAMPLE=1 is the part that CI runs. It leaves out the engine, which comes from Debian unstable and may change any day.
+CURRENT := build/current
+CURRENT_TESTS := tests/unit tests/integration/security tests/integration/backup tests/integration/images \
+  tests/integration/docker tests/integration/takeover tests/integration/node/test_encrypted_secrets.py \
+  tests/integration/node/test_host_shutdown.py tests/integration/cluster/test_volume_backups.py $(DEPLOY)
+CURRENT_SAMPLE := tests/unit/util tests/integration/security tests/integration/backup/test_restic.py $(DEPLOY)
+
+$(CURRENT)/.installed: override PYTHON := $(CURRENT)/conda/bin/python
+$(CURRENT)/.installed: export PIP_COMPILE := false
+$(CURRENT)/.installed: pyproject.toml packaging/requirements-dev.txt
+	micromamba create --yes --quiet --prefix $(abspath $(CURRENT))/conda --channel conda-forge python=3.13 go-sops restic=0.18
+	mkdir -p $(CURRENT)/bin && ln -sf ../conda/bin/sops ../conda/bin/restic $(CURRENT)/bin/
+	$(call environment,$(CURRENT)/venv,requirements-dev.txt)
+	@touch $@
+
+$(CURRENT)/engine/bin/dockerd:
+	tests/current-engine.sh $(CURRENT)/engine
+
+test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/dockerd)  ## test with Python 3.13 and current Docker, SOPS and restic (TESTS=PATHS); needs root and micromamba
+	PATH="$(abspath $(CURRENT))/bin:$(abspath $(CURRENT))/engine/bin:$$PATH" STACKD_CONTAINERD_STORE=1 \
+	  STACKD_REQUIRE=sops,restic,root,docker $(CURRENT)/venv/bin/pytest -q -p no:cacheprovider \
+	  $(or $(TESTS),$(if $(SAMPLE),$(CURRENT_SAMPLE),$(CURRENT_TESTS))) $(ARGS)
 
 test-targets: $(STAMP)  ## run each of the other targets in its smallest form; needs root
 	tests/targets.sh
