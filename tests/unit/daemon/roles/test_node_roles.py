@@ -17,6 +17,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.rpc.router import Handlers, RpcRouter, handlers_of
 from stackd.base.errors import StackdError
 from stackd.daemon.listeners.dashboard import DashboardListener
+from stackd.daemon.local_api.host_shutdown import HostShutdownHandlers
 from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.main import local_caller
 from stackd.daemon.roles.base import NOT_A_MANAGER, NonManagerHandlers
@@ -77,6 +78,7 @@ def test_every_rpc_method_has_exactly_one_handler() -> None:
                 ContentReplicator,
                 AttachedContainerHandlers,
                 NodeHandlers,
+                HostShutdownHandlers,
                 DashboardListener,
                 ImagePushHandlers,
             )
