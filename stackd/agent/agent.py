@@ -47,6 +47,7 @@ from stackd.api.agent.messages import (
     NetworkStatusRequest,
     NodeConfig,
     RemoveVolumes,
+    RetainedImages,
     SwarmMigrationRequest,
     Welcome,
 )
@@ -241,6 +242,8 @@ class Agent:
                 group.create_task(paused_tasks.run(), name="paused tasks")
                 await self._describer.probe_health()
                 group.create_task(self._describer.monitor_health(self._heartbeat_due.set), name="health")
+                if (collector := self._executor.images.collector) is not None:
+                    group.create_task(collector.run(self._describer.disk_percent), name="image collector")
                 self._connection_task = group.create_task(self._stay_connected(tasks, lease), name="contact")
         finally:
             await self._ingress.close()
@@ -310,6 +313,7 @@ class Agent:
                 | LeaseRenewal()
                 | NodeConfig()
                 | RemoveVolumes()
+                | RetainedImages()
                 | NodeNetworks()
                 | NodeMeshPorts()
                 | NodeIngress()
@@ -380,6 +384,9 @@ class Agent:
                     group.create_task(report_networks(self._executor.networks, request, stream))
                 case SwarmMigrationRequest():
                     group.create_task(handle_migration_request(self._executor.migration, self._mesh, message, stream))
+                case RetainedImages(names=names):
+                    if (collector := self._executor.images.collector) is not None:
+                        collector.retained = frozenset(names)
                 case NodeMeshPorts():
                     self._mesh.apply(message)
                 case NodeIngress():

@@ -8,17 +8,19 @@ from collections.abc import Callable
 
 import msgspec
 
+from stackd.agent.disk_usage import is_worth_reporting, measure_disks
 from stackd.agent.executor.base import Executor
 from stackd.agent.ingress import IngressNode
 from stackd.agent.node_health import NodeHealth
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.state_store import TaskStateStore
-from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE
+from stackd.api.agent.messages import COLLECTS_IMAGES_FEATURE, EXEC_FEATURE, TASK_REQUESTS_FEATURE
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.filters import FETCHES_FILES, LEVEL_6_SPECS, PROVIDES_API_SOCKET
+from stackd.engine.state.disks import DiskUsage
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeCondition, NodeDescription
 
 log = logging.getLogger(__name__)
@@ -57,11 +59,16 @@ class NodeDescriber:
         self._fetches_files = fetches_files
         self._has_backup_cache = has_backup_cache
         self._health = NodeHealth()
+        self._disks: tuple[DiskUsage, ...] = ()
 
     @property
     def condition(self) -> NodeCondition | None:
         """Return the condition that prevents this node from running tasks, or None if the node is healthy."""
         return HOST_SHUTDOWN if self.is_host_stopping else self._health.condition
+
+    def disk_percent(self) -> float:
+        """Return the usage of this node's fullest disk."""
+        return max((disk.fullest_percent for disk in self._disks), default=0.0)
 
     async def refresh(self) -> NodeDescription | None:
         """Collect the node's platform, resources, features and warnings again, and return the description if it has changed.
@@ -83,7 +90,9 @@ class NodeDescriber:
             features += (FETCHES_FILES, PROVIDES_API_SOCKET)
         if self._has_backup_cache and is_installed():
             features.append(BACKUP_FEATURE)
-        description = msgspec.structs.replace(description, features=tuple(features))
+        if self._executor.images.collector is not None:
+            features.append(COLLECTS_IMAGES_FEATURE)
+        description = msgspec.structs.replace(description, features=tuple(features), disks=self._disks)
         description = self._ingress.add_features(self._mesh.add_features(description))
         if description == self.description:
             return None
@@ -91,7 +100,7 @@ class NodeDescriber:
         return description
 
     async def probe_health(self) -> None:
-        """Check that the executor works and that the data directory is writable, and update `condition`."""
+        """Check that the executor works and that the data directory is writable, update `condition`, and measure the disks."""
         condition = await self._executor.check_health()
         if condition is None:
             try:
@@ -99,6 +108,8 @@ class NodeDescriber:
             except OSError as exc:
                 condition = NodeCondition(reason=f"data directory is not writable ({exc.strerror})")
         self._health.record_probe(condition, asyncio.get_running_loop().time())
+        if is_worth_reporting(self._disks, disks := measure_disks(self._executor.data_directories)):
+            self._disks, self.is_stale = disks, True
 
     async def monitor_health(self, on_change: Callable[[], None]) -> None:
         """Probe the node's health until cancelled, and call `on_change` whenever `condition` changes."""

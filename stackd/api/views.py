@@ -198,6 +198,17 @@ class StackView(View, frozen=True, kw_only=True):
     warnings: tuple[WarningView, ...] = ()
 
 
+class DiskView(View, frozen=True, kw_only=True):
+    """The file system that holds the directory `path` on a node. `filling` is set if its space or inodes are running out."""
+
+    path: str
+    used_bytes: int
+    free_bytes: int
+    percent: int
+    inodes_percent: int
+    filling: bool
+
+
 class NodeView(View, frozen=True, kw_only=True):
     """A node. `role` is its desired role, and `certificate_role` is its actual role ("" without a certificate).
 
@@ -228,6 +239,7 @@ class NodeView(View, frozen=True, kw_only=True):
     version: str = ""
     reserved_cpus: float = 0.0
     reserved_memory_bytes: int = 0
+    disks: tuple[DiskView, ...] = ()
 
 
 class BackupView(View, frozen=True, kw_only=True):
@@ -276,6 +288,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     audit_days: int = 0
     acme_eab_kid: str = ""
     notify: tuple[str, ...] = ()
+    pushed_image_retention_seconds: int = 0
 
 
 class RootRotationView(View, frozen=True, kw_only=True):

@@ -118,7 +118,9 @@ class Node:
             return supervisor.executor.images.logins.find(image) if supervisor.executor is not None else None
 
         dashboard = build_dashboard_listener(supervisor, self._options.page_address, self._options.page_url)
-        images = ImageHandlers(supervisor.data_dir, login_for)
+        images = ImageHandlers(
+            supervisor.data_dir, login_for, lambda: supervisor.executor.images.collector if supervisor.executor else None
+        )
         own = RpcRouter(
             handlers_of(NodeHandlers(supervisor), HostShutdownHandlers(supervisor), images, dashboard), called=called
         )

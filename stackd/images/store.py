@@ -18,7 +18,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -240,17 +240,23 @@ class ImageStore:
         self.collect_garbage()
         return found[0].image
 
-    def prune(self, *, loaded: bool = False, unused_seconds: float = 0.0) -> tuple[tuple[Image, ...], int]:
+    def prune(
+        self, *, loaded: bool = False, unused_seconds: float = 0.0, among: Container[str] | None = None
+    ) -> tuple[tuple[Image, ...], int]:
         """Remove images that no task has used for `unused_seconds`. Return the removed images and the bytes freed.
 
-        Images loaded from files cannot be pulled again, so they are removed only if `loaded` is set.
+        Images loaded from files cannot be pulled again, so they are removed only if `loaded` is set. `among` limits the
+        removal to these names.
         """
         with self._locked():
             until = time.time() - unused_seconds
             removed = [
                 one.image
                 for one in self.list_images()
-                if not (one.used_by or one.exited_tasks) and one.used_at <= until and (loaded or not one.image.is_loaded)
+                if not (one.used_by or one.exited_tasks)
+                and one.used_at <= until
+                and (loaded or not one.image.is_loaded)
+                and (among is None or one.image.name in among)
             ]
             for image in removed:
                 self._file(image.name).unlink()

@@ -31,6 +31,7 @@ from stackd.manager.core.writer import Meter, Writer
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT
 from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.images.registry_logins import login_for
+from stackd.manager.images.retention import ImageRetention
 from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.certificates import RENEWAL_CHECK_SECONDS as CERTIFICATES_SECONDS
 from stackd.manager.ingress.certificates import CertificateReconciler
@@ -115,6 +116,7 @@ class Manager:
             VolumeBackupScheduler(writer, backups, clock).controller,
             AutoRestorer(writer, backups, clock).controller,
             ClusterBackupScheduler(writer, states, backups, clock).controller,
+            ImageRetention(writer, self._retain_images).controller,
             *controllers,
         )
         self.role = LeaderRole(
@@ -141,6 +143,10 @@ class Manager:
 
     def _settled(self) -> float:
         return dispatcher.drainer.settled() if (dispatcher := self.role.dispatcher) is not None else -1
+
+    def _retain_images(self, names: tuple[str, ...]) -> None:
+        if (dispatcher := self.role.dispatcher) is not None:
+            dispatcher.retain_images(names)
 
     def _session(self, node_id: NodeId) -> AgentSession:
         return self.role.session(node_id)

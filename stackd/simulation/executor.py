@@ -182,6 +182,7 @@ class FakeExecutor:
         self.networks = FakeNetworks()
         self.volumes = FakeVolumes(host)
         self.images = FakeImages()
+        self.data_directories: tuple[str, ...] = ()
         self.migration = None
 
     async def start(self) -> None:
@@ -251,6 +252,7 @@ class FakeImages:
     def __init__(self) -> None:
         self.logins = RegistryLogins()
         self.pushed = PushedImages()
+        self.collector = None
 
     async def load_pushed(self, image: PushedImage) -> None:
         pass

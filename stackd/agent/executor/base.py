@@ -16,6 +16,7 @@ from typing import Protocol
 import msgspec
 
 from stackd.agent.executor.exec import ExecCommand, ExecSession
+from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.messages import Assignment, LogLine
 from stackd.api.agent.task_request import TaskRequest
@@ -232,6 +233,11 @@ class ImageBackend(Protocol):
         """Return this node's access to the images that users uploaded directly to the cluster, without a registry."""
         ...
 
+    @property
+    def collector(self) -> ImageCollector | None:
+        """Return the garbage collector of this node's images, or None if the executor stores none."""
+        ...
+
     async def load_pushed(self, image: PushedImage, /) -> None:
         """Import an image that a user uploaded directly to the cluster into the local image store, before any task needs it.
         Raises StackdError.
@@ -263,6 +269,11 @@ class Executor(Protocol):
     @property
     def name(self) -> str:
         """Return the executor's name: `docker` or `process`."""
+        ...
+
+    @property
+    def data_directories(self) -> tuple[str, ...]:
+        """Return the directories that hold the node's state, images, logs and volumes, whose disks are monitored."""
         ...
 
     async def start(self) -> None:

@@ -40,6 +40,10 @@ class PushedImages:
         except StackdError:
             return None
 
+    def names_in(self, image: PushedImage) -> set[str]:
+        """Return the names of all pushed images that share the archive of `image`."""
+        return {image.name, *(one.name for one in self._known.values() if one.content == image.content)}
+
     @asynccontextmanager
     async def archive(self, image: PushedImage) -> AsyncIterator[Path]:
         """Download the archive of an image that was uploaded to the cluster, and yield a path that is valid inside the block.

@@ -395,6 +395,16 @@ FromAgent = (
     | VolumeReport
     | SwarmMigrationResponse
 )
+COLLECTS_IMAGES_FEATURE = "collects-images"
+"""Node feature: the agent understands `RetainedImages`."""
+
+
+class RetainedImages(Record, tag="retained-images"):
+    """The normalized names of the images that services and rollbacks need, which the node must not garbage-collect."""
+
+    names: tuple[str, ...]
+
+
 FromManager = (
     Welcome
     | Assignments
@@ -403,6 +413,7 @@ FromManager = (
     | LeaseRenewal
     | NodeConfig
     | RemoveVolumes
+    | RetainedImages
     | NodeNetworks
     | NodeMeshPorts
     | NodeIngress

@@ -180,6 +180,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     - `docker_settings` are stored only for Docker clients.
     - `audit_days` is the retention of the audit log.
     - `notify` names the secrets that hold the cluster-wide notification targets.
+    - `pushed_image_retention_seconds` is the age at which unneeded pushed images are removed, or 0 to keep them.
     """
 
     history: int | None = None
@@ -200,6 +201,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     acme_eab_kid: str = ""
     acme_eab_key: str = ""
     notify: tuple[str, ...] | None = None
+    pushed_image_retention_seconds: int | None = None
 
     def __repr__(self) -> str:
         return "ClusterRequest()"

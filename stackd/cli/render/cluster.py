@@ -33,6 +33,7 @@ def _acme_challenge(settings: ClusterView) -> str:
 
 
 def _settings(settings: ClusterView) -> dict[str, str]:
+    retention = settings.pushed_image_retention_seconds
     rebalance = f"{settings.rebalance_tasks} tasks at a time" if settings.rebalance_tasks else "off"
     return {
         "ID": settings.id,
@@ -44,6 +45,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "Host names": f"certificates from {settings.acme_directory}{_acme_challenge(settings)}" if settings.acme_email else "",
         "Backups": f"{settings.backup_schedule} to {settings.backup_to}" if settings.backup_to else "",
         "Notify": ", ".join(settings.notify),
+        "Pushed images": f"kept for {retention / 3600:g}h, and while needed" if retention else "",
         "Secrets": "shared by all stacks" if HOST in settings.allowed else "isolated per source",
     }
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from stackd.api.views import NodeView
+from stackd.api.views import DiskView, NodeView
 from stackd.base.formatting import format_binary_size
 from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import SHORT_ID, format_expiry
 
 _COLUMNS = ("ID", "HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS", "ENGINE VERSION")
-_MORE_COLUMNS = ("TASKS", "ADDRESS", "EXECUTORS", "CPUS", "MEMORY", "OS", "STACKD", "LABELS", "MESSAGE")
+_MORE_COLUMNS = ("TASKS", "ADDRESS", "EXECUTORS", "CPUS", "MEMORY", "DISK", "OS", "STACKD", "LABELS", "MESSAGE")
 
 
 def node_table(nodes: Sequence[NodeView], *, wide: bool) -> str:
@@ -43,6 +43,7 @@ def _details(one: NodeView) -> tuple[str, ...]:
         ",".join(one.executors),
         _cpus(one),
         _memory(one),
+        f"{max(disk.percent for disk in one.disks)}%" if one.disks else "",
         _platform(one),
         one.version,
         _labels(one),
@@ -73,6 +74,7 @@ def format_node(one: NodeView, now: Instant) -> str:
             "Platform": _platform(one),
             "CPUs": _cpus(one),
             "Memory": _memory(one),
+            "Disks": "; ".join(map(_disk, one.disks)),
             "Certificate": format_expiry(one.certificate_until, now),
         }
     )
@@ -94,3 +96,7 @@ def _platform(one: NodeView) -> str:
 
 def _labels(one: NodeView) -> str:
     return ",".join(f"{key}={value}" if value else key for key, value in sorted(one.labels.items()))
+
+
+def _disk(disk: DiskView) -> str:
+    return f"{disk.path}: {disk.percent}% used, {format_binary_size(disk.free_bytes) or '0B'} free"

@@ -25,6 +25,7 @@ from stackd.engine.state.view import View
 from stackd.http.messages import Request, Response
 from stackd.http.routes import Route, Routes
 from stackd.http.server import Limits, serve_tcp
+from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.problem_list import current_problems
@@ -103,6 +104,9 @@ async def gather_state(view: View, gauges: Gauges) -> None:
     gauges.by("stackd_tasks", "Tasks by observed state.", "state", tasks)
     nodes = await _count(view.node_statuses.values(), lambda row: str(row.state))
     gauges.by("stackd_nodes", "Nodes by state.", "state", nodes)
+    disks = ((node_name(view, row.id), row.description.disks) for row in view.node_statuses.values())
+    usage = {name: max(disk.fullest_percent for disk in own) / 100 for name, own in disks if own}
+    gauges.by("stackd_node_disk_used_ratio", "Used share of each node's fullest disk.", "node", sorted(usage.items()))
     rollouts = await _count(view.rollouts.values(), lambda row: str(row.state))
     gauges.by("stackd_rollouts", "Rolling updates by state.", "state", rollouts)
     active = [row for row in view.rollouts.values() if row.state in ACTIVE_ROLLOUT_STATES]

@@ -37,6 +37,7 @@ from stackd.daemon.roles.base import NO_CLUSTER
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 
 if TYPE_CHECKING:
+    from stackd.agent.executor.image_cache import ImageCollector
     from stackd.images.logins import RegistryLogin
     from stackd.images.model import Image
     from stackd.images.store import ImageStore, ProgressCallback, StoredImage
@@ -45,10 +46,18 @@ if TYPE_CHECKING:
 class ImageHandlers:
     """RPC handlers that list, load, pull, save and remove the images of a node that runs tasks without Docker."""
 
-    def __init__(self, data_dir: DataDir, login_for: Callable[[str], RegistryLogin | None]) -> None:
-        """Create the handlers. `login_for` returns the cluster's registry login for an image, if this node has it."""
+    def __init__(
+        self,
+        data_dir: DataDir,
+        login_for: Callable[[str], RegistryLogin | None],
+        collector: Callable[[], ImageCollector | None],
+    ) -> None:
+        """Create the handlers. `login_for` returns the cluster's registry login for an image, if this node has it, and
+        `collector` the image collector of the running executor.
+        """
         self._data_dir = data_dir
         self._login_for = login_for
+        self._collector = collector
 
     @handles(LIST_IMAGES)
     async def list(self, request: Empty, caller: Caller) -> Images:
@@ -116,6 +125,11 @@ class ImageHandlers:
 
     @handles(PRUNE_IMAGES)
     async def prune(self, request: PruneImagesRequest, caller: Caller) -> PrunedImages:
+        """Remove unused images. On Docker, only those that stackd has added and can fetch again are removed."""
+        identity, collector = self._data_dir.saved_identity, self._collector()
+        if identity is not None and identity.executor != PROCESS and collector is not None and not request.loaded:
+            collected = await collector.collect(0.0)
+            return PrunedImages(images=collected.names, freed_bytes=collected.freed_bytes)
         images, freed = await asyncio.to_thread(lambda: self._store().prune(loaded=request.loaded))
         return PrunedImages(images=tuple(image.name for image in images), freed_bytes=freed)
 

@@ -8,7 +8,7 @@ from itertools import combinations
 
 import msgspec
 
-from stackd.base.time import DAY, HOUR, Duration, Instant
+from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.audit import with_audit_days
 from stackd.engine.admit.host_policy import update_allowlist
 from stackd.engine.admit.inputs import AddFileKey, Applied, PutUser, RaiseLevel, RemoveUser, UpdateCluster
@@ -58,6 +58,10 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     if given.rebalance_tasks is not None:
         _check_range("rebalance", given.rebalance_tasks, 0, REBALANCE_MAX)
         changed = msgspec.structs.replace(changed, rebalance_tasks=given.rebalance_tasks)
+    if (retention := given.pushed_image_retention_ns) is not None:
+        if retention and not MINUTE <= retention <= 87_600 * HOUR:
+            raise Refusal("cluster.setting", "the retention of pushed images must be between 1m and 87600h, or 0 to keep them")
+        changed = msgspec.structs.replace(changed, pushed_image_retention_ns=retention)
     if given.sealed_unlock_key is not None:
         changed = msgspec.structs.replace(changed, sealed_unlock_key=given.sealed_unlock_key)
     if given.backup is not None or given.no_backup:

@@ -212,6 +212,7 @@ class UpdateCluster(Record):
     docker_settings: Annotated[str | None, since(5)] = None
     audit_days: Annotated[int | None, since(6)] = None
     notify: Annotated[tuple[str, ...] | None, since(6)] = None
+    pushed_image_retention_ns: Annotated[Duration | None, since(6)] = None
 
 
 class CreateNetwork(Record):

@@ -97,6 +97,7 @@ class Cluster(Record, tag="cluster"):
     - `audit_days`: the retention of the audit log.
     - `notify`, `notified`, `notify_error`: the secrets with the cluster-wide notification targets, the notifications sent to
       them, and the last delivery error.
+    - `pushed_image_retention_ns`: the age at which a pushed image that nothing needs is removed; 0 keeps all.
     """
 
     id: str
@@ -123,6 +124,7 @@ class Cluster(Record, tag="cluster"):
     notify: Annotated[tuple[str, ...], since(6)] = ()
     notified: Annotated[tuple[SentNotification, ...], since(6)] = ()
     notify_error: Annotated[str, since(6)] = ""
+    pushed_image_retention_ns: Annotated[Duration, since(6)] = Duration(0)
 
 
 ENTRY_LABEL = "stackd.entry"

@@ -13,6 +13,7 @@ from stackd.base.ids import NetworkId, NodeId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
+from stackd.engine.state.disks import DiskUsage
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.spec.stack import ROUTES_LEVEL, KeyEffect, Resources, ServiceSettings
 
@@ -83,6 +84,7 @@ class NodeDescription(Record):
     engine_version: str = ""
     engine_labels: Pairs = ()
     features: tuple[str, ...] = ()
+    disks: Annotated[tuple[DiskUsage, ...], since(6)] = ()
 
 
 class NodeCondition(Record):

@@ -10,6 +10,7 @@ from stackd.api.control import service
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import ClusterView, EventView, NewerImageView, StatusView
+from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import (
     UpdateCluster,
 )
@@ -120,7 +121,7 @@ class StatusHandlers:
 
     @handles(service.UPDATE_CLUSTER)
     async def update_cluster(self, request: service.ClusterRequest, caller: Caller) -> ClusterView:
-        backup = self._cluster_backup(request)
+        backup, retention = self._cluster_backup(request), request.pushed_image_retention_seconds
         command = UpdateCluster(
             principal=caller.principal,
             history_limit=request.history,
@@ -137,6 +138,7 @@ class StatusHandlers:
             docker_settings=request.docker_settings,
             audit_days=request.audit_days,
             notify=request.notify,
+            pushed_image_retention_ns=None if retention is None else Duration(retention * SECOND),
         )
         await self._writer.execute(command)
         return views.cluster_view(self._view)

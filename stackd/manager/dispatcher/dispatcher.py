@@ -218,6 +218,11 @@ class Dispatcher:
         for node_id in concerned & self._sessions.keys():
             self._sessions[node_id].set_config(node_config(self._view, node_id, self._managers))
 
+    def retain_images(self, names: tuple[str, ...]) -> None:
+        """Tell all connected nodes which images they must not garbage-collect."""
+        for session in self._sessions.values():
+            session.retain_images(names)
+
     def session(self, node_id: NodeId) -> AgentSession:
         """Return the session of a node. Raises Unavailable("manager.node.silent") if the node is not connected."""
         if session := self._sessions.get(node_id):

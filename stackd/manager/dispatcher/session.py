@@ -12,6 +12,7 @@ from typing import Any, NoReturn, TypeVar, assert_never
 
 from stackd.api.agent.messages import (
     CLUSTER_NETWORKS_FEATURE,
+    COLLECTS_IMAGES_FEATURE,
     INGRESS_FEATURE,
     OVERLAY_FEATURE,
     REMOVES_VOLUMES,
@@ -33,6 +34,7 @@ from stackd.api.agent.messages import (
     NetworkStatusRequest,
     NodeConfig,
     RemoveVolumes,
+    RetainedImages,
     SwarmMigrationRequest,
     SwarmMigrationResponse,
     TaskReports,
@@ -163,9 +165,10 @@ class AgentSession:
         self._config = NodeConfig()
         self._sent_config = self._config
         self._touched: set[TaskId] = set()
-        self._requests: list[Request] = []
+        self._requests: list[Request | RetainedImages] = []
         self._renewal = 0
         self._volumes_to_remove: list[str] = []
+        self._retained_images: tuple[str, ...] | None = None
         self._describe_again = False
         self._reports = CoalescingQueue[TaskId, TaskStatus]()
         self.logs = LogStreamTable(self._request)
@@ -208,6 +211,12 @@ class AgentSession:
         if REMOVES_VOLUMES in self._description.features:
             self._volumes_to_remove.append(name)
             self._due.set()
+
+    def retain_images(self, names: tuple[str, ...]) -> None:
+        """Tell the agent which images it must keep, if it collects unused ones and the list has changed."""
+        if COLLECTS_IMAGES_FEATURE in self._description.features and names != self._retained_images:
+            self._retained_images = names
+            self._request(RetainedImages(names=names))
 
     def register_again(self) -> None:
         """Store the node's description (resources, capabilities) again. After all managers are upgraded, the cluster may accept
@@ -301,7 +310,7 @@ class AgentSession:
             lambda number: self._request(SwarmMigrationRequest(request=number, asked=asked)), seconds
         )
 
-    def _request(self, request: Request) -> None:
+    def _request(self, request: Request | RetainedImages) -> None:
         self._requests.append(request)
         self._due.set()
 

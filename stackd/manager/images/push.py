@@ -50,7 +50,7 @@ class ImagePushHandlers:
         path = await asyncio.to_thread(self._contents.store.path, request.content)
         found, own_names = await asyncio.to_thread(_names_in, path, request.name)
         await self._contents.replicate((request.content,))
-        size, now = path.stat().st_size, self._view.now
+        size, now = path.stat().st_size, self._writer.now
         images = tuple(
             PushedImage(name=name, content=request.content, size_bytes=size, pushed_at=now, ids=ids, renamed=bool(request.name))
             for name, ids in found.items()

@@ -8,9 +8,8 @@ from stackd.api.views import BackupView, ProblemView, rfc3339
 from stackd.base.time import HOUR, Instant
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.view import View
-from stackd.manager.volumes.backup_policy import next_due, scheduled_backups
+from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, scheduled_backups
 from stackd.manager.volumes.views import backup_view
-from stackd.spec.stack import BackupSettings
 
 OVERDUE_NS = HOUR
 """Time after its scheduled start by which a backup must have finished."""
@@ -27,22 +26,25 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     """Yield a problem for the cluster state and for each volume in use if its last backup failed or its next one is overdue."""
     if view.cluster is not None and view.cluster.backup is not None:
         last = view.cluster.last_backup
-        due = _scheduled_at(view.cluster.backup, last) if last is not None and last.at else None
+        due = next_due(view.cluster.backup, last.at, None) if last is not None and last.at else None
         retry = "the backup will be retried; run `stackd cluster backup FILE` to write one to a file now"
         yield from _problem("cluster", "the cluster state", last, due, now, retry)
-    schedules = {one.copy.key: one.settings for one in scheduled_backups(view)}
+    schedules = {one.copy.key: one for one in scheduled_backups(view)}
     for copy in view.volumes.values():
         if copy.holders:
-            settings = schedules.get(copy.key)
-            due = _scheduled_at(settings, copy.backup, copy.since) if settings is not None and copy.since else None
+            due = _scheduled_at(schedules[copy.key]) if copy.key in schedules and copy.since else None
             service = view.service_named(copy.holders[0].service)
             name, retry = f"the volume {copy.name} on {copy.hostname}", f"run `stackd volume backup {copy.name}` to retry"
             yield from _problem(copy.name, name, copy.backup, due, now, retry, service.stack if service is not None else "")
 
 
-def _scheduled_at(settings: BackupSettings, last: VolumeBackup | None, since: Instant | None = None) -> Instant | None:
-    """Return the first scheduled time after the last successful backup, or after `since` if the data is newer."""
-    return next_due(settings, max(since or Instant(0), last.at if last is not None else Instant(0)), None)
+def _scheduled_at(scheduled: ScheduledBackup) -> Instant | None:
+    """Return when a volume's next backup should start. The first one can't start before the service got its schedule."""
+    copy = scheduled.copy
+    if copy.backup is not None and copy.backup.at:
+        return next_due(scheduled.settings, max(copy.since, copy.backup.at), None)
+    due = next_due(scheduled.settings, copy.since, None)
+    return None if due is None else max(due, scheduled.service.updated_at)
 
 
 def _problem(

@@ -12,6 +12,7 @@ from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import ManagerStatus, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.disks import disk_view
 from stackd.manager.volumes.views import backup_view
 
 
@@ -43,6 +44,7 @@ def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
         certificate_until=rfc3339(status.certificate.until) if status and status.certificate else None,
         reserved_cpus=reserved.nano_cpus / 1e9,
         reserved_memory_bytes=reserved.memory_bytes,
+        disks=tuple(map(disk_view, description.disks)) if description else (),
     )
 
 
@@ -77,6 +79,7 @@ def cluster_view(view: View) -> ClusterView:
         acme_eab_kid=cluster.acme.eab_key_id if cluster.acme is not None else "",
         acme_hook=cluster.acme.hook if cluster.acme is not None else "",
         notify=cluster.notify,
+        pushed_image_retention_seconds=cluster.pushed_image_retention_ns // SECOND,
     )
 
 

@@ -18,6 +18,7 @@ from stackd.engine.state.view import View
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.views.certificates import certificate_problems
 from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.disks import disk_problems
 from stackd.manager.views.ingress import name_problems
 from stackd.manager.views.problems import (
     Troubles,
@@ -40,6 +41,7 @@ class Finder(NamedTuple):
 
 FINDERS = (
     Finder("nodes", lambda view, _now: node_problems(view)),
+    Finder("disks", disk_problems),
     Finder("host names", lambda view, _now: name_problems(view)),
     Finder("certificates", certificate_problems),
     Finder("backups", backup_problems),

@@ -70,6 +70,9 @@ class Registry:
     def address(self) -> str:
         return f"127.0.0.1:{self._server.server_address[1]}"
 
+    def delete_manifests(self) -> None:
+        self._manifests.clear()
+
     def close(self) -> None:
         self._server.shutdown()
         self._thread.join()

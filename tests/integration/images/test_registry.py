@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 import os
@@ -10,10 +11,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from stackd.agent.executor.process.image_cache import ProcessImageCache
+from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import Retry, StackdError
 from stackd.images import endpoints, session
 from stackd.images import registry as registry_client
-from stackd.images.logins import RegistryLogin
+from stackd.images.logins import RegistryLogin, RegistryLogins
 from stackd.images.model import Image, Platform
 from stackd.images.rate_limit import RateLimitError
 from stackd.images.store import ImageStore
@@ -305,3 +308,18 @@ def test_invalid_daemon_json_is_an_error_that_names_the_file(tmp_path: Path, tex
     (tmp_path / "daemon.json").write_text(text)
     with pytest.raises(StackdError, match=r"cannot read .*daemon\.json"):
         endpoints.endpoints_of("docker.io", tmp_path)
+
+
+@pytest.mark.parametrize("is_in_registry", [True, False])
+def test_unused_image_is_collected_unless_it_is_retained_or_cannot_be_pulled_again(
+    store: ImageStore, tmp_path: Path, is_in_registry: bool
+) -> None:
+    registry, cache = with_test_image(FakeRegistry()), ProcessImageCache(store, RegistryLogins(), PushedImages())
+    with registry.serving() as address:
+        image = pull(store, f"{address}/shop/web:1", tmp_path)
+        for retained, seconds in (({image.name}, 0), ({f"{address}/shop/web@{image.digest}"}, 0), (set(), 3600)):
+            assert asyncio.run(cache.remove_unused(retained, seconds)).names == ()
+        if not is_in_registry:
+            del registry.blobs[image.digest]
+        assert asyncio.run(cache.remove_unused(set(), 0)).names == ((image.name,) if is_in_registry else ())
+    assert (store.find(image.name) is None) == is_in_registry

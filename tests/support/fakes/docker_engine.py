@@ -61,6 +61,8 @@ class FakeEngine:
                 return (200, {"Id": "sha256:another"}) if "shop/web:1" in self.images else (404, {"message": "No such image"})
             case "POST", "/containers/create":
                 return (201, {"Id": "c1"}) if self.images else (404, {"message": self.missing})
+            case "GET", "/containers/c1/json":
+                return 200, {"HostConfig": {"LogConfig": {"Type": "json-file", "Config": {}}}}
             case _:
                 return 200, []
 
@@ -78,6 +80,9 @@ def fake_engine(path: Path) -> Iterator[FakeEngine]:
                 self.end_headers()
                 closing.wait()
                 return
+            self._reply()
+
+        def do_DELETE(self) -> None:
             self._reply()
 
         def do_POST(self) -> None:

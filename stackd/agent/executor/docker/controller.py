@@ -34,6 +34,7 @@ from stackd.agent.executor.docker.engine.log_frames import parse_frames, termina
 from stackd.agent.executor.docker.engine.logs import read_blocks
 from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, ContainerInfo, exit_of
 from stackd.agent.executor.docker.host import DockerHost
+from stackd.agent.executor.docker.log_limits import with_log_limits
 from stackd.agent.executor.docker.network.attachments import spec_for_docker
 from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart
 from stackd.agent.executor.exec import ExecCommand, ExecSession
@@ -402,6 +403,7 @@ class DockerController:
                         spec.healthcheck is not None or not image_has_health_check(image)
                     )
                     body = start_gate.with_start_gate(body, image)
+                body = with_log_limits(body, await self._host.log_defaults.get(spec.image, spec.platform))
                 await self._create(body, spec.platform)
             except DockerApiError as error:
                 if not is_missing_image(error):

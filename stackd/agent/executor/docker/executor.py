@@ -30,6 +30,7 @@ from stackd.agent.executor.docker.engine.host_network import explain_unsupported
 from stackd.agent.executor.docker.engine.records import ContainerEvent
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.images import DockerImages
+from stackd.agent.executor.docker.log_limits import EngineLogDefaults
 from stackd.agent.executor.docker.network.bridges import BridgeNetworks
 from stackd.agent.executor.docker.network.overlay import ContainerNetworks
 from stackd.agent.executor.docker.network.shared_ports import SharedPorts
@@ -88,7 +89,8 @@ class DockerExecutor:
             engine=self._engine,
             watch=watch,
             files=ContainerFiles(state_dir / "configs", memory_directory(data_id), lambda: self._engine.root_owner),
-            images=DockerImages(self._engine, DockerLogins(data_id)),
+            images=DockerImages(self._engine, DockerLogins(data_id), state_dir / "images.json"),
+            log_defaults=EngineLogDefaults(self._engine, data_id),
             networks=BridgeNetworks(self._engine, data_id, self.adoption.network_users),
             adoption=self.adoption,
             ports=ports,
@@ -107,6 +109,10 @@ class DockerExecutor:
     @property
     def name(self) -> str:
         return "docker"
+
+    @property
+    def data_directories(self) -> tuple[str, ...]:
+        return tuple(filter(None, (self._engine.data_root, str(self._state_dir.parent))))
 
     async def start(self) -> None:
         await asyncio.to_thread(self._host.ports.reopen)
@@ -203,6 +209,7 @@ class DockerExecutor:
         self._host.watch.reconnected()
         self.attached_containers.reconcile_all()
         self._host.networks.clear_cache()
+        self._host.log_defaults.forget()
 
     def disconnected(self) -> None:
         self._reached.set()

@@ -11,6 +11,7 @@ from stackd.agent.executor.docker.adoption.swarm_migration import SwarmMigration
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.events import ContainerWatch
 from stackd.agent.executor.docker.images import DockerImages
+from stackd.agent.executor.docker.log_limits import EngineLogDefaults
 from stackd.agent.executor.docker.network.bridges import BridgeNetworks
 from stackd.agent.executor.docker.network.overlay import ContainerNetworks
 from stackd.agent.executor.docker.network.shared_ports import SharedPorts
@@ -28,6 +29,7 @@ class DockerHost:
     watch: ContainerWatch
     files: ContainerFiles
     images: DockerImages
+    log_defaults: EngineLogDefaults
     networks: BridgeNetworks
     adoption: Adoption
     ports: SharedPorts

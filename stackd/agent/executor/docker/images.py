@@ -6,12 +6,15 @@ import asyncio
 import logging
 import os
 import tempfile
+from concurrent.futures import Future
 from pathlib import Path
 
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.errors import translate_errors
+from stackd.agent.executor.docker.image_cache import DockerImageCache
 from stackd.agent.executor.docker.registry_logins import DockerLogins
+from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import StackdError, TaskFault
@@ -25,7 +28,7 @@ log = logging.getLogger(__name__)
 class DockerImages:
     """The images of one Docker Engine. Pulls use the cluster's `logins`, or else the daemon user's Docker credentials."""
 
-    def __init__(self, engine: DockerEngine, logins: DockerLogins) -> None:
+    def __init__(self, engine: DockerEngine, logins: DockerLogins, list_file: Path) -> None:
         self.logins = logins
         self.pushed = PushedImages()
         self._engine = engine
@@ -33,7 +36,16 @@ class DockerImages:
         """Name and content digest of each archive that this daemon has loaded. Some Docker versions report a different image ID
         than the archive has.
         """
-        self._pulls = ImagePulls(lambda image, platform: engine.pull(image, platform, logins.credentials(image)), logins.find)
+        self._pulls = ImagePulls(self._start_pull, logins.find)
+        self._cache = DockerImageCache(engine, logins, list_file)
+        self.collector = ImageCollector(self._cache)
+
+    def _start_pull(self, image: str, platform: str) -> Future[None]:
+        async def pull() -> None:
+            async with self._cache.adding((image,), is_pushed=False):
+                await asyncio.wrap_future(self._engine.pull(image, platform, self.logins.credentials(image)))
+
+        return asyncio.run_coroutine_threadsafe(pull(), asyncio.get_running_loop())
 
     async def before_create(self, spec: ContainerSpec) -> None:
         """Fetch a container's image before it is created: load it if a user uploaded it directly to the cluster, or pull it if
@@ -62,7 +74,8 @@ class DockerImages:
                 return
             async with self.pushed.archive(image) as archive:
                 if not await self._has(image):
-                    await self._load(archive, image.name if image.renamed else "")
+                    async with self._cache.adding(self.pushed.names_in(image), is_pushed=True):
+                        await self._load(archive, image.name if image.renamed else "")
                     self._loaded.add(f"{image.name} {image.content}")
 
     async def _load(self, archive: Path, name: str) -> None:

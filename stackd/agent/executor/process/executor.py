@@ -54,6 +54,10 @@ class ProcessExecutor:
     def name(self) -> str:
         return "process"
 
+    @property
+    def data_directories(self) -> tuple[str, ...]:
+        return (str(self._host.state_dir.parent), str(self._host.state_dir))
+
     async def start(self) -> None:
         if not self._isolated:
             log.info(

@@ -10,6 +10,8 @@ import os
 from concurrent.futures import Future
 from pathlib import Path
 
+from stackd.agent.executor.image_cache import ImageCollector
+from stackd.agent.executor.process.image_cache import ProcessImageCache
 from stackd.agent.executor.process.plan.rootless import image_support_error, may_isolate
 from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
@@ -22,9 +24,6 @@ from stackd.spec.stack import ContainerSpec
 from stackd.util.threads import run_detached
 
 log = logging.getLogger(__name__)
-
-UNUSED_SECONDS = 7 * 86_400.0
-"""Retention time for an unused image that can be pulled again. A rollback within a week needs no pull."""
 
 
 def open_image_store(state_dir: Path) -> ImageStore:
@@ -41,6 +40,7 @@ class ProcessImages:
         self.logins = RegistryLogins()
         self.pushed = PushedImages()
         self._pulls = ImagePulls(self._start_pull, self.logins.find)
+        self.collector = ImageCollector(ProcessImageCache(self.store, self.logins, self.pushed))
 
     async def get(self, container: ContainerSpec) -> Image:
         """Return a task's image, pulling it if it is missing or the pull policy requires it. Raises TaskFault."""
@@ -123,7 +123,6 @@ class ProcessImages:
 
             wanted = parse_platform(platform, os.uname().machine)
             pull(self.store, name, wanted, lambda text: log.info("pulling %s", text), login=self.logins.find(name))
-            self.store.prune(unused_seconds=UNUSED_SECONDS)
 
         return run_detached(run_pull, f"pull {name}")
 

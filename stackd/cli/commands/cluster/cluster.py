@@ -124,6 +124,11 @@ def info(invocation: Invocation) -> None:
     metavar="SECRET",
     help="Send all problems to the URL in this secret (repeatable; replaces the current targets; `off` to disable).",
 )
+@click.option(
+    "--pushed-image-retention",
+    type=DURATION,
+    help="Remove pushed images of this age, such as 720h, that no service or rollback needs (default: 0, keep all).",
+)
 @click.option("--allow-rm", "disallow", multiple=True, metavar="PATH", help="Remove an allowed host path (repeatable).")
 @click.option(
     "--acme-email",
@@ -169,6 +174,7 @@ def update(
     backup_to: str | None,
     backup_schedule: str | None,
     notify: tuple[str, ...],
+    pushed_image_retention: Duration | None,
 ) -> None:
     """Update the cluster settings and print them."""
     if acme_email is None and (acme_directory or acme_roots):
@@ -193,6 +199,7 @@ def update(
         backup_to="" if backup_to == "off" else backup_to,
         backup_schedule=backup_schedule,
         notify=() if notify == ("off",) else notify or None,
+        pushed_image_retention_seconds=None if pushed_image_retention is None else -(-pushed_image_retention // SECOND),
     )
     with invocation.daemon() as daemon:
         settings = daemon.call(UPDATE_CLUSTER, request)
@@ -202,15 +209,21 @@ def update(
         if acme_eab_kid and acme_email != "off" and settings.acme_eab_kid != acme_eab_kid:
             hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
             raise Refused("cluster.upgrading", "cannot set --acme-eab-kid: the leader runs an older version", hint=hint)
-        if request.notify and not settings.notify:
-            hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
-            raise Refused("cluster.upgrading", "cannot set --notify: the leader runs an older version", hint=hint)
+        _check_applied("--notify", request.notify, settings.notify)
+        _check_applied("--pushed-image-retention", pushed_image_retention, settings.pushed_image_retention_seconds)
         if cert_expiry is not None:
             daemon.call(CHANGE_CERTIFICATES, ChangeCertificatesRequest(life_seconds=cert_expiry // SECOND))
         key = _set_autolock(daemon, autolock)
         click.echo(document("Cluster", settings) if invocation.as_json else format_settings(daemon.call(CLUSTER_INFO, Empty())))
     if key:
         click.echo(format_unlock_key(key), err=True)
+
+
+def _check_applied(option: str, requested: object, stored: object) -> None:
+    """Raise Refused if a setting was turned on but is still off, because an older leader ignores unknown fields."""
+    if requested and not stored:
+        hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
+        raise Refused("cluster.upgrading", f"cannot set {option}: the leader runs an older version", hint=hint)
 
 
 def _set_autolock(daemon: Daemon, on: bool | None) -> str:

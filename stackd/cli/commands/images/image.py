@@ -35,9 +35,10 @@ from stackd.api.local_images import (
     RemoveImageRequest,
 )
 from stackd.api.rpc.method import Empty
+from stackd.base.errors import StackdError
 from stackd.base.formatting import format_binary_size
 from stackd.cli.core.groups import Group
-from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, local_host_option, output_option
 from stackd.cli.render.formats import document, table
 from stackd.cli.render.humanize import SHORT_ID, ago, count
@@ -179,6 +180,16 @@ def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
             click.echo(daemon.call(REMOVE_IMAGE, RemoveImageRequest(image=name)).name)
 
 
+def _stored_images(daemon: Daemon) -> Sequence[ImageView]:
+    """Return the images in the node's own store. A node with Docker has none."""
+    try:
+        return daemon.call(LIST_IMAGES, Empty()).items
+    except StackdError as error:
+        if error.code != "image.engine":
+            raise
+        return ()
+
+
 @image.command(epilog=example("stackd image prune", "stackd image prune --all"))
 @click.option("--all", "loaded", is_flag=True, help="Also remove images loaded from archives, which can't be pulled again.")
 @output_option("table", "json")
@@ -187,11 +198,12 @@ def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
 def prune(invocation: Invocation, loaded: bool) -> None:
     """Remove images that no task has used recently.
 
-    Pulled images are removed automatically after a week without use.
+    Pulled images are removed automatically after a week without use, or sooner if the disk is 80% full. On a node with Docker,
+    only the images that stackd has added and can fetch again are removed.
     """
     with invocation.local_daemon() as daemon:
         pruned = daemon.call(PRUNE_IMAGES, PruneImagesRequest(loaded=loaded))
-        left = () if loaded else daemon.call(LIST_IMAGES, Empty()).items
+        left = () if loaded else _stored_images(daemon)
     if invocation.as_json:
         click.echo(document("PrunedImages", pruned))
         return

@@ -183,6 +183,17 @@ class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
             return bool(error.status_code == 404)
         return False
 
+    def default_log_config(self, name: str, image: str, platform: str) -> Body:
+        """Return the `LogConfig` that dockerd gives to a new container, by creating and removing one called `name`."""
+        with contextlib.suppress(NotFound):
+            self.remove_container(name, v=True, force=True)
+        body = {"Image": image, "Entrypoint": ["none"], "HostConfig": {"NetworkMode": "none"}}
+        container = self.create_container_from_config(body, name, platform or None)["Id"]
+        try:
+            return dict(self.inspect_container(container)["HostConfig"]["LogConfig"])
+        finally:
+            self.remove_container(container, v=True, force=True)
+
     def open_logs(self, container_id: str, params: Body) -> LogStream:
         """Open a container's raw log stream. docker-py's `logs` doesn't distinguish stdout from stderr."""
         response = self._get(self._url("/containers/{0}/logs", container_id), params=params, stream=True, timeout=None)

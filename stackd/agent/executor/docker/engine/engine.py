@@ -161,6 +161,11 @@ class DockerEngine:
         return self.submit(Lane.PING, DockerApiClient.check_components if thorough else DockerApiClient.check_alive)
 
     @property
+    def data_root(self) -> str:
+        """Return Docker's data root directory, or "" if Docker runs on another host or has not responded yet."""
+        return self._root
+
+    @property
     def free_bytes(self) -> int | None:
         """Return the free bytes in Docker's data root, or None if that directory isn't visible from here."""
         try:

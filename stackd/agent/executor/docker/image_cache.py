@@ -1,0 +1,176 @@
+"""Removal of the unused images that stackd has put into a Docker Engine.
+
+Docker can't label an existing image, so a file lists the images that first appeared through a pull or load of this daemon. No
+other image is ever removed, and Docker is never asked to force a removal.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import time
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Set
+from pathlib import Path
+from typing import NamedTuple, TypeVar
+
+import msgspec
+
+from stackd.agent.executor.docker.engine.client import DockerApiClient, DockerApiError, image_id_of
+from stackd.agent.executor.docker.engine.engine import DockerEngine, Lane
+from stackd.agent.executor.docker.engine.errors import translate_errors
+from stackd.agent.executor.docker.registry_logins import DockerLogins
+from stackd.agent.executor.image_cache import CollectedImages, UnavailableImages
+from stackd.base.errors import StackdError
+from stackd.images.reference import normalize_image_name
+from stackd.util.files import write_atomic
+
+T = TypeVar("T")
+
+log = logging.getLogger(__name__)
+
+
+class _Owned(msgspec.Struct, frozen=True):
+    """An image that stackd has added: the `tags` that stackd gave it, and the Unix time at which it was last seen in use."""
+
+    tags: frozenset[str]
+    used_at: float
+    is_pushed: bool
+
+
+class _Listed(NamedTuple):
+    """An image as Docker lists it, with normalized names."""
+
+    id: str
+    tags: frozenset[str]
+    digests: frozenset[str]
+    size_bytes: int
+
+    @property
+    def names(self) -> frozenset[str]:
+        return self.tags | self.digests
+
+
+class DockerImageCache:
+    """Implements `ImageCache` for Docker. `file` holds the list of the images that stackd has added."""
+
+    def __init__(self, engine: DockerEngine, logins: DockerLogins, file: Path) -> None:
+        self._engine = engine
+        self._logins = logins
+        self._file = file
+        self._owned = _read(file)
+        self._unavailable = UnavailableImages()
+
+    @contextlib.asynccontextmanager
+    async def adding(self, names: Iterable[str], *, is_pushed: bool) -> AsyncIterator[None]:
+        """Record the images that get one of `names` within the block as stackd's own, unless Docker had them before."""
+        before = await self._list_if_possible()
+        yield
+        after, wanted = await self._list_if_possible(), _normalized(names)
+        if before is None or after is None:
+            return
+        for image in after.values():
+            known, former = self._owned.get(image.id), before.get(image.id)
+            if image.names & wanted and (known is not None or former is None):
+                tags = (known.tags if known else frozenset()) | (image.tags - (former.tags if former else frozenset()))
+                self._owned[image.id] = _Owned(tags, time.time(), is_pushed)
+        self._save()
+
+    async def _list_if_possible(self) -> dict[str, _Listed] | None:
+        """Return Docker's images, or None if it can't list them, which must not fail a pull."""
+        try:
+            return await self._call(Lane.CONTROL, _list_images)
+        except DockerApiError as error:
+            log.warning("failed to list images, so the next one will not be collected: reason=%s", error.message)
+            return None
+
+    async def remove_unused(self, retained: Set[str], unused_seconds: float) -> CollectedImages:
+        if not self._owned:
+            return CollectedImages()
+        owned, removed = dict(self._owned), []
+        with translate_errors("agent.docker.image"):
+            images, used = await self._call(Lane.CONTROL, _list_images), await self._call(Lane.CONTROL, _used_images)
+            for id, entry in owned.items():
+                image = images.get(id)
+                if image is None or image.tags - entry.tags:  # a user has removed the image, or tagged it as their own
+                    self._owned.pop(id, None)
+                elif id in used or id in retained or not retained.isdisjoint(image.names):
+                    self._owned[id] = msgspec.structs.replace(entry, used_at=time.time())
+                elif time.time() - entry.used_at >= unused_seconds and await self._remove_if_fetchable(image, entry):
+                    self._owned.pop(id, None)
+                    removed.append(image)
+        self._save()
+        names = tuple(min(image.tags or image.digests, default=image.id) for image in removed)
+        return CollectedImages(names, sum(image.size_bytes for image in removed))
+
+    async def _remove_if_fetchable(self, image: _Listed, entry: _Owned) -> bool:
+        if not entry.is_pushed and not await self._is_in_registry(image):
+            return False
+        try:
+            await self._call(Lane.REMOVE, lambda client: _remove_image(client, image))
+        except DockerApiError as error:
+            log.info("failed to remove an unused image: image=%s reason=%s", image.id, error.message)
+            return False
+        return True
+
+    async def _is_in_registry(self, image: _Listed) -> bool:
+        name = min(image.digests, default="")
+        if not name or name in self._unavailable:
+            return False
+        credentials = self._logins.credentials(name)
+        try:
+            await self._call(Lane.REMOVE, lambda client: client.inspect_distribution(name, credentials and dict(credentials)))
+        except DockerApiError as error:
+            self._unavailable.add(name, error.message)
+            return False
+        return True
+
+    async def _call(self, lane: Lane, operation: Callable[[DockerApiClient], T]) -> T:
+        return await asyncio.wrap_future(self._engine.submit(lane, operation))
+
+    def _save(self) -> None:
+        try:
+            write_atomic(self._file, msgspec.json.encode(self._owned))
+        except OSError as error:  # on a full disk, the list in memory still serves
+            log.warning("failed to save the list of pulled images: file=%s reason=%s", self._file, error.strerror)
+
+
+def _read(file: Path) -> dict[str, _Owned]:
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=dict[str, _Owned])
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError, msgspec.MsgspecError) as error:
+        log.warning("failed to read the list of pulled images, which are kept: file=%s reason=%s", file, error)
+        return {}
+
+
+def _list_images(client: DockerApiClient) -> dict[str, _Listed]:
+    return {
+        one["Id"]: _Listed(
+            one["Id"], _normalized(one.get("RepoTags") or ()), _normalized(one.get("RepoDigests") or ()), one["Size"]
+        )
+        for one in client.images()
+    }
+
+
+def _used_images(client: DockerApiClient) -> Collection[str]:
+    return {one["ImageID"] for one in client.containers(all=True)}
+
+
+def _remove_image(client: DockerApiClient, image: _Listed) -> None:
+    """Remove an image name by name, because Docker refuses to remove one with several names by its ID. A name that has moved to
+    another image meanwhile is left alone.
+    """
+    for name in (*sorted(image.tags), *sorted(image.digests), image.id):
+        if image_id_of(client, name) == image.id:
+            client.remove_image(name)
+
+
+def _normalized(names: Iterable[str]) -> frozenset[str]:
+    """Return image names in their normal form, without Docker's placeholders such as `<none>:<none>`."""
+    found = set()
+    for name in names:
+        with contextlib.suppress(StackdError):
+            found.add(normalize_image_name(name))
+    return frozenset(found)

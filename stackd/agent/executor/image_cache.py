@@ -1,0 +1,96 @@
+"""Garbage collection of the images that stackd has put on a node.
+
+An image is removed only if no task uses it, no service or rollback needs it, and the node can fetch it again. Images that a
+user built, pulled or loaded with Docker are never touched.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Callable, Set
+from typing import NamedTuple, Protocol
+
+from stackd.base.errors import StackdError
+
+log = logging.getLogger(__name__)
+
+UNUSED_SECONDS = 7 * 86_400.0
+"""Time for which an unused image is kept while the disk has space."""
+
+PRESSURE_PERCENT = 80
+"""Disk usage from which unused images are removed early. It is below the alert threshold, so that most alerts never arise."""
+
+PRESSURE_UNUSED_SECONDS = 120.0
+"""Time for which an unused image is kept on a disk that is filling. It covers the time from pull to first task."""
+
+CHECK_SECONDS = 30.0
+INTERVAL_SECONDS = 3600.0
+"""Interval between collections while the disk has space, and between two questions to a registry about the same image."""
+
+
+class CollectedImages(NamedTuple):
+    names: tuple[str, ...] = ()
+    freed_bytes: int = 0
+
+
+class ImageCache(Protocol):
+    """The images that an executor has pulled, or fetched from the cluster."""
+
+    async def remove_unused(self, retained: Set[str], unused_seconds: float) -> CollectedImages:
+        """Remove the images that can be fetched again, have been unused for `unused_seconds`, and have no name in `retained`.
+        Names are normalized. Raises StackdError.
+        """
+        ...
+
+
+class UnavailableImages:
+    """The images that their registry recently didn't have or didn't answer for, so that it isn't asked at every collection."""
+
+    def __init__(self) -> None:
+        self._until: dict[str, float] = {}
+
+    def __contains__(self, name: str) -> bool:
+        return self._until.get(name, 0.0) > time.monotonic()
+
+    def add(self, name: str, reason: str) -> None:
+        log.info("keeping an unused image that can't be pulled again: image=%s reason=%s", name, reason)
+        self._until = {other: until for other, until in self._until.items() if other in self}
+        self._until[name] = time.monotonic() + INTERVAL_SECONDS
+
+
+class ImageCollector:
+    """Decides when to collect a node's unused images. `retained` is the leader's latest list of the images that services and
+    rollbacks need. Nothing is collected automatically until it has arrived.
+    """
+
+    def __init__(self, cache: ImageCache) -> None:
+        self.retained: Set[str] | None = None
+        self._cache = cache
+        self._lock = asyncio.Lock()
+
+    async def run(self, disk_percent: Callable[[], float]) -> None:
+        """Collect unused images until cancelled. `disk_percent` returns the usage of the node's fullest disk."""
+        loop, collected_at = asyncio.get_running_loop(), -math.inf
+        while True:
+            await asyncio.sleep(CHECK_SECONDS)
+            is_filling = disk_percent() >= PRESSURE_PERCENT
+            if self.retained is None or not (is_filling or loop.time() - collected_at >= INTERVAL_SECONDS):
+                continue
+            collected_at = loop.time()
+            try:
+                await self.collect(PRESSURE_UNUSED_SECONDS if is_filling else UNUSED_SECONDS)
+            except (StackdError, OSError) as error:
+                log.warning("failed to collect unused images: reason=%s", error)
+            except Exception:  # a bug in housekeeping must not stop the agent
+                log.exception("failed to collect unused images")
+
+    async def collect(self, unused_seconds: float) -> CollectedImages:
+        """Remove the images that have been unused for `unused_seconds`. Raises StackdError."""
+        async with self._lock:
+            collected = await self._cache.remove_unused(self.retained or frozenset(), unused_seconds)
+        if collected.names:
+            log.info("removed unused images: images=%s freed_bytes=%s", ",".join(collected.names), collected.freed_bytes)
+        return collected

@@ -1,0 +1,61 @@
+"""Removal of unused images from the image store of a node without Docker."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Set
+from functools import partial
+
+from stackd.agent.executor.image_cache import CollectedImages, UnavailableImages
+from stackd.agent.executor.pushed_images import PushedImages
+from stackd.base.errors import StackdError
+from stackd.images.logins import RegistryLogins
+from stackd.images.model import Image
+from stackd.images.reference import normalize_image_name
+from stackd.images.store import ImageStore
+from stackd.util.threads import run_detached
+
+
+class ProcessImageCache:
+    """Implements `ImageCache` for the process executor."""
+
+    def __init__(self, store: ImageStore, logins: RegistryLogins, pushed: PushedImages) -> None:
+        self._store = store
+        self._logins = logins
+        self._pushed = pushed
+        self._unavailable = UnavailableImages()
+
+    async def remove_unused(self, retained: Set[str], unused_seconds: float) -> CollectedImages:
+        until = time.time() - unused_seconds
+        unused = [
+            one.image
+            for one in await asyncio.to_thread(self._store.list_images)
+            if not (one.used_by or one.exited_tasks or one.image.is_loaded)
+            and one.used_at <= until
+            and retained.isdisjoint((one.image.name, _by_digest(one.image), f"sha256:{one.image.id}"))
+        ]
+        names = {image.name for image in unused if await self._can_be_fetched(image)}
+        if not names:
+            return CollectedImages()
+        removed, freed_bytes = await asyncio.to_thread(self._store.prune, unused_seconds=unused_seconds, among=names)
+        return CollectedImages(tuple(image.name for image in removed), freed_bytes)
+
+    async def _can_be_fetched(self, image: Image) -> bool:
+        """Return True if the image's registry still has it, or if it came from the cluster, which keeps the original."""
+        from stackd.images.registry import resolve_digest  # lazy import: most daemons never need it
+
+        if not image.digest or self._pushed.find(image.name) is not None:
+            return True
+        if (name := _by_digest(image)) in self._unavailable:
+            return False
+        try:
+            await asyncio.wrap_future(run_detached(partial(resolve_digest, name, self._logins.find(name)), f"look up {name}"))
+        except StackdError as error:
+            self._unavailable.add(name, error.message)
+            return False
+        return True
+
+
+def _by_digest(image: Image) -> str:
+    return normalize_image_name(f"{image.name.partition('@')[0]}@{image.digest}") if image.digest else image.name

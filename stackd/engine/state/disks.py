@@ -1,0 +1,34 @@
+"""The disk usage that nodes report."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from stackd.base.records import Record
+
+FILLING_PERCENT = 85
+"""Usage of a disk's space or inodes from which it is reported as a problem."""
+
+
+class DiskUsage(Record):
+    """The usage of the file system that holds the directory `path`. Space that is reserved for root is not free."""
+
+    needs_level: ClassVar[int] = 6
+
+    path: str
+    used_bytes: int
+    free_bytes: int
+    inodes_percent: int = 0
+
+    @property
+    def percent(self) -> float:
+        return 100 * self.used_bytes / max(1, self.used_bytes + self.free_bytes)
+
+    @property
+    def fullest_percent(self) -> float:
+        """Return the usage of space or of inodes, whichever is higher."""
+        return max(self.percent, self.inodes_percent)
+
+    @property
+    def is_filling(self) -> bool:
+        return self.fullest_percent >= FILLING_PERCENT

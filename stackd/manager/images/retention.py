@@ -1,0 +1,95 @@
+"""The leader's part in keeping disks from filling with images: it tells the nodes which images they must keep, and removes old
+pushed images if the cluster has a retention period for them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
+
+from stackd.base.errors import StackdError
+from stackd.base.ids import SpecDigest
+from stackd.base.time import Instant
+from stackd.engine.admit.inputs import SetImages
+from stackd.engine.admit.revisions import last_good_revision
+from stackd.engine.state.model import Cluster, Revision, Service
+from stackd.engine.state.status import NodeStatus
+from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.view import View
+from stackd.images.reference import normalize_image_name
+from stackd.manager.core.controller import Controller
+from stackd.manager.core.writer import Writer
+
+DEBOUNCE_SECONDS = 5.0
+INTERVAL_SECONDS = 60.0
+
+
+def retained_images(view: View) -> tuple[str, ...]:
+    """Return the names of the images that nodes keep: those of each service's current, next and previous version, and those of
+    the revisions that `stackd rollback` would return to.
+    """
+    specs = {digest for service in view.services.values() for digest in _versions(service)}
+    for revision in filter(None, _rollback_targets(view)):
+        manifests = filter(None, map(view.manifests.get, revision.manifests))
+        specs.update(service.spec for manifest in manifests for service in manifest.stack.services)
+    return tuple(sorted(_image_names(view, specs)))
+
+
+def expired_images(view: View, now: Instant) -> tuple[str, ...]:
+    """Return the pushed images that have outlived the cluster's retention period. A pushed image may be the only copy, so it
+    stays for as long as any task, service or revision that can be rolled back to names it.
+    """
+    cluster = view.cluster
+    if cluster is None or not cluster.pushed_image_retention_ns:
+        return ()
+    old = [image for image in cluster.images if now - image.pushed_at >= cluster.pushed_image_retention_ns]
+    needed = _image_names(view, (row.digest for row in view.specs.values())) if old else set()
+    return tuple(one.name for one in old if needed.isdisjoint((one.name, *(f"sha256:{id}" for id in one.ids))))
+
+
+def _versions(service: Service) -> Iterator[SpecDigest]:
+    yield service.spec
+    yield service.submitted.spec
+    if service.previous is not None:
+        yield service.previous.spec
+
+
+def _rollback_targets(view: View) -> Iterator[Revision | None]:
+    for source in view.sources.values():
+        yield last_good_revision(view, source.name)
+    for stack in {stack for row in view.revisions.values() if not row.source for stack in row.stacks if stack in view.stacks}:
+        yield last_good_revision(view, "", stack=stack)
+
+
+def _image_names(view: View, specs: Iterable[SpecDigest]) -> set[str]:
+    containers = (row.spec.container for row in map(view.specs.get, specs) if row is not None)
+    return {name for container in containers for name in _names_of(container.image, container.digest)}
+
+
+@lru_cache(16_384)
+def _names_of(image: str, digest: str) -> tuple[str, ...]:
+    """Return the names under which a node may have an image: as written, and with the digest that its tag was pinned to."""
+    if image.startswith("sha256:"):
+        return (image,)
+    with contextlib.suppress(StackdError):  # a task that runs without an image may have any text here
+        return tuple(map(normalize_image_name, (image, f"{image}@{digest}") if digest else (image,)))
+    return ()
+
+
+class ImageRetention:
+    """The controller for image retention. `announce` sends the names of the retained images to all connected nodes."""
+
+    def __init__(self, writer: Writer, announce: Callable[[tuple[str, ...]], None]) -> None:
+        self._writer = writer
+        self._announce = announce
+        self.controller = Controller(
+            "image-retention", self.reconcile, (Cluster, NodeStatus, Revision, Service), INTERVAL_SECONDS
+        )
+
+    async def reconcile(self) -> None:
+        await asyncio.sleep(DEBOUNCE_SECONDS)
+        self._announce(retained_images(self._writer.view))
+        if expired := expired_images(self._writer.view, self._writer.now):
+            await self._writer.execute(SetImages(removed=expired, principal=SYSTEM))

@@ -1,0 +1,56 @@
+"""Tests of a node's disk measurements, and of the timing of image collection."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Set
+from pathlib import Path
+
+import pytest
+
+from stackd.agent.disk_usage import is_worth_reporting, measure_disks
+from stackd.agent.executor.image_cache import PRESSURE_UNUSED_SECONDS, UNUSED_SECONDS, CollectedImages, ImageCollector
+from stackd.base.errors import StackdError
+from stackd.engine.state.disks import DiskUsage
+from stackd.simulation.loop import run
+
+
+def test_each_file_system_is_measured_once_and_missing_directories_are_skipped(tmp_path: Path) -> None:
+    (disk,) = measure_disks([str(tmp_path / "missing"), str(tmp_path), str(tmp_path.parent)])
+    usage = shutil.disk_usage(tmp_path)
+    assert disk.path == str(tmp_path)
+    assert disk.percent == pytest.approx(100 * usage.used / (usage.used + usage.free), abs=2)
+
+
+@pytest.mark.parametrize(("before", "after", "is_reported"), [(500, 509, False), (500, 490, True), (849, 850, True)])
+def test_usage_is_reported_when_it_moves_a_point_or_crosses_the_threshold(before: int, after: int, is_reported: bool) -> None:
+    reported, measured = ([DiskUsage(path="/", used_bytes=used, free_bytes=1000 - used)] for used in (before, after))
+    assert is_worth_reporting(reported, measured) == is_reported
+
+
+class FailingCache:
+    def __init__(self) -> None:
+        self.ages: list[float] = []
+
+    async def remove_unused(self, retained: Set[str], unused_seconds: float) -> CollectedImages:
+        self.ages.append(unused_seconds)
+        raise StackdError("agent.docker.image", "no answer")
+
+
+def test_collection_waits_for_the_leaders_list_and_hurries_when_the_disk_fills() -> None:
+    async def scenario() -> None:
+        cache, percent = FailingCache(), 99.0
+        collector = ImageCollector(cache)
+        running = asyncio.create_task(collector.run(lambda: percent))
+        await asyncio.sleep(1000)
+        assert cache.ages == []
+        collector.retained, percent = set(), 50.0
+        await asyncio.sleep(3000)
+        assert cache.ages == [UNUSED_SECONDS]
+        percent = 80.0
+        await asyncio.sleep(60)
+        assert cache.ages[1:] == [PRESSURE_UNUSED_SECONDS] * 2
+        running.cancel()
+
+    run(scenario())

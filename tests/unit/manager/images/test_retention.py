@@ -1,0 +1,39 @@
+"""Tests of which images nodes and managers must keep."""
+
+from __future__ import annotations
+
+from stackd.base.time import HOUR, Duration, Instant
+from stackd.engine.admit.inputs import PutSource, SetImages, UpdateCluster
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SYSTEM, PushedImage, SourceKind
+from stackd.manager.images.retention import expired_images, retained_images
+from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec
+
+
+def test_nodes_keep_the_current_and_previous_images_and_those_of_the_rollback_target() -> None:
+    cluster = ToyCluster()
+    cluster.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
+    for image in ("web:1", "docker.io/library/web:2"):
+        cluster.run(a_spec(image), source="main")
+        cluster.settle()
+    for image in (BAD, "web:4", "web:5"):  # none of them gets the time to converge
+        cluster.run(a_spec(image), source="main")
+        cluster.rounds(1)
+    assert retained_images(cluster.view) == ("web:2", "web:4", "web:5")
+
+
+def test_pushed_images_expire_only_with_a_retention_period_and_only_if_nothing_names_them() -> None:
+    cluster = ToyCluster()
+    pushed = {"web:1": 0, "web:2": 0, "unused:1": 0, "recent:1": 2 * HOUR}
+    images = (
+        PushedImage(name=name, content=name, size_bytes=1, pushed_at=Instant(cluster.now + at)) for name, at in pushed.items()
+    )
+    cluster.submit(SetImages(images=tuple(images), principal=TEST_USER))
+    for image in ("web:1", "web:2"):
+        cluster.run(a_spec(image))
+        cluster.settle()
+    later = Instant(cluster.now + 2 * HOUR)
+    assert expired_images(cluster.view, later) == ()
+    assert cluster.submit(UpdateCluster(principal=TEST_USER, pushed_image_retention_ns=Duration(-1))).code == "cluster.setting"
+    cluster.submit(UpdateCluster(principal=TEST_USER, pushed_image_retention_ns=HOUR))
+    assert expired_images(cluster.view, later) == ("unused:1",)
