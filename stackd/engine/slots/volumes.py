@@ -16,6 +16,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Holder, Volume
@@ -117,8 +118,21 @@ def hold_volumes(draft: Draft, service: Service, task: Task, volumes: tuple[str,
     for name in volumes:
         copy = draft.volumes.get(f"{name}@{task.node_id}") or Volume(name=name, node_id=task.node_id, hostname=hostname)
         holders = _sorted({*copy.holders, _holder(service, task)})
-        started = draft.status_of(task.id).state >= TaskState.STARTING
-        draft.put(msgspec.structs.replace(copy, holders=holders, since=copy.since or (draft.now if started else Instant(0))))
+        since = copy.since or (draft.now if _may_have_data(draft, task, name) else Instant(0))
+        draft.put(msgspec.structs.replace(copy, holders=holders, since=since))
+
+
+def _may_have_data(view: View, task: Task, volume: str) -> bool:
+    """Return True if the task, or an earlier task of its replica on the same node, may have written to the volume."""
+    if view.status_of(task.id).state >= TaskState.STARTING:
+        return True
+    return any(
+        other.node_id == task.node_id
+        and _may_have_written(view, other)
+        and (row := view.specs.get(other.spec)) is not None
+        and volume in persistent_volumes(row.spec)
+        for other in view.tasks_in_slots(task.service_id, {slot_key(task)})
+    )
 
 
 def track_existing_volumes(draft: Draft) -> None:

@@ -169,6 +169,17 @@ def test_volumes_of_existing_tasks_are_recorded_when_an_upgrade_enables_volume_t
     assert copy.since
 
 
+def test_volume_of_a_node_that_was_down_at_the_upgrade_has_data_when_its_replica_returns() -> None:
+    cluster = a_running_database(nodes=1, level=1)
+    cluster.crash(1)
+    cluster.rounds(2, 49 * 3600 * SECOND)
+    assert TaskState.ORPHANED in map(cluster.state, cluster.tasks())
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    cluster.recover(1)
+    (copy,) = cluster.view.volumes.values()
+    assert copy.since
+
+
 def test_volume_is_recorded_if_its_stack_is_removed_just_as_volume_tracking_is_enabled() -> None:
     cluster = a_running_database(level=1)
     volume_node = running_on(cluster)
