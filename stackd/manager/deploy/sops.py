@@ -6,6 +6,7 @@ The plaintext is immediately sealed with the cluster key. It is never written to
 from __future__ import annotations
 
 import hashlib
+import posixpath
 import re
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -97,7 +98,7 @@ def encrypted_env_warnings(stacks: Iterable[StackSpec], decrypted: Iterable[Stac
 def env_file_secrets(container: ContainerSpec) -> set[str]:
     """Return the names of the secrets from which a container's environment variables are filled in."""
     targets = {found[1] for variable in container.env if (found := _VARIABLE_TEMPLATE.search(variable))}
-    return {ref.source for ref in container.secrets if ref.target in targets}
+    return {ref.source for ref in container.secrets if posixpath.basename(ref.target) in targets}
 
 
 def file_keys(view: View) -> tuple[FileKey, ...]:

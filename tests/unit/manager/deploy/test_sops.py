@@ -13,9 +13,9 @@ from stackd.engine.admit.inputs import RaiseLevel
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt
 from stackd.simulation.stacks import a_service, a_stack
-from stackd.spec.encrypted import variables
 from stackd.spec.stack import StackSpec
 from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.builders.spec import load
 
 NOW = "2026-05-01T12:00:00Z"
 CONTENT = b"password: correct horse\nport: 5432\n"
@@ -151,13 +151,9 @@ def test_new_leader_can_decrypt_sops_files_for_the_clusters_key() -> None:
 def test_plan_warns_about_likely_mistakes_in_an_encrypted_env_file_only() -> None:
     async def story(manager: LiveManager) -> None:
         data = encrypt(b'A=plain\nB="correct horse"\n', "app.env", [await key_of(manager)], NOW)
-        mounted = a_secretive_stack(data, "app.env")
-        assert (await manager.plan(mounted)).warnings == ()
-        (service,) = mounted.services
-        container = service.task.container
-        env = tuple(f"{name}={value}" for name, value in variables(data.decode(), container.secrets[0].target).items())
-        task = msgspec.structs.replace(service.task, container=msgspec.structs.replace(container, env=env))
-        planned = await manager.plan(msgspec.structs.replace(mounted, services=(msgspec.structs.replace(service, task=task),)))
-        assert [one.message for one in planned.warnings] == ["app.env:2:1: the quotes become part of the value of B"]
+        assert (await manager.plan(a_secretive_stack(data, "app.env"))).warnings == ()
+        stack = load("services: {web: {image: web, env_file: app.env}}", files={"app.env": data}).spec
+        (warning,) = (await manager.plan(stack)).warnings
+        assert warning.message == "shop/app.env:2:1: the quotes become part of the value of B"
 
     play(story)
