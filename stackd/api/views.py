@@ -213,7 +213,8 @@ class NodeView(View, frozen=True, kw_only=True):
     """A node. `role` is its desired role, and `certificate_role` is its actual role ("" without a certificate).
 
     `manager_status` is leader | reachable | unreachable, or "" for a worker. `self` marks the manager that handled the call.
-    `reserved_...` are the resources reserved by its tasks, and `version` is its stackd version.
+    `reserved_...` are the resources reserved by its tasks, and `version` is its stackd version. `unhealthy` means that
+    the `state` is disconnected although the agent is connected, because the node can't run tasks.
     """
 
     id: str
@@ -240,6 +241,7 @@ class NodeView(View, frozen=True, kw_only=True):
     reserved_cpus: float = 0.0
     reserved_memory_bytes: int = 0
     disks: tuple[DiskView, ...] = ()
+    unhealthy: bool = False
 
 
 class BackupView(View, frozen=True, kw_only=True):

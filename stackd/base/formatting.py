@@ -25,3 +25,9 @@ def format_short_duration(seconds: float) -> str:
     if whole < 3600:
         return f"{whole // 60}m{whole % 60}s"
     return f"{whole // 3600}h{whole % 3600 // 60}m"
+
+
+def describe_principal(principal: str) -> str:
+    """Return the name of an identity for use in a sentence: `certificate:ann` becomes `user ann`."""
+    kind, _, name = principal.partition(":")
+    return f"user {name}" if kind == "certificate" else principal

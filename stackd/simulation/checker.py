@@ -22,6 +22,7 @@ from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Tables
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 from stackd.engine.step import step
+from stackd.simulation.health import HealthChecker
 from stackd.simulation.invariants import TemporalInvariants
 from stackd.simulation.rollback_targets import RollbackTargets
 
@@ -152,6 +153,7 @@ class Checker:
         self.observers: list[Observer] = []
         self.observers.append(TemporalInvariants(self._report).observe)
         self.observers.append(RollbackTargets(self._report).observe)
+        self.observers.append(HealthChecker(self._report).observe)
         self._past = _PreviousView(start)
         self._saw_missed_work = False
         self._index = start.index

@@ -12,11 +12,12 @@ from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import Unavailable
 from stackd.base.ids import Entropy
-from stackd.base.time import Instant
+from stackd.base.time import Clock, Instant
 from stackd.engine.admit.inputs import Input
 from stackd.engine.state.model import Node
 from stackd.engine.state.store import Changes, Store, Tables
 from stackd.engine.step import Decision, step
+from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.leader import LeaderRole
 from stackd.raft.ensemble import Ensemble, EnsembleMember
@@ -35,6 +36,8 @@ class SimulatedManager:
         self.name = name
         self.clock = VirtualClock()
         self.process: asyncio.Task[None] | None = None
+        self.controllers: Callable[[Writer, Clock], Sequence[Controller]] = lambda _writer, _clock: ()
+        """Builds the controllers that the manager runs as the leader."""
         self._ensemble = ensemble
         self._rng = rng
         self._key = key
@@ -77,7 +80,9 @@ class SimulatedManager:
             return member.known_leader not in ("", self.name)
 
         writer = Writer(store, member, self.clock, self._rng, decide=decide, follows=follows, strict=True)
-        role = LeaderRole(writer, member, self._key.open_blob, lambda: member.known_leader)
+        role = LeaderRole(
+            writer, member, self._key.open_blob, lambda: member.known_leader, controllers=self.controllers(writer, self.clock)
+        )
         writer.listen(lambda changes: on_applied(store.view, changes))
         self._member, self._writer, self._role = member, writer, role
         try:

@@ -23,11 +23,11 @@ from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, Task
 from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.network.dynamic_ports import Listener
 from stackd.agent.executor.pid_limit import is_out_of_processes
+from stackd.agent.tasks.log_excerpt import LINES_SEARCHED, failure_excerpt
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.time import Clock, Instant
-from stackd.base.truncation import truncate_middle
 from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import Step, TaskState, fault_state, is_terminal, is_valid_transition, next_step
@@ -42,10 +42,6 @@ RETRY_FIRST_SECONDS = 1.0
 RETRY_MAX_SECONDS = 5.0
 """Maximum retry delay. It limits the load on an unavailable Docker Engine without delaying recovery for long."""
 
-LAST_LINES = 3
-"""Number of log lines to include in the status of a failed task. They usually show the cause."""
-
-LAST_LINE_LENGTH = 200
 LAST_LINES_SECONDS = 1.0
 """Maximum delay of a failure report for reading the task's last log lines."""
 
@@ -405,14 +401,14 @@ class TaskRunner:
 
     async def _last_lines(self) -> tuple[str, ...]:
         """Return the task's last log lines, as far as they can be read within LAST_LINES_SECONDS."""
-        lines: deque[str] = deque(maxlen=LAST_LINES)
+        lines: deque[str] = deque(maxlen=LINES_SEARCHED)
         try:
             async with asyncio.timeout(LAST_LINES_SECONDS):
-                async for block in self.controller.logs(follow=False, tail=LAST_LINES, since=Instant(0)):
-                    lines += (truncate_middle(line.line.decode(errors="replace").strip(), LAST_LINE_LENGTH) for line in block)
+                async for block in self.controller.logs(follow=False, tail=LINES_SEARCHED, since=Instant(0)):
+                    lines += (line.line.decode(errors="replace") for line in block)
         except Exception as exc:  # the task's failure must be reported regardless
             log.info("failed to read a task's last log lines: task=%s error=%s", self.assignment.name, exc)
-        return tuple(filter(None, lines))
+        return failure_excerpt(lines)
 
     async def _fail(self, fault: TaskFault) -> None:
         """Mark the task as rejected or failed after a permanent error."""

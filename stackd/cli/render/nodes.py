@@ -29,7 +29,7 @@ def _row(one: NodeView) -> tuple[str, ...]:
     return (
         f"{one.id[:SHORT_ID]}{star}",
         one.hostname,
-        one.state.capitalize(),
+        _state(one),
         one.availability.capitalize(),
         one.manager_status.capitalize(),
         one.engine_version,
@@ -59,7 +59,7 @@ def format_node(one: NodeView, now: Instant) -> str:
         {
             "ID": one.id,
             "Hostname": one.hostname,
-            "Status": one.state.capitalize(),
+            "Status": _state(one),
             "Message": one.message,
             "Availability": one.availability.capitalize(),
             "Role": changing if is_changing else one.role,
@@ -100,3 +100,7 @@ def _labels(one: NodeView) -> str:
 
 def _disk(disk: DiskView) -> str:
     return f"{disk.path}: {disk.percent}% used, {format_binary_size(disk.free_bytes) or '0B'} free"
+
+
+def _state(one: NodeView) -> str:
+    return "Unhealthy" if one.unhealthy else one.state.capitalize()

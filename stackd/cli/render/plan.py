@@ -171,6 +171,7 @@ def _rollout_summary(service: ServicePlanView) -> str:
         f"{number} {word}" for number, word in ((service.replaced, "replaced"), (new, "created"), (gone, "removed")) if number
     ]
     tasks = f"tasks: {', '.join(parts)}" if parts else "no tasks affected"
-    low = f"; never below {service.lowest_running} of {service.wanted} running" if service.replaced else ""
+    lowest = f"never below {service.lowest_running} of {service.wanted} running"
+    low = f"; {lowest if service.lowest_running else 'downtime: for a while no task runs'}" if service.replaced else ""
     duration = f"; about {format_short_duration(service.duration_seconds)} without image pulls" if parts else ""
     return f"{tasks}{low}{duration}"

@@ -7,6 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from stackd.api.views import SourceView
+from stackd.base.formatting import describe_principal
 from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import ago, parse_instant
@@ -85,7 +86,11 @@ def _held(one: SourceView, now: Instant) -> str:
         return ""
     commit, when = one.hold.commit[:_REVISION], ago(one.hold.at, now)
     went = f"rolled back from {commit} {when}; held until a newer commit"
-    return f"{went} (the deployment failed)" if one.hold.principal.startswith("system:") else f"{one.hold.principal} {went}"
+    return (
+        f"{went} (the deployment failed)"
+        if one.hold.principal.startswith("system:")
+        else f"{describe_principal(one.hold.principal)} {went}"
+    )
 
 
 def _suspended(one: SourceView, now: Instant) -> str:
@@ -93,4 +98,4 @@ def _suspended(one: SourceView, now: Instant) -> str:
         return ""
     until = f", until {found.until}" if found.until and parse_instant(found.until) > now else ""
     reason = f": {found.reason}" if found.reason else ""
-    return f"{ago(found.at, now)} by {found.principal}{until}{reason}"
+    return f"{ago(found.at, now)} by {describe_principal(found.principal)}{until}{reason}"

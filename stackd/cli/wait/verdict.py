@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from stackd.api.views import EventView, ProblemView, ServiceView
+from stackd.base.formatting import describe_principal
 
 _BAR_WIDTH = 10
 
@@ -115,7 +116,7 @@ def latest_change(name: str, events: Iterable[EventView]) -> str:
     event.
     """
     ours = [one for one in events if one.subject == name or (one.kind == "stack.removed" and name.startswith(f"{one.stack}_"))]
-    return f"by {ours[-1].principal}: {ours[-1].message}" if ours else ""
+    return f"by {describe_principal(ours[-1].principal)}: {ours[-1].message}" if ours else ""
 
 
 def _evaluate_service(name: str, service: ServiceView | None, expectation: RolloutExpectation) -> Verdict:

@@ -41,6 +41,7 @@ def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
         certificate=given.certificate or (before.certificate if before is not None else None),
         manager=before.manager if before is not None else None,
         version=given.version,
+        is_unhealthy=given.trouble is not None,
         trouble=given.trouble.reason if given.trouble is not None and _should_evacuate(draft, before, given) else "",
         next_key=before.next_key if before is not None else "",
     )
@@ -81,7 +82,9 @@ def report_node(draft: Draft, dirty: Dirty, given: ReportNode) -> Applied:
     is_known = before.state is given.state and not before.trouble  # an unhealthy node's agent was connected until now
     at = before.at if is_known else draft.now
     trouble = "" if given.state is NodeState.DOWN else before.trouble
-    status = msgspec.structs.replace(before, state=given.state, message=given.message, at=at, trouble=trouble)
+    status = msgspec.structs.replace(
+        before, state=given.state, message=given.message, at=at, trouble=trouble, is_unhealthy=False
+    )
     return _put_status(draft, dirty, before, status)
 
 

@@ -43,6 +43,7 @@ class NodeStatus(Record, tag="node-status"):
     - `trouble`: the reason why tasks leave although the agent is connected: all tasks if the node is down, otherwise those not
       yet running.
     - `next_key`: an announced WireGuard key that is already active (`network_keys`).
+    - `is_unhealthy`: the agent is connected, but reports that the node can't run tasks.
     """
 
     id: NodeId
@@ -56,6 +57,7 @@ class NodeStatus(Record, tag="node-status"):
     version: Annotated[str, since(2)] = ""
     trouble: Annotated[str, since(NODE_CONDITION_LEVEL)] = ""
     next_key: Annotated[str, since(5)] = ""
+    is_unhealthy: Annotated[bool, since(6)] = False
 
     @property
     def key(self) -> str:

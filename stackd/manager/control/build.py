@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 
 from stackd.api.rpc.router import handlers_of
 from stackd.manager.control.dashboard import DashboardHandlers
@@ -69,7 +70,8 @@ class Control(DaemonHandlers):
         super().__init__(identity, writer, sources, node_idle, stop)
         tags = tags or TagResolver(lambda: writer.view)
         view, execute = (lambda: writer.view), writer.execute
-        objects = ObjectHandlers(view, execute, sealer)
+        show = partial(ContainedViews.of, writer)
+        objects = ObjectHandlers(show, execute, sealer)
         backups = VolumeBackups(view, execute, sealer, session_of)
         status = StatusHandlers(identity, writer, sealer, sources, tags, backups)
         self.handlers = handlers_of(
@@ -81,7 +83,7 @@ class Control(DaemonHandlers):
             LogHandlers(writer, session_of),
             DeployHandlers(writer, sealer, off_loop, tags),
             RevisionHandlers(writer, have_contents),
-            VolumeHandlers(view, execute),
+            VolumeHandlers(view, execute, lambda copy: show().volume(copy)),
             SopsKeyHandlers(view, execute, sealer),
             SourceHandlers(view, lambda: status.current().sources, execute, sealer),
             RegistryHandlers(view, execute, sealer),
@@ -89,7 +91,7 @@ class Control(DaemonHandlers):
             DockerApiHandlers(writer, identity.node_id, execute, objects, tags),
             NetworkHandlers(view, session_of),
             ExecHandlers(view, execute, session_of),
-            WhyHandlers(lambda: ContainedViews.of(writer)),
+            WhyHandlers(show),
             DashboardHandlers(writer, identity.node_id, status.current),
             BackupHandlers(view, execute, sealer, backups),
             IngressHandlers(view),

@@ -6,6 +6,7 @@ Secret content is write-only: it is sealed here, and no response or log line con
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import TypeVar
 
 from stackd.api.control import service as control
@@ -28,45 +29,49 @@ from stackd.engine.state.values import NodeState
 from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.attached_containers import attachments_to
-from stackd.manager.views import service_view
+from stackd.manager.views import ContainedViews
 from stackd.spec.digest import blob_digest
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from stackd.spec.redact import redact_options
 from stackd.spec.stack import ExternalKind
 
 T = TypeVar("T", Network, Config, Secret)
+V = TypeVar("V", NetworkView, ConfigView, SecretView)
 
 
 class ObjectHandlers:
     """RPC handlers for networks, configs and secrets."""
 
-    def __init__(self, view: Callable[[], View], command: Execute, sealer: SecretSealer) -> None:
-        self._get_view = view
+    def __init__(self, show: Callable[[], ContainedViews], command: Execute, sealer: SecretSealer) -> None:
+        self._show = show
         self._command = command
         self._sealer = sealer
 
     @property
     def _view(self) -> View:
-        return self._get_view()
+        return self._show().view
 
     @handles(control.NETWORKS)
     async def networks(self, request: Empty, caller: Caller) -> control.Networks:
-        users = ObjectUsage(self._view, ExternalKind.NETWORK)
+        view, users = self._view, ObjectUsage(self._view, ExternalKind.NETWORK)
         return control.Networks(
-            items=tuple(network_view(self._view, row, users, caller) for row in _by_name(self._view.networks.values()))
+            items=self._listed(view.networks.values(), NetworkView, lambda row: network_view(view, row, users, caller))
         )
 
     @handles(control.CONFIGS)
     async def configs(self, request: Empty, caller: Caller) -> control.Configs:
-        users = ObjectUsage(self._view, ExternalKind.CONFIG)
-        return control.Configs(
-            items=tuple(config_view(self._view, row, users) for row in _by_name(self._view.configs.values()))
-        )
+        view, users = self._view, ObjectUsage(self._view, ExternalKind.CONFIG)
+        return control.Configs(items=self._listed(view.configs.values(), ConfigView, lambda row: config_view(view, row, users)))
 
     @handles(control.SECRETS)
     async def secrets(self, request: Empty, caller: Caller) -> control.Secrets:
         users = ObjectUsage(self._view, ExternalKind.SECRET)
-        return control.Secrets(items=tuple(secret_view(row, users) for row in _by_name(self._view.secrets.values())))
+        return control.Secrets(items=self._listed(self._view.secrets.values(), SecretView, lambda row: secret_view(row, users)))
+
+    def _listed(self, rows: Iterable[T], kind: type[V], build: Callable[[T], V]) -> tuple[V, ...]:
+        """Return the API representations of `rows`, sorted by name. An exception affects only its own row."""
+        show = self._show()
+        return tuple(show.named(row, kind, partial(build, row)) for row in _by_name(rows))
 
     @handles(control.INSPECT_CONFIG)
     async def inspect_config(self, request: control.NameRequest, caller: Caller) -> control.ConfigDetail:
@@ -131,7 +136,7 @@ class ObjectHandlers:
         await self._command(StageContent(blobs=(blob,)), update)
         view, names = self._view, ObjectUsage(self._view, kind).of(request.name)
         users = (service for name in names if (service := view.service_named(name)) is not None)
-        return control.Services(items=tuple(service_view(view, service) for service in users))
+        return control.Services(items=tuple(self._show().service(service) for service in users))
 
     def digest_of(self, kind: ExternalKind, data: bytes) -> BlobDigest:
         """Return the digest under which the content of a config or secret is stored."""

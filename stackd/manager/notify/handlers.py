@@ -9,6 +9,7 @@ from stackd.api.control import sources
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, StackdError
+from stackd.base.formatting import describe_principal
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import OffLoop
@@ -40,7 +41,7 @@ class NotificationHandlers:
         """
         channel = request.name
         names = self._cluster_targets() if channel == CLUSTER else self._source_targets(channel)
-        why = f"requested by {caller.principal}"
+        why = f"requested by {describe_principal(str(caller.principal))}"
         notification = Notification(event="test", subject=label_of(channel), what="this is a test", why=why)
         items = tuple(await asyncio.gather(*(self._send_to(name, channel, notification) for name in names)))
         sent, former_error = stored_notifications(self._view(), channel)

@@ -69,6 +69,8 @@ class _Attempts:
         self._began: dict[str, Instant] = {}
         self._delivered: set[tuple[str, str]] = set()
         self.schedule = NotificationSchedule()
+        self.unsaved: dict[tuple[SentNotification, ...], tuple[SentNotification, ...]] = {}
+        """The records that could not be stored, as on a full disk, by the stored records that they replace."""
 
     def begin(self, records: Iterable[SentNotification], now: Instant) -> None:
         """Start a delivery round for these notifications: note when each was first attempted, and forget the attempts of those
@@ -125,7 +127,7 @@ class NotificationSender:
         self.controller = Controller("notifications", self.reconcile, NOTIFY_WATCHES, NOTIFY_INTERVAL_SECONDS)
 
     async def reconcile(self) -> None:
-        """Send all due notifications. Raises StackdError if the results cannot be stored."""
+        """Send all due notifications and commit statuses."""
         if not self._channels():
             return
         await asyncio.sleep(DEBOUNCE_SECONDS)
@@ -149,7 +151,8 @@ class NotificationSender:
 
     async def _notify_channel(self, channel: str, topics: Iterable[Topic], unsettled: Container[str]) -> None:
         view, attempts, now = self._view, self._attempts[channel], self._clock.now()
-        before, former_error = stored_notifications(view, channel)
+        stored, former_error = stored_notifications(view, channel)
+        before = attempts.unsaved.get(stored, stored)
         known = without_statuses(before)
         if view.nodes_in(NodeState.UNKNOWN):  # after an election, the nodes have yet to repeat what they had reported
             unsettled = {one.subject for one in known}
@@ -171,8 +174,13 @@ class NotificationSender:
         delivery_error = next(map(_error_text, errors.values()), "") if found.news or statuses else former_error
         if errors:
             log.warning("notification failed: source=%s reason=%s", label_of(channel), delivery_error)
-        if (set(sent), delivery_error) != (set(before), former_error):
-            await self._writer.submit(ReportNotifications(name=channel, told=sent, untold=delivery_error))
+        attempts.unsaved = {}
+        if (set(sent), delivery_error) != (set(stored), former_error):
+            try:
+                await self._writer.submit(ReportNotifications(name=channel, told=sent, untold=delivery_error))
+            except StackdError as error:
+                attempts.unsaved = {stored: sent}
+                log.info("failed to store sent notifications: source=%s reason=%s", label_of(channel), error.message)
 
     async def _notify_targets(self, channel: str, found: DueNotifications, attempts: _Attempts) -> dict[str, StackdError]:
         """Send a channel's due notifications, combined into one message per target. Return the delivery errors by notification

@@ -14,14 +14,15 @@ import msgspec
 
 from stackd.api.control.revisions import RevisionView
 from stackd.api.control.why import WhyView
-from stackd.api.views import EventView, NodeView, ProblemView, ServiceView, SourceView, StackView, TaskView, rfc3339
+from stackd.api.views import EventView, NodeView, ProblemView, ServiceView, SourceView, StackView, TaskView, VolumeView, rfc3339
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.base.time import Instant
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.faults import FAULT, label_fault
-from stackd.engine.state.model import Event, Node, Revision, Row, Service, Source, Stack, Task
+from stackd.engine.state.model import Config, Event, Network, Node, Revision, Row, Secret, Service, Source, Stack, Task
 from stackd.engine.state.routes import routes_from_labels
+from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.lookup import node_name
@@ -33,6 +34,7 @@ from stackd.manager.views.services import service_view
 from stackd.manager.views.stacks import shown_stacks, source_view, stack_view
 from stackd.manager.views.tasks import task_view
 from stackd.manager.views.why import why_view
+from stackd.manager.volumes.views import volume_view
 
 T = TypeVar("T")
 S = TypeVar("S", bound=msgspec.Struct)
@@ -194,6 +196,17 @@ class ContainedViews:
                 role=node.role.value,
                 message=error,
             ),
+        )
+
+    def named(self, row: Network | Config | Secret, kind: type[S], build: Callable[[], S]) -> S:
+        """Return the API representation of a network, config or secret from `build`, or a placeholder in the state "error"."""
+        known = {"id": row.id, "name": row.name, "stack": row.stack, "state": "error"}
+        return self._of(row, type(row).__name__.lower(), row.name, build, lambda _: placeholder(kind, **known))
+
+    def volume(self, copy: Volume) -> VolumeView:
+        known = {"name": copy.name, "node": copy.hostname or copy.node_id, "node_id": copy.node_id, "state": "error"}
+        return self._of(
+            copy, "volume", copy.name, lambda: volume_view(self.view, copy), lambda _: placeholder(VolumeView, **known)
         )
 
     def event(self, event: Event, build: Callable[[View, Event], EventView]) -> EventView:

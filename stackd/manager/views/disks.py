@@ -11,7 +11,6 @@ from stackd.engine.state.disks import DiskUsage
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.problems import ACT
 
 NEARLY_FULL_PERCENT = 95
 """Usage from which the problem is worded more urgently, which notifies it again."""
@@ -43,7 +42,7 @@ def disk_problems(view: View, _now: Instant) -> Iterator[ProblemView]:
             else:
                 usage = f"{int(disk.percent)}% used, {format_binary_size(disk.free_bytes) or '0B'} free"
             yield ProblemView(
-                level=ACT,
+                level="act",
                 kind="disk",
                 subject=name,
                 what=f"the disk of {disk.path} on node {name} {state}",

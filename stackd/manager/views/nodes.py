@@ -8,12 +8,20 @@ from stackd.base.time import SECOND
 from stackd.engine.admit.ca import nodes_with_old_root
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import AUDIT_LEVEL, Cluster, Node, User
+from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import ManagerStatus, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.disks import disk_view
 from stackd.manager.volumes.views import backup_view
+
+UNHEALTHY = "unhealthy"
+
+
+def node_state_word(status: NodeStatus) -> str:
+    """Return a node's state for people. A connected node that can't run tasks is stored as disconnected."""
+    return UNHEALTHY if status.is_unhealthy and status.state is NodeState.DISCONNECTED else status.state.value
 
 
 def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
@@ -44,6 +52,7 @@ def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
         certificate_until=rfc3339(status.certificate.until) if status and status.certificate else None,
         reserved_cpus=reserved.nano_cpus / 1e9,
         reserved_memory_bytes=reserved.memory_bytes,
+        unhealthy=status is not None and node_state_word(status) == UNHEALTHY,
         disks=tuple(map(disk_view, description.disks)) if description else (),
     )
 

@@ -10,8 +10,9 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
+from stackd.base.formatting import describe_principal
 from stackd.base.ids import ServiceId
-from stackd.base.time import Instant
+from stackd.base.time import MINUTE, Instant
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.slots import is_live
@@ -24,9 +25,11 @@ from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.hints import advice_on, advice_on_node, format_advice
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
+from stackd.manager.views.nodes import node_state_word
 from stackd.manager.views.placement import change_for
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.revisions import change_position, revision_label
+from stackd.manager.views.service_health import has_no_node, unavailable_nodes
 from stackd.manager.views.tasks import task_name
 
 Troubles = Mapping[ServiceId, ServiceCondition | None]
@@ -40,6 +43,12 @@ KNOW = "know"
 
 PERSISTENT_FAILURES = 3
 """Number of consecutive failures after which a failure is considered persistent."""
+
+RECENT_UPDATE_NS = 10 * MINUTE
+"""A failure that begins within this time after an update may be caused by it, so a rollback is suggested."""
+
+_CAUSES_FIRST = {"node": 0, "disk": 0, "waiting": 1, "unavailable": 1}
+"""Rank of the kinds of problems that tend to cause others, and are therefore listed above them."""
 
 _ENDED_BADLY = (TaskState.FAILED, TaskState.REJECTED)
 _ROLLED_BACK = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
@@ -59,17 +68,20 @@ _EXPECTED = ("suspended", "held", "window")
 
 _NEXT_FOR_NODE = "run `stackd node inspect {}` for details"
 _NEXT_FOR_DOWN = "restart the node or its stackd; if it is gone for good, run `stackd node rm {}`"
+_NEXT_FOR_DOWN_MANAGER = (
+    "restart the node or its stackd; if it is gone for good, run `stackd node demote {0}`, then `stackd node rm {0}`"
+)
 
 _INSTEAD = {"schedule.constraints": "change the constraints", "schedule.volume_elsewhere": "", "schedule.volume_stale": ""}
 """Alternative fix for an unschedulable task, by reason code. For other codes the alternative is to add a node."""
 
 
 def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
-    """Sort the problems for `stackd status`: those that need the user's action before the informational ones, and the newest
-    first within each group.
+    """Sort the problems for `stackd status`: those that need action before the informational ones, then likely causes
+    before their effects, then the newest first.
     """
     latest_first = sorted(problems, key=lambda one: one.since or "", reverse=True)
-    return tuple(sorted(latest_first, key=lambda one: one.level != ACT))
+    return tuple(sorted(latest_first, key=lambda one: (one.level != ACT, _CAUSES_FIRST.get(one.kind, 2))))
 
 
 # Services.
@@ -86,7 +98,7 @@ def service_problem(
     if service.removing:
         return None
     if trouble is None:
-        return _drift_problem(view, service)
+        return _no_node_problem(view, service) if has_no_node(view, service) else _drift_problem(view, service)
     now, shortfall = now or view.now, find_shortfall(view, service)
     if trouble.health == PROGRESSING and trouble.kind is ConditionKind.UNDERWAY:
         trouble = _stuck_task(view, service) or trouble
@@ -137,6 +149,23 @@ def _shortfall_problem(
         next=f"run `stackd why {service.name}` to see what its tasks are waiting for",
         revision=revision_label(view, service.revision),
         effect=describe_task_counts(view, service),
+        source=source_of(view, service.stack),
+    )
+
+
+def _no_node_problem(view: View, service: Service) -> ProblemView:
+    """Return the problem of a global service that runs nowhere."""
+    nodes = sorted(node_name(view, node) for node in unavailable_nodes(view, service))
+    others = f" and {len(nodes) - 1} more" if len(nodes) > 1 else ""
+    return ProblemView(
+        level=ACT if nodes else KNOW,
+        kind="unavailable",
+        subject=service.name,
+        stack=service.stack,
+        what=f"{service.name} runs on no node",
+        why=f"its nodes are unavailable: {nodes[0]}{others}" if nodes else "no node satisfies its constraints",
+        next=f"run `stackd why {service.name}` to compare the nodes",
+        revision=revision_label(view, service.revision),
         source=source_of(view, service.stack),
     )
 
@@ -207,10 +236,32 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
             return f"{logs}; run `stackd service update --force {service.name}` to restart it"
         case _ if trouble.task is not None and view.status_of(trouble.task.id).state is TaskState.REJECTED:
             return f"fix the reported error; run `stackd service ps {service.name}` to see which nodes were tried"
-        case _ if service.previous is not None:
+        case _ if (other := _stopped_neighbor(view, service)) is not None:
+            return f"check {other.name} first, which has no running task either; {logs}"
+        case _ if (
+            service.previous is not None and _since(view, service, trouble) - _updated_at(view, service) < RECENT_UPDATE_NS
+        ):
             return f"{logs}; run `stackd service rollback {service.name}` to return to the previous version"
         case _:
             return logs
+
+
+def _stopped_neighbor(view: View, service: Service) -> Service | None:
+    """Return another service of the stack that has lost all its tasks without crashing itself, such as a database whose node is
+    down. It is the likely reason why `service` fails.
+    """
+    for other in view.services_of_stack(service.stack):
+        if other is service or view.ledger.running.count(other.id) or not view.number_unplaced(other.id):
+            continue
+        if not other.iteration and any(view.status_of(task.id).running_at for task in view.tasks_of_service(other.id)):
+            return other
+    return None
+
+
+def _updated_at(view: View, service: Service) -> Instant:
+    """Return when the service's tasks last got a new spec, which is now while an update is in progress."""
+    rollout = view.rollouts.get(service.id)
+    return service.updated_at if rollout is None else rollout.completed_at or view.now
 
 
 def _rollback_command(view: View, service: Service) -> str:
@@ -238,13 +289,19 @@ def is_rolled_back(view: View, service: Service) -> bool:
     return rollout is not None and rollout.state in _ROLLED_BACK and rollout.spec_version == service.spec_version
 
 
+def rollback_cause(view: View, service: Service) -> str:
+    """Return the failure because of which the service was rolled back automatically, or ""."""
+    rollout = view.rollouts.get(service.id)
+    return rollout.cause if rollout is not None and is_rolled_back(view, service) else ""
+
+
 def _drift_problem(view: View, service: Service) -> ProblemView | None:
     """Return a problem report if a healthy service does not run what its stack file specifies, because it was rolled back or
     changed by hand. Otherwise return None.
     """
     rollout = view.rollouts.get(service.id)
     stack = view.stacks.get(service.stack)
-    if rollout is not None and rollout.cause and is_rolled_back(view, service):
+    if rollout is not None and rollback_cause(view, service):
         kind, since, why = "rolled-back", rollout.started_at, rollout.cause
         what, then = "was rolled back to its previous version", "deploy a version that works"
     elif service.override and stack is not None:
@@ -286,14 +343,15 @@ def node_problems(view: View) -> Iterator[ProblemView]:
             continue
         name, is_ready, is_down = node_name(view, status.id), status.state is NodeState.READY, status.state is NodeState.DOWN
         ingress_failed = INGRESS_ERROR_PREFIX in status.message
+        if_down = _NEXT_FOR_DOWN_MANAGER if status.manager is not None else _NEXT_FOR_DOWN
         yield ProblemView(
             level=KNOW if is_ready and not ingress_failed else ACT,
             kind="node",
             subject=name,
             since=rfc3339(status.at),
-            what=f"node {name}{'' if is_ready else f' is {status.state}'}",
+            what=f"node {name}{'' if is_ready else f' is {node_state_word(status)}'}",
             why=status.message,
-            next=advice_on_node(name, status.message) or (_NEXT_FOR_DOWN if is_down else _NEXT_FOR_NODE).format(name),
+            next=advice_on_node(name, status.message) or (if_down if is_down else _NEXT_FOR_NODE).format(name),
             effect="its tasks are rescheduled to other nodes where possible" if is_down else "",
         )
 
@@ -329,7 +387,7 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         )
 
     if source.suspended is not None:
-        why = source.suspended.reason or f"suspended by {source.suspended.principal}"
+        why = source.suspended.reason or f"suspended by {describe_principal(source.suspended.principal)}"
         then = f"run `stackd source resume {source.name}` to resume it"
         yield problem("suspended", KNOW, f"source {source.name} is suspended", why, then)
         return
@@ -342,7 +400,11 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
     if source.hold is not None:
         what = f"source {source.name} is held at {source.label[:COMMIT_DIGITS]}"
         commit, has_failed = source.hold.commit[:COMMIT_DIGITS], source.hold.principal == str(SYSTEM)
-        went = f"commit {commit} has failed" if has_failed else f"{source.hold.principal} rolled back from {commit}"
+        went = (
+            f"commit {commit} has failed"
+            if has_failed
+            else f"{describe_principal(source.hold.principal)} rolled back from {commit}"
+        )
         why = f"{went}; a newer commit ends the hold"
         yield problem(
             "held",

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import assert_never
 
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
-from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.slots import is_finished, is_live, slots_of
 from stackd.engine.state.model import Service
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode
 
@@ -35,6 +36,6 @@ def describe_task_counts(view: View, service: Service) -> str:
     if not wanted:
         return "scaled to 0 tasks"
     running = min(view.ledger.running.count(service.id), wanted)
-    if wanted == 1:
-        return "1 of 1 task running" if running else "0 of 1 task running"
-    return f"{running} of {wanted} tasks running"
+    slots = slots_of(view, service).values() if running < wanted else ()
+    done = sum(is_finished(view, slot) and view.status_of(slot.latest.id).state is TaskState.COMPLETE for slot in slots)
+    return f"{running} of {wanted} task{'s' if wanted != 1 else ''} running" + (f", {done} completed" if done else "")

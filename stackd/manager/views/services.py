@@ -9,7 +9,7 @@ from stackd.api.views import PortView, RefusalView, RolloutView, ServiceView, rf
 from stackd.base.ids import SpecDigest
 from stackd.base.time import Instant
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
-from stackd.engine.slots.health import HEALTHY, service_condition
+from stackd.engine.slots.health import service_condition
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
@@ -18,6 +18,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.replica_counts import desired_task_count
+from stackd.manager.views.service_health import reported_health
 from stackd.manager.views.tasks import port_view
 from stackd.spec.changes import as_json
 from stackd.spec.redact import redact_values
@@ -32,6 +33,7 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None,
     live = [task for task in view.tasks_of_service(service.id) if is_live(task)]
     running = [task for task in live if view.status_of(task.id).state == TaskState.RUNNING]
     trouble = service_condition(view, service) if troubles is None else troubles[service.id]
+    health, message = reported_health(view, service, trouble)
     rollout = view.rollouts.get(service.id)
     return ServiceView(
         id=service.id,
@@ -43,8 +45,8 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None,
         running=len(running),
         updated=sum(task.spec == service.spec for task in running),
         converged=trouble is None,
-        health=trouble.health if trouble else HEALTHY,
-        message=trouble.message if trouble else "",
+        health=health,
+        message=message,
         ports=tuple(_ports(view, row.spec, running)) if row else (),
         version=service.version,
         spec_version=service.submitted.spec_version,

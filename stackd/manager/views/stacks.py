@@ -8,14 +8,15 @@ from stackd.api.views import HoldView, SourceView, StackView, SuspensionView, Wa
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.revisions import latest_revision
 from stackd.engine.admit.sources import UNAPPROVED, deferral_code
-from stackd.engine.slots.health import HEALTHY, ConditionKind, ServiceCondition, service_condition
+from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.model import Revision, Source, Stack
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.problems import is_rolled_back
+from stackd.manager.views.problems import is_rolled_back, rollback_cause
 from stackd.manager.views.revisions import revision_label
+from stackd.manager.views.service_health import reported_health
 from stackd.manager.views.sharing import source_warnings
 from stackd.manager.views.warnings import warnings_of
 
@@ -36,20 +37,23 @@ def shown_stacks(view: View) -> list[Stack]:
 
 def stack_view(view: View, stack: Stack, troubles: Sequence[ServiceCondition | None] | None = None) -> StackView:
     """Return the API representation of a stack. `troubles` has its services' health diagnoses, if the caller has already
-    computed them.
+    computed them. A stack with a service that was rolled back after a failure is degraded, because it runs a mix of versions.
     """
+    services = view.services_of_stack(stack.name)
     if troubles is None:
-        troubles = [service_condition(view, service) for service in view.services_of_stack(stack.name)]
+        troubles = [service_condition(view, service) for service in services]
+    healths = [reported_health(view, service, trouble) for service, trouble in zip(services, troubles, strict=True)]
+    failed_updates = [(DEGRADED, f"{one.name} was rolled back") for one in services if rollback_cause(view, one)]
     return StackView(
         name=stack.name,
         source=stack.owner.source,
         file=stack.owner.file,
         revision=revision_label(view, stack.revision),
         services=len(troubles),
-        converged=not any(troubles),
-        health=worst_health([trouble.health if trouble else HEALTHY for trouble in troubles]),
+        converged=not any(troubles) and not failed_updates,
+        health=worst_health([health for health, _ in (*healths, *failed_updates)]),
         sync=_stack_sync(view, stack),
-        message=_message(troubles),
+        message=_message(troubles) or next((message for _, message in (*healths, *failed_updates) if message), ""),
         updated_at=rfc3339(stack.updated_at),
         warnings=warnings_of(view, stack.name),
     )

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from stackd.api.views import EventView, SourceView, StackView, StatusView, rfc3339
+from stackd.api.views import EventView, ProblemView, SourceView, StackView, StatusView, rfc3339
 from stackd.base.time import Instant
+from stackd.engine.slots.health import DEGRADED
 from stackd.engine.state.model import Event
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -14,7 +15,7 @@ from stackd.manager.views.backups import backup_views
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.ingress import name_views
 from stackd.manager.views.problem_list import list_problems
-from stackd.manager.views.problems import Troubles
+from stackd.manager.views.problems import ACT, Troubles
 from stackd.manager.views.revisions import change_position, revision_label
 from stackd.manager.views.stacks import worst_health
 
@@ -52,7 +53,7 @@ def status_view(
         version=version,
         leader=leader,
         sync=_sync(sources, stacks),
-        health=worst_health([stack.health for stack in stacks]),
+        health=worst_health([*(stack.health for stack in stacks), *(DEGRADED for one in problems if _affects_health(one))]),
         converged=all(stack.converged for stack in stacks) and not held_back,
         sources=sources,
         stacks=stacks,
@@ -64,6 +65,11 @@ def status_view(
         problems=problems,
         names=names,
     )
+
+
+def _affects_health(problem: ProblemView) -> bool:
+    """Return True if a problem degrades the cluster. Those of git sources don't: they show in the sync status."""
+    return problem.level == ACT and (not problem.source or bool(problem.stack))
 
 
 def _sync(sources: tuple[SourceView, ...], stacks: tuple[StackView, ...]) -> str:

@@ -10,7 +10,7 @@ import msgspec
 from stackd.api.control.why import StepView, WaitingView, WhyView
 from stackd.api.views import rfc3339
 from stackd.base.time import Instant
-from stackd.engine.slots.health import HEALTHY, explain_task, service_condition
+from stackd.engine.slots.health import explain_task, service_condition
 from stackd.engine.slots.slots import is_live, slots_of
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.model import Service, Task
@@ -21,6 +21,7 @@ from stackd.manager.views.placement import easiest_fix, verdict_view, verdicts_o
 from stackd.manager.views.problems import service_problem
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.revisions import change_position, revision_label
+from stackd.manager.views.service_health import reported_health
 from stackd.manager.views.tasks import task_name
 
 WAITING_SHOWN = 5
@@ -36,12 +37,13 @@ def why_view(view: View, service: Service, task: Task | None = None, now: Instan
     `task`, cover only that task's slot.
     """
     trouble = service_condition(view, service)
+    health, message = reported_health(view, service, trouble)
     slots = slots_of(view, service, None if task is None else {slot_key(task)}).values()
     name = service.name if task is None else task_name(view, service.name, task)
     if task is not None:
         sentence = f"{name}: {explain_task(view, task)}"
     elif trouble is None:
-        sentence = f"{name} has converged: {describe_task_counts(view, service)}"
+        sentence = f"{name}: {message}" if message else f"{name} has converged: {describe_task_counts(view, service)}"
     else:
         sentence = trouble.message if trouble.what.startswith(f"{service.name}.") else f"{name}: {trouble.message}"
     steps = sorted(
@@ -51,7 +53,7 @@ def why_view(view: View, service: Service, task: Task | None = None, now: Instan
     return WhyView(
         name=name,
         service=service.name,
-        health=trouble.health if trouble is not None else HEALTHY,
+        health=health,
         sentence=sentence,
         problem=service_problem(view, service, trouble, now),
         waiting=tuple(_waiting(view, service, [one for slot in slots for one in slot.live], is_whole=task is None)),

@@ -14,12 +14,13 @@ from stackd.api.control.service import (
 )
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
+from stackd.api.views import VolumeView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
+from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import find_node
-from stackd.manager.volumes.views import volume_view
 
 Command = Callable[..., Awaitable[None]]
 
@@ -27,14 +28,15 @@ Command = Callable[..., Awaitable[None]]
 class VolumeHandlers:
     """RPC handlers for volumes."""
 
-    def __init__(self, view: Callable[[], View], command: Command) -> None:
+    def __init__(self, view: Callable[[], View], command: Command, show: Callable[[Volume], VolumeView]) -> None:
+        self._show = show
         self._view = view
         self._command = command
 
     @handles(VOLUMES)
     async def volumes(self, request: Empty, caller: Caller) -> Volumes:
         rows = sorted(self._view().volumes.values(), key=lambda row: (row.name, row.hostname, row.node_id))
-        return Volumes(items=tuple(volume_view(self._view(), row) for row in rows))
+        return Volumes(items=tuple(map(self._show, rows)))
 
     @handles(RELEASE_VOLUME)
     async def release_volume(self, request: ReleaseVolumeRequest, caller: Caller) -> Empty:

@@ -146,7 +146,7 @@ def test_node_with_a_full_disk_keeps_its_tasks_and_new_tasks_run_elsewhere(tmp_p
         tasks = manager.running_tasks(JOB)
         assert [task.id for task in tasks if task.node == "node3"] == [there.id]
         assert len(tasks) == 9
-        why = "node3 is disconnected: data directory is not writable"
+        why = "node3 is unhealthy: data directory is not writable"
         cluster.eventually(lambda: why in manager.cli("status").out, "`stackd status` shows the reason")
 
         filling.unlink()

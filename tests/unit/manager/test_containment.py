@@ -29,7 +29,8 @@ from stackd.engine.admit.inputs import PutSource, ScaleService
 from stackd.engine.allocate import networks
 from stackd.engine.state import routes
 from stackd.engine.state.model import Source
-from stackd.engine.state.store import Changes, Store
+from stackd.engine.state.status import Volume
+from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.manager import views
 from stackd.manager.core import writer
@@ -43,9 +44,9 @@ from stackd.manager.leader import LeaderRole
 from stackd.simulation.loop import run
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.proxy_labels import LabelRoutes
-from stackd.spec.stack import Route
+from stackd.spec.stack import NetworkSpec, Route
 from tests.support.builders.engine import ToyCluster, a_spec, settings
-from tests.support.builders.live_manager import ANN, LiveManager, first, play
+from tests.support.builders.live_manager import ANN, NODE, LiveManager, first, play
 from tests.support.builders.manager import DispatcherHarness, a_hello, unseal
 from tests.support.builders.network import FRONT, a_spec_on
 
@@ -276,3 +277,35 @@ def test_exception_in_a_network_update_keeps_the_agent_session_and_is_retried(mo
         await harness.dispatcher.stop()
 
     run(main())
+
+
+@pytest.mark.parametrize(
+    ("method", "builder"),
+    [
+        (control.SECRETS, "control.objects.secret_view"),
+        (control.CONFIGS, "control.objects.config_view"),
+        (control.NETWORKS, "control.objects.network_view"),
+        (control.VOLUMES, "views.contained.volume_view"),
+    ],
+)
+def test_exception_while_listing_one_object_affects_only_that_object(
+    method, builder: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    build = pkgutil.resolve_name(f"stackd.manager.{builder}")
+
+    def build_or_fail(*arguments):
+        return fail() if any(getattr(one, "name", "") == "bad" for one in arguments) else build(*arguments)
+
+    async def story(manager: LiveManager) -> None:
+        for name in ("bad", "good"):
+            await manager.calls.call(control.CREATE_SECRET, control.FileRequest(name=name, data=b"x"), ANN)
+            await manager.calls.call(control.CREATE_CONFIG, control.FileRequest(name=name, data=b"x"), ANN)
+            await manager.calls.call(control.CREATE_NETWORK, control.NetworkRequest(spec=NetworkSpec(name=name)), ANN)
+        volumes = tuple(Volume(name=name, node_id=NODE) for name in ("bad", "good"))
+        manager.writer.store.apply(manager.writer.store.index + 1, encode(Transaction(now=manager.view.now, puts=volumes)))
+        monkeypatch.setattr(f"stackd.manager.{builder}", build_or_fail)
+        listed = await manager.calls.call(method, Empty(), ANN)
+        assert [(one.name, one.state == "error") for one in listed.items] == [("bad", True), ("good", False)]
+        assert [one.subject for one in await faults_of(manager)] == ["bad"]
+
+    play(story)

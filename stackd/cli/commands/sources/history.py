@@ -10,7 +10,7 @@ import click
 from stackd.api.control.revisions import EvidenceView, RevisionChangeView, RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.base.errors import NotFound
-from stackd.base.formatting import format_short_duration
+from stackd.base.formatting import describe_principal, format_short_duration
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -104,7 +104,9 @@ def format_revision(revision: RevisionView, now: Instant, earlier: Sequence[Revi
         "Source": revision.source,
         "Author": revision.author,
         "Subject": revision.subject,
-        "Deployed" if is_deployed else "Seen": " by ".join(filter(None, (ago(revision.deployed_at, now), revision.principal))),
+        "Deployed" if is_deployed else "Seen": " by ".join(
+            filter(None, (ago(revision.deployed_at, now), describe_principal(revision.principal)))
+        ),
         "Rollback of": revision.back_from,
         "Approved by": revision.approved_by,
         "Not deployed": ", ".join(revision.left),

@@ -5,16 +5,17 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from stackd.api.views import StatusView
 from stackd.base.time import HOUR, MINUTE, SECOND, Instant
 from stackd.engine.admit.inputs import UpdateCluster
 from stackd.engine.state.disks import DiskUsage
 from stackd.engine.state.model import Certificate
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values import SYSTEM, ManagerStatus, NodeCondition
 from stackd.manager import views
-from stackd.spec.stack import BackupSettings, Placement, Route
-from tests.support.builders.engine import ToyCluster, a_spec, settings
+from stackd.spec.stack import BackupSettings, FailureAction, Placement, Route, ServiceMode, ServiceSettings, UpdateConfig
+from tests.support.builders.engine import BAD, ToyCluster, a_spec, settings
 
 DAY = 24 * HOUR
 
@@ -70,3 +71,71 @@ def test_backup_that_stops_running_is_overdue() -> None:
     cluster.put(msgspec.structs.replace(cluster.view.cluster, last_backup=VolumeBackup(target="nas", at=cluster.now)))
     assert listed(cluster, 59 * MINUTE) == []
     assert listed(cluster, 2 * HOUR) == [("act", "the backup of the cluster state is overdue")]
+
+
+def status_of(cluster: ToyCluster) -> StatusView:
+    return views.status_view(cluster.view, leader="host1", version="1", looks={})
+
+
+def test_global_service_whose_only_node_is_lost_is_not_healthy() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.run(a_spec(placement=Placement(constraints=("node.hostname == host2",))), ServiceSettings(mode=ServiceMode.GLOBAL))
+    cluster.settle()
+    cluster.crash(2)
+    assert listed(cluster) == [("act", "node host2 is down"), ("act", "shop_web runs on no node")]
+    assert views.service_view(cluster.view, cluster.service()).health == status_of(cluster).stacks[0].health == "degraded"
+
+
+def test_lost_node_degrades_the_cluster_although_its_services_have_moved() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.run(wanted=settings(2))
+    cluster.crash(2)
+    cluster.settle()
+    assert (status_of(cluster).health, status_of(cluster).stacks[0].health) == ("degraded", "healthy")
+
+
+def test_stack_is_neither_healthy_nor_converged_after_an_automatic_rollback() -> None:
+    cluster, wanted = ToyCluster(), settings(update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.ROLLBACK))
+    for image, expected in (("v1", ("healthy", True)), (BAD, ("degraded", False)), ("v2", ("healthy", True))):
+        cluster.run(a_spec(image), wanted)
+        cluster.settle()
+        assert (status_of(cluster).health, status_of(cluster).converged) == expected
+
+
+@pytest.mark.parametrize(("later", "is_suggested"), [(MINUTE, True), (DAY, False)])
+def test_rollback_is_suggested_only_for_a_failure_soon_after_an_update(later: int, is_suggested: bool) -> None:
+    cluster = ToyCluster()
+    for image in ("v1", "v2"):
+        cluster.run(a_spec(image))
+        cluster.settle()
+    cluster.round(later)
+    cluster.report(cluster.running()[0], TaskState.FAILED, error="task: non-zero exit (1)")
+    assert ("rollback" in status_of(cluster).problems[0].next) == is_suggested
+
+
+def test_lost_database_is_listed_above_the_worker_that_fails_and_is_named_in_its_hint() -> None:
+    cluster = ToyCluster(nodes=2)
+    on = {host: a_spec(placement=Placement(constraints=(f"node.hostname == {host}",))) for host in ("host1", "host2")}
+    cluster.deploy(("worker", on["host1"], settings()), ("db", on["host2"], settings()))
+    cluster.settle()
+    cluster.crash(2)
+    cluster.round(10 * SECOND)
+    for _ in range(3):
+        cluster.until(lambda: bool(cluster.running("shop_worker")))
+        cluster.report(cluster.running("shop_worker")[0], TaskState.FAILED, error="task: non-zero exit (1)")
+    problems = status_of(cluster).problems
+    assert [(one.level, one.subject) for one in problems] == [("act", "host2"), ("act", "shop_db"), ("act", "shop_worker")]
+    assert problems[2].next.startswith("check shop_db first")
+
+
+def test_hint_for_a_lost_manager_demotes_it_first() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.crash(2)
+    cluster.put(msgspec.structs.replace(cluster.view.node_statuses.get("node2"), manager=ManagerStatus(reachable=False)))
+    assert status_of(cluster).problems[0].next.endswith("`stackd node demote host2`, then `stackd node rm host2`")
+
+
+def test_connected_node_that_cannot_run_tasks_is_called_unhealthy() -> None:
+    cluster = ToyCluster()
+    cluster.report_condition(1, NodeCondition(reason="no space left in Docker's data directory"))
+    assert listed(cluster) == [("act", "node host1 is unhealthy")]
