@@ -475,6 +475,16 @@ class WaitView(View, frozen=True, kw_only=True):
     until: str | None
 
 
+class SkippedFileView(View, frozen=True, kw_only=True):
+    """A file of a source that is not deployed, and why. `stack` is set if it is a stack with an error, not another kind of
+    file.
+    """
+
+    path: str
+    reason: str
+    stack: str = ""
+
+
 class SourceView(View, frozen=True, kw_only=True):
     """A git repository or directory that the cluster deploys from. `state` is the result of its last revision, and `standing`
     is its current status, which is one of:
@@ -521,6 +531,7 @@ class SourceView(View, frozen=True, kw_only=True):
     needs_signature: bool = False
     untold: str = ""
     reverts: bool = False
+    skipped: tuple[SkippedFileView, ...] = ()
 
 
 class NewerImageView(View, frozen=True, kw_only=True):

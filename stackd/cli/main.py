@@ -75,7 +75,7 @@ SECTIONS = {
         CommandEntry("trust", "host.trust:trust", "Trust the cluster's certificates for local host names."),
     ),
     "Migrate from Docker": (
-        CommandEntry("import", "takeover.import_:import_", "Generate stack files from Docker Swarm or Compose."),
+        CommandEntry("import", "takeover.import_:import_", "Import from Swarm, Compose or a Compose repository."),
         CommandEntry("release", "takeover.release:release", "Return a stack to Docker Compose or Swarm."),
     ),
     "Other commands": (

@@ -7,29 +7,61 @@ from __future__ import annotations
 
 import os
 import posixpath
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.cli.core.options import StackSelection
+from stackd.gitops import discovery
 from stackd.gitops.directory import DirectoryFiles, DirectoryTree
-from stackd.gitops.discovery import drop_used_override_warnings, filter_load_problems, find_stack_files, is_override
+from stackd.gitops.discovery import (
+    drop_used_override_warnings,
+    filter_load_problems,
+    is_conventional,
+    is_override,
+)
+from stackd.gitops.layout import derived_name, find_candidates, is_variant, with_settings
+from stackd.gitops.load_options import env_file_format, override_texts
+from stackd.gitops.not_stacks import LoadOutcome, files_to_skip
+from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
+from stackd.gitops.snapshot import Packer
 from stackd.spec.load import LoadedDocument, LoadedStack, load_document, load_stack
 from stackd.spec.load_context import FileText, LoadContext
 from stackd.spec.problems import in_file_order
-from stackd.spec.report import format_problems
+from stackd.spec.report import format_summarized
 from stackd.spec.stack import StackSpec
+
+
+class _Inputs(NamedTuple):
+    text: bytes
+    context: LoadContext
+    overrides: tuple[FileText, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class StackFile:
-    """A loaded stack file and its path."""
+    """A loaded stack file and its path. `inputs` is what it was loaded from."""
 
     path: str
     loaded: LoadedStack
+    inputs: _Inputs | None = None
+
+    @property
+    def folder(self) -> str:
+        """Return the directory that the stack's relative paths start from."""
+        assert self.inputs is not None
+        return self.inputs.context.files.directory or ""
+
+    def load_from_git(self, packer: Packer) -> LoadedStack:
+        """Load the stack again, with its relative bind mounts resolved as in a git source. Raises SpecErrors."""
+        assert self.inputs is not None
+        context = replace(self.inputs.context, pack=packer.pack, kind_of=packer.kind_of)
+        return load_stack(self.inputs.text, context, self.inputs.overrides)
 
     @property
     def spec(self) -> StackSpec:
@@ -42,11 +74,14 @@ class StackFile:
 
 @dataclass(frozen=True, slots=True)
 class StackLoadResult:
-    """The result of loading stack files: the stacks that loaded, and all errors and warnings."""
+    """The result of loading stack files: the stacks that loaded, all errors and warnings, and the reason for each
+    skipped file.
+    """
 
     files: int
     stacks: tuple[StackFile, ...]
     problems: tuple[Problem, ...]
+    skipped: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def errors(self) -> tuple[Problem, ...]:
@@ -56,88 +91,89 @@ class StackLoadResult:
     def warnings(self) -> tuple[Problem, ...]:
         return tuple(problem for problem in self.problems if problem.severity != "error")
 
+    def skipped_lines(self) -> list[str]:
+        return [f"skipped {path}: {reason}" for path, reason in self.skipped.items()]
+
 
 def read_merged_document(selection: StackSelection, environment: Mapping[str, str]) -> LoadedDocument:
     """Merge the stack files given with `-f`, in order, into one Compose document. Warnings are printed to stderr.
 
     Raises SpecErrors if a file is malformed, and the same errors as `check_stacks`.
     """
-    candidates, problems = _candidates(selection)
+    candidates, problems, _ = _candidates(selection, environment, new_names=False)
     if any(problem.severity == "error" for problem in problems):
         raise SpecErrors(problems)
-    candidate = _merged(selection, candidates)
-    loaded = load_document(
-        candidate.files.text(candidate.file),
-        _load_context(candidate, selection, environment),
-        _overrides(candidate, selection),
-    )
+    loaded = load_document(*_inputs(_merged(selection, candidates), selection, environment))
     loaded.problems.raise_form_errors()
     unused = _unused_name(selection, loaded.document.name, loaded.sources.position("name"))
     if warnings := (*problems, *loaded.problems.warnings(), *unused):
-        click.echo(format_problems(warnings), err=True)
+        click.echo(format_summarized(warnings), err=True)
     return loaded
 
 
-def read_stacks(selection: StackSelection, environment: Mapping[str, str]) -> tuple[StackFile, ...]:
-    """Load the selected stack files. Warnings are printed to stderr.
+def read_stacks(selection: StackSelection, environment: Mapping[str, str], *, builds: bool = False) -> tuple[StackFile, ...]:
+    """Load the selected stack files. Warnings are printed to stderr. With `builds`, the caller builds their images.
 
     Raises SpecErrors with every problem found, and the same errors as `check_stacks`.
     """
-    findings = check_stacks(selection, environment)
+    findings = check_stacks(selection, environment, builds=builds)
     if findings.errors:
         raise SpecErrors(findings.problems)
-    if findings.warnings:
-        click.echo(format_problems(findings.warnings), err=True)
+    if warnings := [
+        one for one in findings.warnings if not (builds and one.code == "spec.key.ignored" and ".build " in one.message)
+    ]:
+        click.echo(format_summarized(warnings), err=True)
+    for line in findings.skipped_lines():
+        click.echo(line, err=True)
     return findings.stacks
 
 
-def check_stacks(selection: StackSelection, environment: Mapping[str, str]) -> StackLoadResult:
+def check_stacks(
+    selection: StackSelection, environment: Mapping[str, str], *, as_new_source: bool = False, builds: bool = False
+) -> StackLoadResult:
     """Load the selected stack files and collect all problems. If a stack name is given, merge the files in order into one
     stack.
+
+    Directories are searched like a source that already exists, so that a script deploys no more after an upgrade; or, with
+    `as_new_source` or if that finds nothing, like a new one.
 
     Raises click.UsageError if no path is given, and StackdError (`source.unreadable` or `spec.file.missing`) if a path or an
     env file can't be read.
     """
-    candidates, problems = _candidates(selection)
-    if selection.name is not None or selection.project_name is not None:
+    candidates, problems, skipped = _candidates(selection, environment, new_names=as_new_source)
+    if is_merged := selection.name is not None or selection.project_name is not None:
         candidates = [_merged(selection, candidates)]
     stacks: list[StackFile] = []
     for candidate in candidates:
-        loaded = _load(candidate, selection, environment, problems)
-        if loaded is not None:
-            stacks.append(StackFile(candidate.display_path, loaded))
-            problems += loaded.warnings
-            problems += _unused_name(selection, loaded.spec.name, loaded.sources.position("name"))
+        stack, found = (
+            candidate.result
+            if candidate.result and not (builds or is_merged)
+            else _load(candidate, selection, environment, builds)
+        )
+        problems += found
+        if stack is not None:
+            stacks.append(stack)
+            problems += _unused_name(selection, stack.spec.name, stack.position("name"))
     problems += _duplicate_stack_problems(stacks)
     read = {posixpath.join(posixpath.dirname(stack.path), path) for stack in stacks for path in stack.loaded.side_files}
-    return StackLoadResult(len(candidates), tuple(stacks), _deduplicate(drop_used_override_warnings(problems, lambda: read)))
-
-
-def settings_problems(selection: StackSelection, findings: StackLoadResult) -> tuple[Problem, ...]:
-    """Validate the GitOps settings file (.stackd.yaml) of each selected directory, and return the problems."""
-    roots = [path for path in map(Path, selection.paths) if path.is_dir()]
-    if not roots:
-        return ()
-    from stackd.gitops.settings import (
-        load_settings,  # lazy import: takes 0.1 s
-        warn_unknown_names,
+    return StackLoadResult(
+        len(candidates), tuple(stacks), _deduplicate(drop_used_override_warnings(problems, lambda: read)), skipped
     )
 
-    problems: list[Problem] = []
-    for root in roots:
-        settings, wrong = load_settings(DirectoryFiles(root))
-        if not findings.errors:
-            files = {stack.spec.name: os.path.relpath(stack.path, root) for stack in findings.stacks}
-            wrong = (*wrong, *warn_unknown_names(settings, files))
-        problems += [_relative_to_root(root, problem) for problem in wrong]
-    return tuple(problems)
+
+def settings_problems(selection: StackSelection, findings: StackLoadResult) -> Iterator[Problem]:
+    """Yield a warning for each stack or folder that the `.stackd.yaml` of a selected directory names but that doesn't exist."""
+    for root in (path for path in map(Path, selection.paths) if path.is_dir() and not findings.errors):
+        files = {stack.spec.name: os.path.relpath(stack.path, root) for stack in findings.stacks}
+        yield from (relative_to_root(root, one) for one in warn_unknown_names(load_settings(DirectoryFiles(root))[0], files))
 
 
 @dataclass(frozen=True, slots=True)
 class _Candidate:
     """A stack file to load, with its directory, file name, display path, default stack name and override files.
 
-    `was_named` is True if the user specified the file itself rather than its directory.
+    `was_named` is True if the user specified the file itself rather than its directory. `in_source` is the file as its source's
+    `settings` see it. `result` is set if it has been loaded already, to find out whether it is a stack.
     """
 
     files: DirectoryFiles
@@ -146,23 +182,51 @@ class _Candidate:
     name: str
     overrides: tuple[_Candidate, ...] = ()
     was_named: bool = False
+    settings: SourceSettings = NO_SETTINGS
+    in_source: discovery.StackFile = discovery.StackFile("", "")
+    result: tuple[StackFile | None, tuple[Problem, ...]] | None = None
 
 
-def _candidates(selection: StackSelection) -> tuple[list[_Candidate], list[Problem]]:
-    """Find the selected stack files. Return them with any problems found during discovery."""
+class _Found(NamedTuple):
+    candidates: list[_Candidate]
+    problems: list[Problem]
+    skipped: dict[str, str]
+
+
+def _candidates(selection: StackSelection, environment: Mapping[str, str], *, new_names: bool) -> _Found:
+    """Find the selected stack files. Return them with the problems and skipped files of the discovery."""
     if not selection.paths:
         ctx = click.get_current_context()
         raise click.UsageError(f"no stack files specified; use -f, for example: {ctx.command_path} -f stack.yaml", ctx)
+    _variable_files(selection.env_files)  # a missing one is an error of the command, not of each stack
     candidates: list[_Candidate] = []
     problems: list[Problem] = []
+    skipped: dict[str, str] = {}
     for path in map(Path, selection.paths):
-        found, ambiguous = _in_directory(path) if path.is_dir() else ([_explicit_file(path, selection.project_directory)], [])
-        candidates += found
-        problems += ambiguous
+        if not path.is_dir():
+            candidates.append(_explicit_file(path, selection.project_directory))
+            continue
+        found = _in_directory(path, selection, environment, new_names, is_strict=new_names)
+        if not found.candidates and found.skipped and not new_names:
+            found = _in_directory(path, selection, environment, new_names=True, is_strict=False)
+        candidates += found.candidates
+        problems += found.problems
+        skipped |= found.skipped
     if not candidates and not problems:
         message = f"no stack file in {', '.join(selection.paths)}"
         raise StackdError("cli.files.none", message, hint="name the file stack.yaml, or pass its path with -f")
-    return candidates, problems
+    return _Found(candidates, problems, skipped)
+
+
+def _inputs(candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str]) -> _Inputs:
+    """Read a stack file and its override files. Files that the user merges replace the override file of the source's
+    settings.
+    """
+    text = candidate.files.text(candidate.file)
+    syntax = env_file_format(candidate.settings, candidate.in_source, text)
+    context = replace(_load_context(candidate, selection, environment), env_file_format=syntax)
+    own = () if candidate.overrides else override_texts(candidate.in_source, candidate.files.text)
+    return _Inputs(text, context, (*own, *_overrides(candidate, selection)))
 
 
 def _load_context(candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str]) -> LoadContext:
@@ -229,20 +293,75 @@ def _unused_name(selection: StackSelection, name: str, position: Position | None
     return (Problem("cli.name.unused", message, position, hint, severity="warning"),)
 
 
-def _in_directory(root: Path) -> tuple[list[_Candidate], list[Problem]]:
+def _in_directory(
+    root: Path, selection: StackSelection, environment: Mapping[str, str], new_names: bool, is_strict: bool
+) -> _Found:
     """Find the stack files in a directory, by the same rules as in a git repository that the cluster deploys from."""
-    tree = DirectoryTree(root, confined=False)
-    found, problems = find_stack_files(tree.paths(), root.resolve().name)
-    candidates = [
-        _Candidate(
-            tree.files(file.folder), posixpath.basename(file.path), _display_path(root / file.path), _display_path(file.name)
+    tree, (settings, errors) = DirectoryTree(root, confined=False), load_settings(DirectoryFiles(root))
+    found = find_candidates(tree.paths(), tree.links, root.resolve().name, settings, new_names=new_names)
+    candidates, outcomes = {}, {}
+    for file in found.files:
+        files, path = _RecordingFiles(root, file.folder), _display_path(root / file.path)
+        candidate = _Candidate(
+            files, posixpath.basename(file.path), path, _display_path(file.name), settings=settings, in_source=file
         )
-        for file in found
-    ]
-    return candidates, [_relative_to_root(root, problem) for problem in problems]
+        candidate = _in_enclosing_source(candidate) if settings is NO_SETTINGS and not errors else candidate
+        stack, problems = _load(candidate, selection, environment)
+        candidates[file] = replace(candidate, result=(stack, problems))
+        reads = {posixpath.normpath(posixpath.join(file.folder, path)) for path in files.paths}
+        outcomes[file] = LoadOutcome(any(one.severity == "error" for one in problems), reads)
+    skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: _text(candidates[file]), new_names=new_names)}
+    severity = "error" if is_strict else "warning"  # `apply` has always worked without valid settings
+    return _Found(
+        [candidate for file, candidate in candidates.items() if file.path not in skipped],
+        [
+            relative_to_root(root, problem)
+            for problem in (*(replace(one, severity=severity) for one in errors), *found.problems)
+        ],
+        {_display_path(root / path): reason for path, reason in sorted(skipped.items())},
+    )
 
 
-def _relative_to_root(root: Path, problem: Problem) -> Problem:
+class _RecordingFiles(DirectoryFiles):
+    """Reads the files that a stack file references, and records their `paths`."""
+
+    def __init__(self, root: Path, base: str) -> None:
+        super().__init__(root, base, confined=False)
+        self.paths: set[str] = set()
+
+    def read(self, path: str) -> bytes:
+        self.paths.add(path)
+        return super().read(path)
+
+
+def _is_file_in(root: Path, path: str) -> bool:
+    return os.path.isfile(root / path)
+
+
+def _text(candidate: _Candidate) -> bytes:
+    try:
+        return candidate.files.text(candidate.file)
+    except StackdError:
+        return b""
+
+
+def _in_enclosing_source(candidate: _Candidate) -> _Candidate:
+    """Apply the nearest `.stackd.yaml` at or above a stack file within its checkout, so that the file means the same as
+    there.
+    """
+    folder = Path(candidate.files.directory)
+    for root in (folder, *folder.parents):
+        if os.path.isfile(root / SETTINGS_FILE):
+            settings, _ = load_settings(DirectoryFiles(root))
+            path = (folder / candidate.file).relative_to(root).as_posix()
+            file = with_settings(discovery.StackFile(path, candidate.name), settings, partial(_is_file_in, root))
+            return replace(candidate, settings=settings, in_source=file)
+        if os.path.exists(root / ".git"):
+            break
+    return candidate
+
+
+def relative_to_root(root: Path, problem: Problem) -> Problem:
     if problem.position is None:
         return problem
     return replace(problem, position=replace(problem.position, file=_display_path(root / problem.position.file)))
@@ -260,26 +379,25 @@ def _explicit_file(path: Path, project_directory: str | None) -> _Candidate:
     """
     folder = path.resolve().parent
     project = folder if project_directory is None else Path(project_directory).resolve()
-    found, _ = find_stack_files([path.name], project.name)
-    name = found[0].name if found else path.stem
-    return _Candidate(
-        DirectoryFiles(folder, confined=False), path.name, _display_path(path), _display_path(name), was_named=True
-    )
+    is_derived = is_conventional(path.name) or ("." in path.stem and is_variant(path.name) and ".override." not in path.name)
+    name = derived_name(path.name, project.name) if is_derived else path.stem
+    files = DirectoryFiles(folder, confined=False)
+    return _in_enclosing_source(_Candidate(files, path.name, _display_path(path), _display_path(name), was_named=True))
 
 
 def _load(
-    candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str], problems: list[Problem]
-) -> LoadedStack | None:
-    """Load a stack. On failure, append the errors to `problems` and return None."""
-    load_context = _load_context(candidate, selection, environment)
+    candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str], builds: bool = False
+) -> tuple[StackFile | None, tuple[Problem, ...]]:
+    """Load a stack, and return it with its warnings. On failure, return None with the errors."""
     try:
-        return load_stack(candidate.files.text(candidate.file), load_context, _overrides(candidate, selection))
+        inputs = _inputs(candidate, selection, environment)
+        loaded = load_stack(inputs.text, replace(inputs.context, builds=builds), inputs.overrides)
     except SpecErrors as error:
-        problems += _explain_override(candidate, in_file_order((*error.problems, *error.warnings)))
+        return None, _explain_override(candidate, in_file_order((*error.problems, *error.warnings)))
     except StackdError as error:
         hint = "-f paths are relative to the current directory" if error.code == "spec.file.missing" else error.hint
-        problems.append(Problem(error.code, error.message, error.position or Position(candidate.display_path), hint))
-    return None
+        return None, (Problem(error.code, error.message, error.position or Position(candidate.display_path), hint),)
+    return StackFile(candidate.display_path, loaded, inputs), loaded.warnings
 
 
 def _explain_override(candidate: _Candidate, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:

@@ -96,6 +96,7 @@ class DirectoryTree:
         self.linked_folders: set[str] = set()
         """Real paths of the directories that the last scan for stack files reached through symlinks."""
         self.unseen: dict[str, str] = {}
+        self.links: dict[str, str] = {}
 
     def files(self, folder: str) -> DirectoryFiles:
         return DirectoryFiles(self._root, folder, confined=self._confined)
@@ -106,9 +107,9 @@ class DirectoryTree:
         Raises StackdError `source.unreadable` if any directory cannot be listed, so that unreadable stacks are not mistaken for
         deleted ones.
         """
-        self.linked_folders, self.unseen = set(), {}
+        self.linked_folders, self.unseen, self.links = set(), {}, {}
         found: list[str] = []
-        visited: set[tuple[int, int]] = set()
+        visited: dict[tuple[int, int], str] = {}
         # Follow symlinks last, so that a subdirectory is found under its real path.
         links: list[str] = []
         budget = MAX_ENTRIES
@@ -116,7 +117,10 @@ class DirectoryTree:
         while pending or links:
             linked = not pending
             folder = links.pop(0) if linked else pending.pop()
-            if not self._enter(folder, visited):
+            scanned_as = self._enter(folder, visited)
+            if linked and scanned_as is not None:
+                self.links[folder] = scanned_as
+            if scanned_as != folder:
                 continue
             if linked:
                 self.linked_folders.add(os.path.realpath(self._root / folder))
@@ -139,21 +143,21 @@ class DirectoryTree:
                 )
         return found
 
-    def _enter(self, folder: str, visited: set[tuple[int, int]]) -> bool:
-        """Return True if the directory should be scanned for stack files. Each real directory is scanned only once."""
+    def _enter(self, folder: str, visited: dict[tuple[int, int], str]) -> str | None:
+        """Return the path under which a directory is scanned for stack files, or None if it isn't. Each is scanned only
+        once.
+        """
         try:
             found = os.stat(self._root / folder)
         except FileNotFoundError:
             if not folder:
                 raise _unreadable(self._root, "it does not exist") from None
-            return False
+            return None
         except OSError as exc:
             raise _unreadable(self._root / folder, _reason(exc)) from exc
-        identity = (found.st_dev, found.st_ino)
-        if identity in visited or os.path.realpath(self._root / folder) in self._exclude:
-            return False
-        visited.add(identity)
-        return True
+        if os.path.realpath(self._root / folder) in self._exclude:
+            return None
+        return visited.setdefault((found.st_dev, found.st_ino), folder)
 
     def _list(self, folder: str) -> Iterator[os.DirEntry[str]]:
         try:

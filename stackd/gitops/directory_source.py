@@ -32,7 +32,8 @@ from watchdog.observers import Observer
 from watchdog.observers.api import ObservedWatch
 
 from stackd.gitops.directory import DirectoryTree
-from stackd.gitops.snapshot import SourceSnapshot, StackReader
+from stackd.gitops.reader import StackReader
+from stackd.gitops.snapshot import SourceSnapshot
 
 _log = logging.getLogger(__name__)
 
@@ -86,10 +87,11 @@ class DirectorySource:
         key: bytes,
         exclude: tuple[Path, ...] = (),
         sweep_seconds: float = SWEEP_SECONDS,
+        new_names: bool = True,
     ) -> None:
         self._root = Path(os.path.abspath(root))
         self._tree = DirectoryTree(self._root, exclude=exclude)
-        self._reader = StackReader(environment, key=key)
+        self._reader = StackReader(environment, key=key, new_names=new_names)
         self._sweep_seconds = sweep_seconds
         self._stacks: frozenset[str] = frozenset()
         self._outside: Folders = {}
@@ -138,14 +140,7 @@ class DirectorySource:
         self._outside = self._find_outside()
         if self._watch.update(self._outside):
             self._hint_from_thread()
-        return SourceSnapshot(
-            label=reading.digest,
-            stacks=reading.stacks,
-            problems=reading.problems,
-            warnings=reading.warnings,
-            unseen=reading.unseen,
-            settings=reading.settings,
-        )
+        return reading.snapshot(reading.digest)
 
     def _find_outside(self) -> Folders:
         """Return the directories outside the GitOps directory that must be watched too, because they hold symlink targets or

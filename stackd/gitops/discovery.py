@@ -1,6 +1,6 @@
 """Finds the stack files among the paths of a git commit or local directory, and derives their stack names. Does no I/O.
 
-The rules (see docs/sources.md):
+The conventional names (`layout` adds others; see docs/sources.md):
 
 - Every `*.yaml` or `*.yml` file directly in the top directory is a stack, named after the file.
 - `stack.yaml`, `compose.yaml` and `docker-compose.yaml` (or `.yml`) are stacks at any depth, named after their directory.
@@ -12,6 +12,7 @@ The rules (see docs/sources.md):
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
@@ -26,10 +27,16 @@ _OVERRIDES = tuple(f"{stem}.override" for stem in _NAMED_AFTER_FOLDER)
 class StackFile:
     """A stack file found in a repository or directory: its path from the top, and the stack name to use unless the file sets
     `name:`.
+
+    The source's settings decide the rest: `is_renamed` means that `name` wins over the file's, `is_listed` that `include` has
+    exactly this path, and `overrides` are the paths of the files to merge into it.
     """
 
     path: str
     name: str
+    is_renamed: bool = False
+    is_listed: bool = False
+    overrides: tuple[str, ...] = ()
 
     @property
     def folder(self) -> str:
@@ -40,6 +47,21 @@ class StackFile:
 def may_be_stack_file(name: str) -> bool:
     """Return True if a file with this name could be a stack file. A directory walk can skip all other files."""
     return name.endswith(SUFFIXES) and not name.startswith(".")
+
+
+def is_conventional(path: str) -> bool:
+    """Return True for `stack.yaml`, `compose.yaml` and `docker-compose.yaml`, which are named after their directory."""
+    return posixpath.splitext(posixpath.basename(path))[0] in _NAMED_AFTER_FOLDER
+
+
+def override_path(path: str, suffix: str) -> str:
+    """Return the path of the override file that Compose merges into the file `path`."""
+    return f"{posixpath.splitext(path)[0]}.override{suffix}"
+
+
+def project_name(folder: str) -> str:
+    """Return a directory's name as Compose turns it into a project name: in lower case, without unsupported characters."""
+    return re.sub(r"[^a-z0-9_-]", "", folder.lower()).lstrip("_-") or folder
 
 
 def find_stack_files(paths: Iterable[str], root_name: str) -> tuple[tuple[StackFile, ...], tuple[Problem, ...]]:
@@ -64,7 +86,7 @@ def find_stack_files(paths: Iterable[str], root_name: str) -> tuple[tuple[StackF
                 problems.append(_ambiguous(of_folder[folder], path))
                 continue
             of_folder[folder] = path
-            found.append(StackFile(path, posixpath.basename(folder) or root_name))
+            found.append(StackFile(path, project_name(posixpath.basename(folder) or root_name)))
         elif not folder:
             found.append(StackFile(path, stem))
         elif stem in _OVERRIDES:
@@ -111,7 +133,7 @@ def _override(path: str) -> Problem:
         "source.override.ignored",
         f"{path} is ignored: unlike Docker Compose, stackd does not merge it into {base}",
         position=Position(path),
-        hint=f"merge the two files: `stackd config -f {base} -f {name}` prints the result",
+        hint=f"set `overrides: merge` in .stackd.yaml, or merge them with `stackd config -f {base} -f {name}`",
         severity="warning",
     )
 
@@ -121,5 +143,5 @@ def _ambiguous(first: str, second: str) -> Problem:
         "source.stack.ambiguous",
         f"found two stack files in the same directory: {first} and {second}",
         position=Position(second),
-        hint="remove one of them, or move it to its own directory",
+        hint="remove one of them, move it to its own directory, or list it under exclude in .stackd.yaml",
     )

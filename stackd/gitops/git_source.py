@@ -10,9 +10,8 @@ import asyncio
 import posixpath
 import re
 from collections.abc import Container, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.time import SECOND, Duration
@@ -21,9 +20,10 @@ from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.gitops.git import SUBMODULE, Commit, GitMirror, TreeEntry
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.mount_packing import MountPacker, MountStore
+from stackd.gitops.reader import StackReader
 from stackd.gitops.remote import validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import UNSIGNED
-from stackd.gitops.snapshot import ReadResult, SourceSnapshot, StackReader
+from stackd.gitops.snapshot import ReadResult, SourceSnapshot
 from stackd.spec.mounts import contents_of
 
 FAILURES_PER_MIRROR = 3
@@ -68,6 +68,7 @@ class GitSource:
         allowed_variables: Container[str] | None = None,
         credentials: Credentials = NO_CREDENTIALS,
         mount_store: MountStore | None = None,
+        new_names: bool = True,
     ) -> None:
         remote = validate_remote(location.url, allow_local=location.allow_local)
         self._ref = validate_ref(location.ref)
@@ -76,7 +77,7 @@ class GitSource:
         self._interval_seconds = location.interval_ns / SECOND
         self._root_name = posixpath.basename(self._path) or remote.name
         self._git = GitMirror(home, remote, credentials)
-        self._reader = StackReader(environment)
+        self._reader = StackReader(environment, new_names=new_names)
         self._mount_store = mount_store
         self._packing = MountPacker(mount_store) if mount_store is not None else None
         self._allowed_variables = allowed_variables
@@ -144,12 +145,12 @@ class GitSource:
         if self._signers:
             self._failures = 0
             if (problem := await self._git.check_signature(fetched.id, self._signers)) is not None:
-                return self._make_snapshot(fetched, problems=(problem,))
+                return self._with_commit(SourceSnapshot(fetched.id, problems=(problem,)), fetched)
         snapshot = await self._snapshot_of(fetched)
         self._failures = 0
         return snapshot
 
-    def _make_snapshot(self, commit: Commit, **found: Any) -> SourceSnapshot:
+    def _with_commit(self, snapshot: SourceSnapshot, commit: Commit) -> SourceSnapshot:
         async def skipped_commits(known: str) -> tuple[SkippedCommit, ...]:
             others = await self._git.commits_between(self._wanted, known, commit.id)
             return tuple(
@@ -157,21 +158,13 @@ class GitSource:
                 for one in reversed(others)
             )
 
-        return SourceSnapshot(
-            label=commit.id, author=commit.author, subject=commit.subject, skipped_commits=skipped_commits, **found
-        )
+        return replace(snapshot, author=commit.author, subject=commit.subject, skipped_commits=skipped_commits)
 
     async def _snapshot_of(self, commit: Commit) -> SourceSnapshot:
         entries = await self._git.tree(commit.id)
         reading = await asyncio.to_thread(self._read, entries)
-        return self._make_snapshot(
-            commit,
-            stacks=reading.stacks,
-            problems=reading.problems,
-            warnings=(*reading.warnings, *_submodules(entries, self._path, reading), *self._variable_warnings(reading)),
-            unseen=reading.unseen,
-            settings=reading.settings,
-        )
+        warnings = (*reading.warnings, *_submodules(entries, self._path, reading), *self._variable_warnings(reading))
+        return self._with_commit(replace(reading.snapshot(commit.id), warnings=warnings), commit)
 
     def _variable_warnings(self, reading: ReadResult) -> list[Problem]:
         """Return a warning for each `${VAR}` that a stack file takes from the daemon's environment although the cluster's

@@ -15,11 +15,17 @@ from stackd.gitops.discovery import SUFFIXES
 from stackd.gitops.git import FILES, LINK, SUBMODULE, TreeEntry
 from stackd.gitops.mount_packing import MountPacker
 from stackd.gitops.placeholders import reject_placeholder
-from stackd.spec.files import MAX_FILE_BYTES, Packed
+from stackd.spec.files import MAX_FILE_BYTES, Packed, PathKind
 from stackd.spec.load import MAX_BYTES
 
 MAX_SYMLINKS = 16
 """Maximum number of symlinks followed to resolve one path. More is treated as a loop."""
+
+
+_PLACEHOLDERS = (".gitkeep", ".gitignore", ".keep")
+"""Files that only make git keep a directory. They don't seed a volume, because databases refuse a directory that isn't
+empty.
+"""
 
 
 class Blobs(Protocol):
@@ -45,6 +51,7 @@ class GitTree:
         self._packing = packing
         self._sorted = sorted(entries)
         self.unseen: dict[str, str] = {}
+        self.links: dict[str, str] = {}
 
     def paths(self) -> list[str]:
         """Return the paths of the commit's YAML files that may be stack files, relative to the directory being deployed.
@@ -57,14 +64,17 @@ class GitTree:
             if top is not None and (module := _submodule_of(self.entries, top)) is not None:
                 why = f'"{module}" is a submodule, and submodules are not supported'
             raise StackdError("source.unreadable", why)
-        self.unseen = {}
+        self.unseen, self.links = {}, {}
         found: list[str] = []
-        visited: set[str] = set()
+        visited: dict[str, str] = {}  # the path under which each scanned directory is listed
         pending = deque([("", top)])
         while pending:
             prefix, folder = pending.popleft()
-            if _is_within(folder, visited):
+            if (above := next((one for one in (*_path_and_parents(folder), "") if one in visited), None)) is not None:
+                self.links[prefix] = posixpath.join(visited[above], folder[len(above) :].lstrip("/")).rstrip("/")
                 continue
+            if prefix:
+                self.links[prefix] = prefix
             for resolved in self.below(folder):
                 entry = self.entries[resolved]
                 is_stack = resolved.endswith(SUFFIXES)
@@ -81,7 +91,7 @@ class GitTree:
                     pending.append((path, target))
                 elif target not in self.entries:
                     self.unseen[path] = "is a symlink whose target is not in the commit"
-            visited.add(folder)
+            visited[folder] = prefix
         return found
 
     def files(self, folder: str) -> GitTreeFiles:
@@ -121,6 +131,13 @@ class FolderPacker:
 
     def pack(self, path: str) -> Packed:
         return self._packing.pack(self._tree, self._folder, path)
+
+    def kind_of(self, path: str) -> PathKind:
+        found = self._tree.locate(self._folder, path)
+        if found in self._tree.entries:
+            return PathKind.FILE
+        has_files = any(posixpath.relpath(one, found or ".") not in _PLACEHOLDERS for one in self._tree.below(found))
+        return PathKind.FOLDER if has_files else PathKind.MISSING
 
     def is_current(self, path: str, packed: Packed) -> bool:
         return self._packing.is_current(self._tree, self._folder, path, packed)

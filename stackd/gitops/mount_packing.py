@@ -113,7 +113,7 @@ def _list_entries(commit: CommitTree, folder: str, path: str) -> list[_MountEntr
         if len(found) > MAX_MOUNT_FILES:
             raise StackdError("spec.mount.too_large", f'"{path}" has more than {MAX_MOUNT_FILES} files', hint=_TOO_LARGE)
     if not found:
-        hint = "use a path relative to the stack file's directory"
+        hint = "commit it, or mount it from an absolute path on the nodes; a relative path starts at the stack file's directory"
         raise StackdError("spec.file.missing", f'file or directory "{path}" not found in the commit', hint=hint)
     return sorted(found)
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from typing import NamedTuple, Protocol, assert_never
 
 from stackd.base.errors import Forbidden, NotFound, Problem, Refused, SpecErrors, StackdError, Unavailable
@@ -18,14 +19,18 @@ from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource, Violation
 from stackd.engine.admit.sources import DEFERRAL_CODES, WAITING
-from stackd.engine.state.values import NotificationSettings, SkippedCommit, Wait
-from stackd.gitops.snapshot import SourceSnapshot
+from stackd.engine.state.values import NotificationSettings, SkippedCommit, SkippedFile, Wait
+from stackd.gitops.broken_stacks import skipped_error, without_stacks
+from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
 from stackd.gitops.sync import SyncDecision, decide, hidden_stacks
 
 _log = logging.getLogger(__name__)
 
 MAX_WARNINGS = 10
 """Maximum number of warnings stored in a GitOps source's sync status."""
+
+MAX_SKIPPED = 100
+"""Maximum number of skipped files stored in a GitOps source's sync status. Stacks with errors come first."""
 
 MIN_POLL_DELAY_SECONDS = 1.0
 """Minimum time to sleep when the next poll of a repository is timed for the start of a deploy window (a period in which deploys
@@ -92,6 +97,12 @@ class Deployer(Protocol):
         """
         ...
 
+    async def refused_stacks(
+        self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False
+    ) -> Mapping[str, Problem]:
+        """Return the reason for each stack in `snapshot` that would make `deploy` fail. Nothing is changed."""
+        ...
+
     def last_seen(self, source: str) -> str:
         """Return the commit ID or directory digest in the GitOps source's last status report, or "" if there is none."""
         ...
@@ -128,6 +139,9 @@ class SourceRunner:
         """
         self._revision = RevisionId("")
         self._reported: ReportSource | None = None
+        self._skipped: tuple[SkippedFile, ...] = ()
+        self._broken: tuple[BrokenStack, ...] = ()
+        """With `on_error: skip-stack`, the stacks that the last deployment left out."""
 
     async def run(self) -> None:
         """Poll the git repository or directory and deploy its stacks, until cancelled. No poll is left running on return, so a
@@ -186,7 +200,9 @@ class SourceRunner:
                 self._seen = snapshot.label
                 self._warnings = tuple(_format_warning(warning) for warning in snapshot.warnings[:MAX_WARNINGS])
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
+                self._skipped = _skipped_files(snapshot)
                 decision = await self._propose(snapshot, force=force, approve_prune=approve_prune, adopt=adopt)
+                error = skipped_error(self._broken) if self._broken else None
             except StackdError as exc:
                 error = exc
             except Exception as exc:  # a bug in one source must not stop other sources or the daemon
@@ -228,8 +244,18 @@ class SourceRunner:
         )
         owned = self._deployer.owned_stacks(self.name)
         if not approve_prune and (hidden := hidden_stacks(owned, snapshot)):
-            raise SpecErrors(hidden)
+            if not snapshot.settings.skips_errors:
+                raise SpecErrors(hidden.values())
+            snapshot = without_stacks(snapshot, hidden, owned)
         decision = decide(owned, snapshot, approve_prune=approve_prune, has_moved=self._deployer.has_moved(self.name))
+        is_settled = snapshot.label == self._deployed and snapshot.broken == self._broken and not force
+        if snapshot.settings.skips_errors and decision.deploy and not is_settled:
+            refused = await self._deployer.refused_stacks(self.name, snapshot, decision.prune, adopt=adopt)
+            snapshot = without_stacks(snapshot, refused, owned)
+            decision = replace(decision, deploy=bool(snapshot.stacks or decision.prune))
+        if {one.name for one in self._broken} - {one.name for one in snapshot.broken}:
+            self._deployed = ""  # a stack can be deployed now, for example because its external network was created
+        self._broken, self._skipped = snapshot.broken, _skipped_files(snapshot)
         now, opens = self._clock.now(), self._next_opening()
         if opens is not None and opens <= now:
             self._waits, self._deployed = (), ""
@@ -254,7 +280,7 @@ class SourceRunner:
     def _accept(self, reply: Reply, snapshot: SourceSnapshot) -> None:
         match reply:
             case Rejected(violations=violations) if violations:
-                raise Forbidden(_violation_problem(violation, snapshot) for violation in violations)
+                raise Forbidden(violation_problem(violation, snapshot) for violation in violations)
             case Rejected(code=code, message=message, hint=hint):
                 raise Refused(code, message, hint=hint or None)
             case Applied(revision=revision):
@@ -275,6 +301,7 @@ class SourceRunner:
             waits=self._waits,
             outlets=self._notification_targets,
             passed=passed,
+            skipped=self._skipped,
         )
         if report == self._reported:
             return
@@ -366,12 +393,19 @@ class SourceRunners:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def _violation_problem(violation: Violation, snapshot: SourceSnapshot) -> Problem:
+def _skipped_files(snapshot: SourceSnapshot) -> tuple[SkippedFile, ...]:
+    broken = (SkippedFile(path=one.file, reason=_format_warning(one.problem), stack=one.name) for one in snapshot.broken)
+    others = (SkippedFile(path=path, reason=reason) for path, reason in snapshot.skipped.items() if path.isprintable())
+    return (*broken, *others)[:MAX_SKIPPED]
+
+
+def violation_problem(violation: Violation, snapshot: SourceSnapshot) -> Problem:
     """Convert the cluster's refusal of a host resource or privilege, such as a bind mount, to an error that points to the line
     of the stack file that asks for it.
     """
     source_maps = {stack.spec.name: stack.sources for stack in snapshot.stacks}
-    return Problem(violation.code, violation.message, source_maps[violation.stack].position(violation.key), violation.hint)
+    position = source_maps[violation.stack].position(violation.key) if violation.stack in source_maps else None
+    return Problem(violation.code, violation.message, position, violation.hint)
 
 
 def _format_warning(problem: Problem) -> str:

@@ -22,6 +22,7 @@ from stackd.gitops.windows import DeployWindow, parse_days
 from stackd.spec import nodes
 from stackd.spec.files import Files
 from stackd.spec.load import parse
+from stackd.spec.load_context import DOCKER_FORMAT
 from stackd.spec.nodes import Node, describe, nearest, plain
 from stackd.spec.problems import Problems, in_file_order
 from stackd.spec.schema import schema_text
@@ -35,13 +36,14 @@ MANUAL = "manual"
 @dataclass(frozen=True, slots=True)
 class DeployRules:
     """The rules that `.stackd.yaml` sets for the whole repository, one directory or one stack: manual approval, allowed deploy
-    times, notifications and automatic pruning. None inherits from the enclosing scope.
+    times, notifications, automatic pruning and the syntax of env files. None inherits from the enclosing scope.
     """
 
     needs_approval: bool | None = None
     windows: tuple[DeployWindow, ...] | None = None
     notify: tuple[str, ...] | None = None
     prunes: bool | None = None
+    env_file_format: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +54,7 @@ class StackRules:
     windows: tuple[DeployWindow, ...] = ()
     notify: tuple[str, ...] = ()
     prunes: bool = True
+    env_file_format: str = DOCKER_FORMAT
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +64,9 @@ class SourceSettings:
     `prune_limit` is the most stacks to remove at once without approval (None uses the default). `forge` and `token` configure
     posting commit statuses to a git host such as GitHub. `positions` locates each stack and directory named in the file, for
     warnings about unknown ones. With `reverts`, a failed commit is rolled back to the last commit that converged.
+
+    `include` and `exclude` are path patterns, and `names` gives stack names by path. With `skips_errors`, a stack with an error
+    doesn't stop the others. With `merges_overrides`, `compose.override.yaml` is merged into the stack file next to it.
     """
 
     top: DeployRules = DeployRules()
@@ -72,6 +78,11 @@ class SourceSettings:
     positions: Mapping[str, Position] = field(default_factory=dict)
     reverts: bool = False
     forge_api: str = ""
+    include: tuple[str, ...] = ()
+    exclude: tuple[str, ...] = ()
+    names: Mapping[str, str] = field(default_factory=dict)
+    skips_errors: bool = False
+    merges_overrides: bool = False
 
     def notification_targets(self, stacks: Mapping[str, str]) -> NotificationSettings:
         """Return the notification recipients that `.stackd.yaml` sets for the repository and for individual stacks, along with
@@ -104,7 +115,7 @@ class SourceSettings:
         return StackRules(
             *(
                 next((value for rules in configured if (value := getattr(rules, name)) is not None), getattr(default, name))
-                for name in ("needs_approval", "windows", "notify", "prunes")
+                for name in ("needs_approval", "windows", "notify", "prunes", "env_file_format")
             )
         )
 
@@ -143,6 +154,11 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
         forge=configured["commit_status"].get("forge", "") if "commit_status" in configured else None,
         token=configured.get("commit_status", {}).get("token", ""),
         forge_api=configured.get("commit_status", {}).get("api", ""),
+        include=tuple(configured.get("include", ())),
+        exclude=tuple(configured.get("exclude", ())),
+        names={posixpath.normpath(path).lstrip("/"): name for path, name in configured.get("names", {}).items()},
+        skips_errors=configured.get("on_error") == "skip-stack",
+        merges_overrides=configured.get("overrides") == "merge",
         positions={
             f"{kind}.{name}": _key_of(root, kind, name) for kind in ("folders", "stacks") for name in configured.get(kind, {})
         },
@@ -193,6 +209,7 @@ def _rules(configured: Mapping[str, Any]) -> DeployRules:
         windows=None if windows is None else tuple(map(_window, windows)),
         notify=None if notify is None else tuple(notify),
         prunes=configured["prune"] != MANUAL if "prune" in configured else None,
+        env_file_format=configured.get("env_file"),
     )
 
 

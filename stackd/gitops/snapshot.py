@@ -1,25 +1,31 @@
-"""Reads a snapshot of a git commit or local directory: all of its stack files and the files that they reference, at one point
-in time.
+"""A snapshot of a git commit or local directory: the stacks that it defines at one point in time, and the interfaces for
+reading its files.
 
-A snapshot is all or nothing: one error in one file makes it unusable, and nothing is deployed or pruned. Reading is
-incremental: a stack file is parsed again only if it or a file that it references has changed.
+By default, one error in one file makes a snapshot unusable, and nothing is deployed or pruned.
 """
 
 from __future__ import annotations
 
-import hashlib
-import posixpath
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.base.errors import Problem
 from stackd.engine.state.values import SkippedCommit
-from stackd.gitops.discovery import StackFile, drop_used_override_warnings, filter_load_problems, find_stack_files
-from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
-from stackd.spec.files import Files, Packed
-from stackd.spec.load import LoadedStack, load_stack
-from stackd.spec.load_context import LoadContext
+from stackd.gitops.discovery import StackFile
+from stackd.gitops.settings import NO_SETTINGS, SourceSettings
+from stackd.spec.files import Files, Packed, PathKind
+from stackd.spec.load import LoadedStack
+
+
+@dataclass(frozen=True, slots=True)
+class BrokenStack:
+    """A stack that is set aside because of `problem`. If its file can't be parsed, `name` is only a guess from the path."""
+
+    file: str
+    name: str
+    problem: Problem
+    is_guess: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +37,9 @@ class SourceSnapshot:
     - `unseen`: paths that could not be scanned, with the reason. Stacks that came from there must not be treated as deleted.
     - `settings`: the deploy settings from its `.stackd.yaml`.
     - `skipped_commits`: returns the commits between a given earlier commit and this one, oldest first. None for a directory.
+    - `skipped`: the reason for each file that looks like a stack file but doesn't count as one, by path.
+    - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
+    - `paths`: all YAML files.
     """
 
     label: str
@@ -42,9 +51,17 @@ class SourceSnapshot:
     subject: str = ""
     settings: SourceSettings = NO_SETTINGS
     skipped_commits: Callable[[str], Awaitable[tuple[SkippedCommit, ...]]] | None = None
+    skipped: Mapping[str, str] = field(default_factory=dict)
+    broken: tuple[BrokenStack, ...] = ()
+    paths: frozenset[str] = frozenset()
 
     def stack_names(self) -> frozenset[str]:
         return frozenset(stack.spec.name for stack in self.stacks)
+
+    def kept_stacks(self, owned: Mapping[str, str]) -> frozenset[str]:
+        """Return the deployed stacks that stay as they are because they are broken. `owned` maps stack names to files."""
+        names, files = {one.name for one in self.broken}, {one.file for one in self.broken}
+        return frozenset(name for name, file in owned.items() if name in names or file in files) - self.stack_names()
 
 
 class Packer(Protocol):
@@ -52,6 +69,10 @@ class Packer(Protocol):
 
     def pack(self, path: str) -> Packed:
         """Archive the bind-mounted file or directory at `path`, relative to the stack file's directory. Raises StackdError."""
+        ...
+
+    def kind_of(self, path: str) -> PathKind:
+        """Return what the commit has at `path`. Raises StackdError if the path leaves the repository."""
         ...
 
     def is_current(self, path: str, packed: Packed) -> bool:
@@ -88,6 +109,11 @@ class SourceTree(Protocol):
         """
         ...
 
+    @property
+    def links(self) -> Mapping[str, str]:
+        """Return each symlink to a directory, with the path under which `paths` listed that directory's files."""
+        ...
+
     def paths(self) -> Iterable[str]:
         """Return the paths of candidate stack files, relative to the root. Raises StackdError `source.unreadable`."""
         ...
@@ -100,6 +126,7 @@ class ReadResult:
     """The stacks, errors and warnings from loading all stack files of a git commit or local directory.
 
     `digest` is a keyed hash of all files read. `variables_used` lists the environment variables that each stack file used.
+    `files` are the stack files, with or without errors. The remaining fields are those of `SourceSnapshot`.
     """
 
     stacks: tuple[LoadedStack, ...]
@@ -109,215 +136,20 @@ class ReadResult:
     digest: str
     variables_used: Mapping[str, frozenset[str]] = field(default_factory=dict)
     settings: SourceSettings = NO_SETTINGS
+    skipped: Mapping[str, str] = field(default_factory=dict)
+    broken: tuple[BrokenStack, ...] = ()
+    paths: frozenset[str] = frozenset()
+    files: tuple[StackFile, ...] = ()
 
-
-class StackReader:
-    """Loads all stack files of a git commit or local directory on each poll, parsing only those that have changed. Not
-    thread-safe.
-
-    `environment` supplies the values for `${VAR}`. `key` keys the hash of all files read. That hash is shown to users and the
-    files may hold secrets, which an unkeyed hash would allow guessing.
-    """
-
-    def __init__(self, environment: Mapping[str, str], *, key: bytes = b"") -> None:
-        self._environment = environment
-        self._key = key
-        self._cache: dict[StackFile, _Parsed] = {}
-        self._settings = _ReadSettings()
-
-    def read(self, tree: SourceTree, root_name: str) -> ReadResult:
-        """Read all stacks in `tree`. Raises StackdError if the tree itself cannot be read."""
-        found, problems = find_stack_files(tree.paths(), root_name)
-        # Rebuild the cache on every read, so that deleted files are dropped.
-        self._cache = {file: self._parsed(file, tree.files(file.folder)) for file in found}
-        parsed = self._cache.values()
-        stacks = tuple(each.stack for each in parsed if each.stack is not None)
-        self._settings = self._settings_of(tree.files(""))
-        problems = (
-            *self._settings.problems,
-            *problems,
-            *(problem for each in parsed for problem in each.problems),
-            *_duplicate_names(stacks),
+    def snapshot(self, label: str) -> SourceSnapshot:
+        return SourceSnapshot(
+            label=label,
+            stacks=self.stacks,
+            problems=self.problems,
+            warnings=self.warnings,
+            unseen=self.unseen,
+            settings=self.settings,
+            skipped=self.skipped,
+            broken=self.broken,
+            paths=self.paths,
         )
-        if not any(problem.severity == "error" for problem in problems):
-            problems = (*problems, *warn_unknown_names(self._settings.value, {stack.spec.name: stack.file for stack in stacks}))
-        # Stacks that share a file report the same problems, so remove duplicates.
-        problems = drop_used_override_warnings(dict.fromkeys(problems), self._paths_read)
-        return ReadResult(
-            stacks=stacks,
-            problems=tuple(problem for problem in problems if problem.severity == "error"),
-            warnings=tuple(problem for problem in problems if problem.severity != "error"),
-            unseen=tree.unseen,
-            digest=self._digest(),
-            variables_used={file.path: parsed.variables_used for file, parsed in self._cache.items() if parsed.variables_used},
-            settings=self._settings.value,
-        )
-
-    def files_read(self) -> tuple[tuple[str, str], ...]:
-        """Return every file that the last load of the stacks tried to open, including missing ones, as (stack file's directory,
-        path relative to it).
-        """
-        return (("", SETTINGS_FILE), *((file.folder, path) for file, parsed in self._cache.items() for path in parsed.seen))
-
-    def _paths_read(self) -> set[str]:
-        """Return the paths, from the top of the repository or directory, of the files that stack files reference, such as env
-        files. The stack files themselves are excluded.
-        """
-        read = {posixpath.normpath(posixpath.join(folder, path)) for folder, path in self.files_read()}
-        return read - {file.path for file in self._cache}
-
-    def _settings_of(self, files: TreeFiles) -> _ReadSettings:
-        known = self._settings
-        if known.fingerprint and known.fingerprint == files.fingerprint(SETTINGS_FILE):
-            return known
-        recorder = _RecordingFiles(files, self._key)
-        settings, problems = load_settings(recorder)
-        seen = recorder.seen[SETTINGS_FILE]
-        exists = problems or settings is not NO_SETTINGS  # a missing file must not affect the label
-        return _ReadSettings(settings, problems, seen.fingerprint, seen.digest if exists else "")
-
-    def _parsed(self, file: StackFile, files: TreeFiles) -> _Parsed:
-        known = self._cache.get(file)
-        if known is not None and known.is_current(files):
-            return known
-        recorder, environment = _RecordingFiles(files, self._key), _RecordingEnvironment(self._environment)
-        try:
-            text = recorder.text(posixpath.basename(file.path))
-            pack = recorder.pack if files.packer is not None else None
-            stack = load_stack(text, LoadContext(file.path, file.name, recorder, environment, pack=pack))
-        except SpecErrors as exc:
-            problems = filter_load_problems(file.path, exc.problems)
-            return _Parsed(None, problems, recorder.seen, packed=recorder.packed)
-        except StackdError as exc:
-            problem = Problem(exc.code, exc.message, exc.position or Position(file.path), exc.hint)
-            return _Parsed(None, (problem,), recorder.seen, packed=recorder.packed)
-        # `stackd validate` shows the other warnings
-        unset = tuple(one for one in stack.warnings if one.code == "spec.variable.unset")
-        return _Parsed(stack, unset, recorder.seen, frozenset(environment.names), recorder.packed)
-
-    def _digest(self) -> str:
-        total = hashlib.blake2b(self._settings.digest.encode(), digest_size=16, key=self._key)
-        for file, parsed in sorted(self._cache.items(), key=lambda item: item[0].path):
-            for path, seen in sorted(parsed.seen.items()):
-                total.update(f"{file.path}\0{path}\0{seen.digest}\0".encode(errors="surrogateescape"))
-        return total.hexdigest()
-
-
-@dataclass(frozen=True, slots=True)
-class _FileState:
-    """The state of a file when it was read. `fingerprint` (stat data or a git blob ID) detects changes cheaply, and `digest` is
-    a hash of the content.
-    """
-
-    fingerprint: str | None
-    digest: str
-
-
-@dataclass(frozen=True, slots=True)
-class _ReadSettings:
-    """A cached, parsed `.stackd.yaml`. `fingerprint` (stat data or a git blob ID) tells when to parse it again. `digest` is a
-    hash of the content, or "" if there is no file.
-    """
-
-    value: SourceSettings = NO_SETTINGS
-    problems: tuple[Problem, ...] = ()
-    fingerprint: str | None = None
-    digest: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class _Parsed:
-    """The cached result of loading one stack file, with all files read for it. `packed` holds the archives of its bind mounts
-    (None if archiving failed).
-    """
-
-    stack: LoadedStack | None
-    problems: tuple[Problem, ...]
-    seen: Mapping[str, _FileState] = field(default_factory=dict)
-    variables_used: frozenset[str] = frozenset()
-    packed: Mapping[str, Packed | None] = field(default_factory=dict)
-
-    def is_current(self, files: TreeFiles) -> bool:
-        return all(
-            seen.fingerprint and seen.fingerprint == files.fingerprint(path) for path, seen in self.seen.items()
-        ) and all(packed and files.packer and files.packer.is_current(path, packed) for path, packed in self.packed.items())
-
-
-class _RecordingEnvironment(Mapping[str, str]):
-    """An environment mapping that records the `names` of the variables read from it."""
-
-    def __init__(self, environment: Mapping[str, str]) -> None:
-        self._environment = environment
-        self.names: set[str] = set()
-
-    def __getitem__(self, name: str) -> str:
-        value = self._environment[name]
-        self.names.add(name)
-        return value
-
-    def __contains__(self, name: object) -> bool:
-        return name in self._environment
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._environment)
-
-    def __len__(self) -> int:
-        return len(self._environment)
-
-
-class _RecordingFiles:
-    """Wraps file access and records each file read, to track the dependencies of a parsed stack."""
-
-    def __init__(self, files: TreeFiles, key: bytes) -> None:
-        self._files = files
-        self._key = key
-        self.seen: dict[str, _FileState] = {}
-        self.packed: dict[str, Packed | None] = {}
-
-    @property
-    def directory(self) -> str | None:
-        return self._files.directory
-
-    def text(self, name: str) -> bytes:
-        # Take the fingerprint before reading, so that a concurrent change is detected at the next poll.
-        fingerprint = self._files.fingerprint(name)
-        data = self._files.text(name)
-        self._note(name, fingerprint, data)
-        return data
-
-    def read(self, path: str) -> bytes:
-        fingerprint = self._files.fingerprint(path)
-        try:
-            data = self._files.read(path)
-        except StackdError as exc:
-            self._note(path, fingerprint, exc.code.encode())
-            raise
-        self._note(path, fingerprint, data)
-        return data
-
-    def pack(self, path: str) -> Packed:
-        assert self._files.packer is not None
-        self.packed[path] = None
-        packed = self.packed[path] = self._files.packer.pack(path)
-        return packed
-
-    def _note(self, path: str, fingerprint: str | None, data: bytes) -> None:
-        self.seen[path] = _FileState(fingerprint, hashlib.blake2b(data, digest_size=16, key=self._key).hexdigest())
-
-
-def _duplicate_names(stacks: Iterable[LoadedStack]) -> tuple[Problem, ...]:
-    """Return an error for each stack name that is used by more than one file of the GitOps source."""
-    first: dict[str, str] = {}
-    problems: list[Problem] = []
-    for stack in stacks:
-        other = first.setdefault(stack.spec.name, stack.file)
-        if other != stack.file:
-            problems.append(
-                Problem(
-                    "source.stack.duplicate",
-                    f'{other} and {stack.file} both define the stack "{stack.spec.name}"',
-                    position=stack.sources.position("name") or Position(stack.file),
-                    hint="rename one of the stacks with a top-level `name:` key",
-                )
-            )
-    return tuple(problems)

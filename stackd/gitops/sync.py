@@ -9,10 +9,13 @@ version of the files wins: it does not wait for an older rollout to finish.
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stackd.base.errors import Position, Problem
+from stackd.gitops.layout import NEEDS_INCLUDE, derived_name
+from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot
 
 
@@ -30,20 +33,37 @@ class SyncDecision:
     reason: str = ""
 
 
-def hidden_stacks(owned: Mapping[str, str], snapshot: SourceSnapshot) -> tuple[Problem, ...]:
-    """Return an error for each deployed stack that is missing from the GitOps source only because its directory could not be
-    scanned.
+def hidden_stacks(owned: Mapping[str, str], snapshot: SourceSnapshot) -> dict[str, Problem]:
+    """Return an error for each deployed stack that is missing from the GitOps source although it was not deleted: its directory
+    could not be scanned, or its file no longer counts as a stack file.
     """
-    return tuple(
-        Problem(
-            "source.stack.hidden",
-            f'cannot read the stack "{name}": {path} {why}',
-            position=Position(path),
-            hint="commit the directory itself, or remove the stack with `stackd sync --approve-prune`",
-        )
-        for name, file in sorted(owned.items())
-        for path, why in snapshot.unseen.items()
-        if name not in snapshot.stack_names() and file.startswith(f"{path}/")
+    missing = owned.keys() - snapshot.stack_names() - snapshot.kept_stacks(owned)
+    loaded = {stack.file for stack in snapshot.stacks}
+    problems = {}
+    for name in sorted(missing):
+        file = owned[name]
+        if path := next((path for path in snapshot.unseen if file.startswith(f"{path}/")), ""):
+            message, hint = f'cannot read the stack "{name}": {path} {snapshot.unseen[path]}', "commit the directory itself"
+            problems[name] = Problem("source.stack.hidden", message, Position(path), f"{hint}, {_OR_REMOVE}")
+        elif file not in loaded and (path := _unrecognized_file(name, file, snapshot)):
+            reason = snapshot.skipped.get(path, "is not a stack file")
+            message = f'the file of the stack "{name}" is no longer recognized: {path} {reason}'
+            hint = f"correct the file or list it under include in {SETTINGS_FILE}, {_OR_REMOVE}"
+            problems[name] = Problem("source.stack.unrecognized", message, Position(path), hint)
+    return problems
+
+
+_OR_REMOVE = "or remove the stack with `stackd sync --approve-prune`"
+
+
+def _unrecognized_file(name: str, file: str, snapshot: SourceSnapshot) -> str:
+    """Return the stack's `file` if it still exists, or the unrecognized name that it seems to have got, or ""."""
+    if file in snapshot.paths or file in snapshot.skipped:
+        return file
+    unlisted = (path for path, reason in snapshot.skipped.items() if reason == NEEDS_INCLUDE)
+    folder = posixpath.dirname(file)
+    return next(
+        (path for path in unlisted if derived_name(path, "") == name or (folder and posixpath.dirname(path) == folder)), ""
     )
 
 
@@ -59,10 +79,13 @@ def decide(
     if snapshot.problems:
         return SyncDecision(deploy=False)
     settings, now = snapshot.settings, snapshot.stack_names()
-    removed = tuple(sorted(owned.keys() - now))
+    kept = snapshot.kept_stacks(owned)
+    removed = tuple(sorted(owned.keys() - now - kept))
     if approve_prune:
         return SyncDecision(deploy=bool(now or removed), prune=removed)
-    if reason := reason_to_hold(len(removed), len(owned), len(now), has_moved, settings.prune_limit):
+    if removed and (unknown := [one for one in snapshot.broken if one.is_guess and one.file not in owned.values()]):
+        return SyncDecision(deploy=bool(now), held=removed, reason=f"{unknown[0].file} can't be parsed and may define them")
+    if reason := reason_to_hold(len(removed), len(owned), len(now | kept), has_moved, settings.prune_limit):
         return SyncDecision(deploy=bool(now), held=removed, reason=reason)
     held = tuple(name for name in removed if not settings.rules_for(name, owned[name]).prunes)
     prune = tuple(name for name in removed if name not in held)

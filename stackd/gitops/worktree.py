@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import posixpath
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
+from stackd.base.errors import StackdError
 from stackd.gitops.git import LINK, TreeEntry
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.mount_packing import MountPacker, MountStore
@@ -15,25 +16,29 @@ from stackd.gitops.mount_packing import MountPacker, MountStore
 _GIT = ".git"
 
 
-def worktree(top: Path, store: MountStore) -> GitTree:
+def worktree(top: Path, store: MountStore, paths: Iterable[str] | None = None, root: str = "") -> GitTree:
     """Present the files under the local directory `top` as if they were a git commit, so that uncommitted changes can be
-    previewed.
+    previewed. `paths` limits it to these files, and `root` is the directory to deploy from.
     """
-    entries: dict[str, TreeEntry] = {}
+    entries = {path: entry for path in (_walk(top) if paths is None else paths) if (entry := _entry(top, path)) is not None}
+    return GitTree(entries, _Files(top), root, MountPacker(store))
+
+
+def _walk(top: Path) -> Iterator[str]:
     for folder, folders, files in os.walk(top):
         folders[:] = [name for name in folders if name != _GIT]
         for name in (*files, *(name for name in folders if os.path.islink(os.path.join(folder, name)))):
-            path = posixpath.normpath(posixpath.join(os.path.relpath(folder, top), name))
-            if (entry := _entry(top, path)) is not None:
-                entries[path] = entry
-    return GitTree(entries, _Files(top), packing=MountPacker(store))
+            yield posixpath.normpath(posixpath.join(os.path.relpath(folder, top), name))
 
 
 def _entry(top: Path, path: str) -> TreeEntry | None:
     """Describe a local file as `git ls-tree` would, with its path in place of an object ID. Return None for a file type that
     git cannot store, such as a socket.
     """
-    found = os.lstat(top / path)
+    try:
+        found = os.lstat(top / path)
+    except OSError:
+        return None  # deleted since it was committed
     if stat.S_ISLNK(found.st_mode):
         return TreeEntry(LINK, path, found.st_size)
     mode = "100755" if found.st_mode & stat.S_IXUSR else "100644"
@@ -48,7 +53,10 @@ class _Files:
 
     def read(self, object_id: str) -> bytes:
         path = self._top / object_id
-        return os.fsencode(os.readlink(path)) if path.is_symlink() else path.read_bytes()
+        try:
+            return os.fsencode(os.readlink(path)) if path.is_symlink() else path.read_bytes()
+        except OSError as error:
+            raise StackdError("spec.file.unreadable", f'cannot read "{object_id}": {error.strerror}') from error
 
     def read_all(self, object_ids: Sequence[str]) -> Iterator[bytes]:
         return map(self.read, object_ids)

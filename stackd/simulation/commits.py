@@ -26,9 +26,10 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, RevisionState, SkippedCommit, SourceKind
 from stackd.engine.state.view import View
+from stackd.gitops.reader import StackReader
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import SETTINGS_FILE
-from stackd.gitops.snapshot import SourceSnapshot, StackReader
+from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.views.revisions import history
 from stackd.simulation.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster, Violation
@@ -119,6 +120,10 @@ class _CommitTree:
         self._files = _CommitFiles({path: text.encode() for path, text in files.items()})
         self._paths = list(files)
         self.unseen: dict[str, str] = {}
+
+    @property
+    def links(self) -> Mapping[str, str]:
+        return {}
 
     def paths(self) -> list[str]:
         return self._paths

@@ -21,7 +21,7 @@ from stackd.spec import environment as variables
 from stackd.spec.decoding import decoded
 from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
 from stackd.spec.interpolate import ENCODING_HINT, interpolate, is_text
-from stackd.spec.load_context import FileText, LoadContext, layered
+from stackd.spec.load_context import COMPOSE_FORMAT, FileText, LoadContext, layered
 from stackd.spec.merge import merge_services, merge_stacks, with_defaults
 from stackd.spec.merge_tags import remove_path, tagged_paths
 from stackd.spec.nodes import Mapping as MappingNode
@@ -111,7 +111,8 @@ class _Assembler:
         self._contents: dict[str, bytes | None] = {}
         self._trees: dict[str, Node | None] = {}
         self._bases: dict[str, _File] = {}
-        self._env_files: dict[tuple[tuple[str, ...], str], dict[str, str]] = {}
+        self._env_files: dict[tuple[tuple[str, ...], str, bool], dict[str, str]] = {}
+        self._env_file_format = around.env_file_format
         self._services: dict[tuple[str, str, str], ServiceDocument | None] = {}
         self._included: set[str] = set()
         self._values_left = MAX_EXTENDED_VALUES
@@ -136,6 +137,8 @@ class _Assembler:
         self.sources.add_root(root)
         file = _File(read_stack(root, self._problems), root, display_path, place)
         written = file.written
+        if written.extension.env_file and not place.include_chain:
+            self._env_file_format = written.extension.env_file
         services = {name: self._service(file, name, 0) for name in written.services}
         own = StackDocument(
             name=written.name,
@@ -311,7 +314,7 @@ class _Assembler:
         variables.
 
         As in the Docker CLI, a variable that is empty or has no value takes its value from the environment in which the stack
-        is loaded, if set.
+        is loaded, if set. With Compose's syntax for env files, an empty one stays empty, as in Compose.
         """
         joined: dict[str, str | None] = {}
         secrets: dict[str, Located[ReferenceDocument]] = {}
@@ -322,7 +325,8 @@ class _Assembler:
                 secrets[secret] = Located(located.path, ReferenceDocument(source=secret), located.node)
         joined |= written.document.environment
         outside = file.context.environment
-        filled = {name: value or outside.get(name, value) for name, value in joined.items()}
+        unset = (None,) if self._env_file_format == COMPOSE_FORMAT else (None, "")
+        filled = {name: outside.get(name, value) if value in unset else value for name, value in joined.items()}
         for name, value in filled.items():
             if value and not is_text(value):
                 message = f'{written.document.path}: the variable "{name}" is not valid UTF-8'
@@ -338,9 +342,10 @@ class _Assembler:
         data = self._optional(path) if not located.value.required else self._read(path, located)
         if data is None or not self._fits_env_limit(data, located):
             return {}
-        key = (file.context.include_chain, path)
+        as_compose = self._env_file_format == COMPOSE_FORMAT and located.value.format != "raw"
+        key = (file.context.include_chain, path, as_compose)
         if key not in self._env_files:
-            self._env_files[key] = self._variables(path, data, located, file.context.environment)
+            self._env_files[key] = self._variables(path, data, located, file.context.environment, as_compose)
         return self._env_files[key]
 
     def _fits_env_limit(self, data: bytes, located: Located[object]) -> bool:
@@ -361,13 +366,15 @@ class _Assembler:
             return None
 
     def _variables(
-        self, path: str, data: bytes, located: Located[EnvFileDocument], environment: Mapping[str, str]
+        self, path: str, data: bytes, located: Located[EnvFileDocument], environment: Mapping[str, str], as_compose: bool
     ) -> dict[str, str]:
         """Return the variables of an env file. A SOPS-encrypted file is added to the stack as a secret, and its values become
         templates that the node fills in from that secret.
         """
         display_path = self._load_context.shown(path)
         try:
+            if as_compose and not encrypted.is_encrypted(data):
+                return dotenv.parse(FileText(data, display_path), environment, self._problems, inherits=True)
             if not encrypted.is_encrypted(data):
                 return variables.parse(FileText(data, display_path), environment, self._problems)
             found = encrypted.variables(decoded(data, display_path), encrypted.secret_of(path))

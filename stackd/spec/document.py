@@ -116,7 +116,7 @@ class CredentialDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BuildDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """The `build` section. It is accepted for files that are also used to build images, and has no effect."""
+    """The `build` section. Only `stackd apply --build` uses it. `other_keys` names the keys that are not read."""
 
     context: str = ""
     dockerfile: str = ""
@@ -126,6 +126,7 @@ class BuildDocument(msgspec.Struct, frozen=True, kw_only=True):
     extra_hosts: tuple[str, ...] = ()
     network: str = ""
     target: str = ""
+    other_keys: tuple[str, ...] = ()
 
 
 class UpdateDocument(msgspec.Struct, frozen=True, kw_only=True):
@@ -208,6 +209,7 @@ class EnvFileDocument(msgspec.Struct, frozen=True, kw_only=True):
 
     path: str
     required: bool = True
+    format: str = ""
 
 
 class Extension(msgspec.Struct, frozen=True, kw_only=True):
@@ -215,7 +217,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
 
     `when_lost`, from its `volumes` key, says what to do if the node with the service's volume is lost. `progress_deadline`
     comes from its `update` key. `run` controls when a job runs. `routes` are the host names whose HTTP requests go to the
-    service. `confirm` names formerly ignored Compose keys that are to take effect now.
+    service. `confirm` names formerly ignored Compose keys that are to take effect now. `env_file` is the syntax of env files.
     """
 
     executor: str = ""
@@ -229,6 +231,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     routes: tuple[Located[Route], ...] = ()
     docker_socket: str = ""
     confirm: tuple[str, ...] = ()
+    env_file: str = ""
 
 
 class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@
     export NAME: value             the same as the first line
 
 Values are interpolated, except in single quotes. The outer environment takes precedence over earlier lines. Files listed under
-`env_file` are different: their values are literal (`environment.py`).
+`env_file` have this syntax only on request; by default their values are literal (`environment.py`).
 """
 
 from __future__ import annotations
@@ -36,21 +36,26 @@ _ESCAPED = {"n": "\n", "r": "\r", "t": "\t", "$": "$$"}
 """Escape sequences in double quotes. An escaped dollar sign becomes `$$` because interpolation runs afterwards."""
 
 
-def with_variable_files(around: LoadContext, problems: Problems) -> tuple[Mapping[str, str], frozenset[str]]:
+def with_variable_files(
+    around: LoadContext, problems: Problems, *, skip_encrypted: bool = False
+) -> tuple[Mapping[str, str], frozenset[str]]:
     """Return the variables for `${VAR}` in a stack file: the caller's environment, plus those that only `.env` files set. Also
     return the paths looked up in the Compose project directory, so that they can be watched.
 
-    Errors in the files are added to `problems`.
+    Errors in the files are added to `problems`. With `skip_encrypted`, an encrypted `.env` is none: it is meant for `env_file`.
     """
     found: dict[str, str] = {}
     texts, looked_for = _texts(around, problems)
     for text in texts:
-        found |= parse(text, layered(around.environment, found), problems)
+        if not (skip_encrypted and looked_for and is_encrypted(text.text)):
+            found |= parse(text, layered(around.environment, found), problems)
     return layered(around.environment, found), looked_for
 
 
-def parse(text: FileText, environment: Mapping[str, str], problems: Problems) -> dict[str, str]:
-    """Return the variables that a `.env` file sets, including those that are also in `environment`."""
+def parse(text: FileText, environment: Mapping[str, str], problems: Problems, *, inherits: bool = False) -> dict[str, str]:
+    """Return the variables that a `.env` file sets, including those that are also in `environment`. With `inherits`, a name
+    without a value takes the one in `environment`.
+    """
     if is_encrypted(text.text):
         hint = "interpolated values are visible to other users: list the file under `env_file`, or use `secrets`"
         problems.error("spec.env_file.bad", "the file is encrypted with SOPS", Position(text.file), hint)
@@ -68,7 +73,7 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems) ->
             "remove it: environment variables cannot contain NUL bytes",
         )
         return {}
-    return _Reader(source, environment, problems).read()
+    return _Reader(source, environment if inherits else {}, environment, problems).read()
 
 
 def _texts(around: LoadContext, problems: Problems) -> tuple[list[FileText], frozenset[str]]:
@@ -87,7 +92,10 @@ def _texts(around: LoadContext, problems: Problems) -> tuple[list[FileText], fro
 class _Reader:
     """Parser for one `.env` file."""
 
-    def __init__(self, source: SourceText, environment: Mapping[str, str], problems: Problems) -> None:
+    def __init__(
+        self, source: SourceText, inherited: Mapping[str, str], environment: Mapping[str, str], problems: Problems
+    ) -> None:
+        self._inherited = inherited
         self._source = source
         self._text = source.text
         self._problems = problems
@@ -107,13 +115,15 @@ class _Reader:
 
     def _assignment(self, end: int) -> int:
         """Parse the `NAME=VALUE` on the current `.env` line, which ends at offset `end`. Return the offset of the end of its
-        last line, since a quoted value may span several. A name without a value sets nothing.
+        last line, since a quoted value may span several.
         """
         named = _NAME.match(self._text, self._line_start, end)
         if named is None:
             return self._report_error("is not of the form NAME=VALUE", "start comments with #", end)
         at = named.end()
         if at == end or self._text[at] == "#":
+            if named["name"] in self._inherited:
+                self._found[named["name"]] = self._inherited[named["name"]]
             return end
         if self._text[at] not in "=:":
             return self._report_error(f'has no = after the name "{shortened(named["name"])}"', "write NAME=VALUE", end)

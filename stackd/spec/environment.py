@@ -45,6 +45,7 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems) ->
             if warning := literal_value_warning(value) if equals else _without_equals(name):
                 message, hint = warning
                 position = Position(text.file, number, 1)
+                hint = f"{hint}, or set `env_file: compose` in .stackd.yaml or x-stackd" if equals else hint
                 problems.warning("spec.env_file.literal", message.format(f"the value of {shortened(name)}"), position, hint)
             if equals or name in environment:
                 found[name] = value if equals else environment[name]

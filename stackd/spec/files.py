@@ -7,6 +7,7 @@ what a file is used for.
 
 from __future__ import annotations
 
+import enum
 import posixpath
 from collections.abc import Mapping
 from typing import NamedTuple, Protocol
@@ -42,6 +43,14 @@ class Packed(NamedTuple):
 
     digest: str
     size_bytes: int
+
+
+class PathKind(enum.Enum):
+    """What a commit has at the source path of a bind mount. A directory without files counts as missing."""
+
+    MISSING = enum.auto()
+    FILE = enum.auto()
+    FOLDER = enum.auto()
 
 
 class Files(Protocol):

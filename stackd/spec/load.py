@@ -10,10 +10,11 @@ SpecErrors; only invalid YAML stops loading early. There is no disk access: refe
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
+import msgspec
 from ruamel.yaml import YAML
 from ruamel.yaml.error import MarkedYAMLError, YAMLError
 from ruamel.yaml.events import (
@@ -30,14 +31,14 @@ from stackd.base.errors import Position, Problem, StackdError
 from stackd.spec.assemble import assemble
 from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
-from stackd.spec.document import StackDocument
+from stackd.spec.document import BuildDocument, StackDocument
 from stackd.spec.dotenv import with_variable_files
 from stackd.spec.encrypted import reject_encrypted
 from stackd.spec.load_context import FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
-from stackd.spec.resolve.stack import resolve
+from stackd.spec.resolve.stack import resolve, stack_name
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import KeyEffect, StackSpec
 from stackd.spec.tree import Event, Kind, build
@@ -74,7 +75,8 @@ class LoadedDocument:
 @dataclass(frozen=True, slots=True)
 class LoadedStack:
     """A stack that loaded without errors. `sources` gives the file position of each key. `side_files` lists the paths of all
-    referenced files, such as env files, relative to the stack file, so that they can be watched for changes.
+    referenced files, such as env files, relative to the stack file, so that they can be watched for changes. `builds` has the
+    `build` sections by service name, if the caller is going to build them.
     """
 
     spec: StackSpec
@@ -82,6 +84,7 @@ class LoadedStack:
     warnings: tuple[Problem, ...]
     file: str
     side_files: tuple[str, ...]
+    builds: Mapping[str, BuildDocument] = field(default_factory=dict)
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
         """Return an error for each key that the cluster refuses, unless the service is already deployed without it."""
@@ -96,10 +99,22 @@ class LoadedStack:
 def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedStack:
     """Load the stack file `text` and apply `overrides` in order. Raises SpecErrors with all errors."""
     loaded = load_document(text, around, overrides)
-    resolved = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems)
+    builds = {
+        name: one.build for name, one in loaded.document.services.items() if around.builds and one.build != BuildDocument()
+    }
+    resolved = resolve(_with_built_images(loaded, builds), loaded.around, loaded.sources, loaded.problems)
     loaded.problems.raise_errors(with_warnings=True)
     side_files = tuple(sorted(loaded.side_files | resolved.side_files))
-    return LoadedStack(resolved.spec, loaded.sources, loaded.problems.warnings(), around.file, side_files)
+    return LoadedStack(resolved.spec, loaded.sources, loaded.problems.warnings(), around.file, side_files, builds)
+
+
+def _with_built_images(loaded: LoadedDocument, builds: Mapping[str, BuildDocument]) -> StackDocument:
+    """Return the document with the image STACK-SERVICE, as in Compose, for each service in `builds` that names none."""
+    services = dict(loaded.document.services)
+    for name in builds:
+        default = re.sub("[-_]+", "-", f"{stack_name(loaded.document, loaded.around, loaded.problems)}-{name}".lower())
+        services[name] = msgspec.structs.replace(services[name], image=services[name].image or default, pull_policy="")
+    return msgspec.structs.replace(loaded.document, services=services)
 
 
 def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedDocument:
@@ -108,7 +123,7 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
     Raises SpecErrors only for invalid YAML. Other errors are returned in the result.
     """
     problems = Problems()
-    environment, looked_for = with_variable_files(around, problems)
+    environment, looked_for = with_variable_files(around, problems, skip_encrypted=b"env_file" in text)
     around = replace(around, environment=environment, variable_files=())
     assembled = assemble((FileText(text, around.file), *overrides), parse, around, problems)
     active = {*around.profiles, *filter(None, environment.get("COMPOSE_PROFILES", "").split(","))}

@@ -7,7 +7,10 @@ from collections import ChainMap
 from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass
 
-from stackd.spec.files import Files, Packed
+from stackd.spec.files import Files, Packed, PathKind
+
+DOCKER_FORMAT, COMPOSE_FORMAT = "docker", "compose"
+"""The two syntaxes of `env_file`: literal values as in `docker stack deploy`, or with quotes, comments and variables."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +38,10 @@ class LoadContext:
     - `folder`: the project directory as shown in errors (None uses the directory of `file`).
     - `environment`: the variables for interpolation and bare `environment` keys. Its COMPOSE_PROFILES adds to `profiles`.
     - `variable_files`: supply the variables that `environment` lacks. None uses the project's `.env` file, if there is one.
-    - `pack`: packs a file or directory for nodes to fetch, for a project that is in git and not on any node.
+    - `pack`: packs a file or directory for nodes to fetch, for a project that is in git and not on any node. `kind_of` tells
+      what that project has at a path.
+    - `env_file_format`: the syntax of env files, unless the stack file sets it.
+    - `builds`: the caller builds the images of the services with a `build` section, so these need no `image`.
     """
 
     file: str
@@ -46,6 +52,9 @@ class LoadContext:
     profiles: Set[str] = frozenset()
     folder: str | None = None
     pack: Callable[[str], Packed] | None = None
+    kind_of: Callable[[str], PathKind] = lambda _path: PathKind.FOLDER
+    env_file_format: str = DOCKER_FORMAT
+    builds: bool = False
 
     def shown(self, path: str) -> str:
         """Return the path to show in errors for `path`, which is relative to the project directory."""

@@ -78,6 +78,9 @@ class Problems:
         structural = (problem for identity, problem in self._kept.items() if identity not in self._semantic)
         return any(problem.severity == "error" for problem in structural)
 
+    def errors(self) -> tuple[Problem, ...]:
+        return in_file_order(problem for problem in self._kept.values() if problem.severity == "error")
+
     def warnings(self) -> tuple[Problem, ...]:
         return in_file_order(problem for problem in self._kept.values() if problem.severity == "warning")
 

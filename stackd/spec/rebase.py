@@ -6,20 +6,20 @@ import posixpath
 
 from msgspec.structs import replace
 
-from stackd.spec.document import FileObjectDocument, Located, MountDocument, ServiceDocument, StackDocument
+from stackd.spec.document import BuildDocument, FileObjectDocument, Located, MountDocument, ServiceDocument, StackDocument
 from stackd.spec.mounts import is_windows_path
 from stackd.spec.stack import MountType
 
 
 def rebased_service(service: ServiceDocument, folder: str) -> ServiceDocument:
-    """Prefix the relative bind mount and env file paths of a service from an included or extended file with that file's
+    """Prefix the relative bind mount, env file and build paths of a service from an included or extended file with that file's
     directory, `folder`, so that they are relative to the Compose project directory.
     """
     if not folder:
         return service
     volumes = tuple(Located(mount.path, _mount(mount.value, folder), mount.node) for mount in service.volumes)
     env_file = tuple(replace(file, path=posixpath.join(folder, file.path)) for file in service.env_file)
-    return replace(service, volumes=volumes, env_file=env_file)
+    return replace(service, volumes=volumes, env_file=env_file, build=_build(service.build, folder))
 
 
 def rebased_stack(stack: StackDocument, folder: str) -> StackDocument:
@@ -39,6 +39,12 @@ def _mount(mount: MountDocument, folder: str) -> MountDocument:
     if mount.type != MountType.BIND or not mount.source or is_fixed(mount.source):
         return mount
     return replace(mount, source=posixpath.join(folder, mount.source))
+
+
+def _build(build: BuildDocument, folder: str) -> BuildDocument:
+    if build == BuildDocument() or is_fixed(build.context) or ":" in build.context:  # a colon marks a URL
+        return build
+    return replace(build, context=posixpath.join(folder, build.context))
 
 
 def _file_object(item: FileObjectDocument, folder: str) -> FileObjectDocument:

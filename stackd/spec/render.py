@@ -172,7 +172,12 @@ def _record(record: Any) -> dict[str, Any]:
     rendered: dict[str, Any] = {}
     for field in fields(record):
         value = getattr(record, field.name)
-        if value is None or value == field.default or (field.default not in (None, True) and _is_empty(value)):
+        if (
+            field.name == "other_keys"
+            or value is None
+            or value == field.default
+            or (field.default not in (None, True) and _is_empty(value))
+        ):
             continue
         if value is False and field.default is None and field.name not in _TRISTATE:
             continue

@@ -8,6 +8,7 @@ stacks/shop/stack.yaml:6:7: error[spec.key.unknown]: unknown key "replcas" under
 from __future__ import annotations
 
 import unicodedata
+from collections import Counter
 from collections.abc import Iterable
 
 from stackd.base.errors import Position, Problem
@@ -20,6 +21,31 @@ _WINDOW = 120
 def format_problems(problems: Iterable[Problem]) -> str:
     """Format a stack file's errors and warnings as text, without a trailing newline."""
     return "\n".join(format_problem(problem) for problem in problems)
+
+
+def format_summarized(problems: Iterable[Problem]) -> str:
+    """Format problems like `format_problems`, but sum up several harmless warnings in one line, so that they don't hide
+    others.
+    """
+    problems = tuple(problems)
+    harmless = [one for one in problems if _is_harmless(one)]
+    if len(harmless) < 2:
+        return format_problems(problems)
+    keys = Counter(_subject(one) for one in harmless)
+    listed = ", ".join(name if number == 1 else f"{name} ({number})" for name, number in keys.most_common())
+    line = f"warning[spec.key.ignored]: {len(harmless)} settings have no effect: {listed}; `stackd validate --all` shows where"
+    return "\n".join((*(format_problem(one) for one in problems if not _is_harmless(one)), line))
+
+
+def _is_harmless(problem: Problem) -> bool:
+    is_mount_option = problem.code == "spec.value.ignored" and ".volumes." in problem.message
+    return is_mount_option or problem.code in ("spec.key.ignored", "spec.reference.unused")
+
+
+def _subject(problem: Problem) -> str:
+    if problem.code == "spec.key.ignored":
+        return problem.message.partition(" ")[0].rpartition(".")[2]  # the message starts with the key's path
+    return "unused definitions" if problem.code == "spec.reference.unused" else "mount options"
 
 
 def format_problem(problem: Problem) -> str:

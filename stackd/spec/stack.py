@@ -68,6 +68,8 @@ class Mount(Record):
     - `content`: the digest of packed files that the node fetches from the managers and mounts read-only (`stackd.content`).
       `size_bytes` is then their size, and `source` is only the path from the stack file.
     - `tmpfs_options`: mount options of a tmpfs other than its size and mode, such as `exec` or `uid=1000`.
+    - `seeded_from`: for a volume that replaces a writable directory of a git repository, that directory. `content`, if any, is
+      then copied into the new volume.
     """
 
     type: MountType
@@ -86,6 +88,7 @@ class Mount(Record):
     create_host_path: bool = False
     content: Annotated[str, since(4)] = ""
     tmpfs_options: Annotated[tuple[str, ...], since(6)] = ()
+    seeded_from: Annotated[str, since(6)] = ""
 
 
 SECRETS_FOLDER = "/run/secrets"
@@ -474,13 +477,14 @@ class ServiceSettings(Record):
 
 class KeyEffect(enum.StrEnum):
     """What a Compose key does to a service: it only adds names or information, changes what the service can reach or how it is
-    reached, gives access to the host, or can't be honored.
+    reached, gives access to the host, or can't be honored. SEED stands for the changed files of a seeded volume.
     """
 
     NAMES = "names"
     REACH = "reach"
     HOST = "host"
     UNSUPPORTED = "unsupported"
+    SEED = "seed"
 
 
 class ComposeKey(Record):

@@ -8,9 +8,11 @@ import re
 from collections.abc import Iterator
 
 from stackd.base.errors import Position, StackdError
-from stackd.spec.document import Located, MountDocument
+from stackd.spec.document import Extension, Located, MountDocument
 from stackd.spec.host_paths import host_path
 from stackd.spec.load import LoadedDocument
+from stackd.spec.load_context import COMPOSE_FORMAT
+from stackd.spec.read.value import EXTENSION
 from stackd.spec.stack import MountType
 from stackd.takeover.result import Note
 
@@ -38,7 +40,16 @@ def relocate_compose_file(text: str, loaded: LoadedDocument, project: str) -> tu
         lines[name.line - 1] = (
             f"# `docker stack deploy` rejects this key, so the directory name is used: {lines[name.line - 1]}"
         )
-    return "".join(lines), tuple(dict.fromkeys(notes))
+    return _with_compose_env_files("".join(lines), loaded), tuple(dict.fromkeys(notes))
+
+
+def _with_compose_env_files(text: str, loaded: LoadedDocument) -> str:
+    """Return the Compose file `text` with the setting that keeps Compose's syntax for its env files, if it has any."""
+    if loaded.document.extension.env_file or not any(service.env_file for service in loaded.document.services.values()):
+        return text
+    if loaded.document.extension != Extension() or not re.search(r"^services:", text, re.MULTILINE):
+        raise RelocationError("cannot add x-stackd.env_file to it")
+    return re.sub(r"^services:", f"{EXTENSION}: {{env_file: {COMPOSE_FORMAT}}}\nservices:", text, count=1, flags=re.MULTILINE)
 
 
 def _binds(loaded: LoadedDocument) -> Iterator[Located[MountDocument]]:

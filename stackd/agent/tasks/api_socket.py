@@ -20,6 +20,7 @@ from pathlib import Path
 
 import msgspec
 
+from stackd.agent.executor.base import VolumeBackend
 from stackd.agent.tasks.mounted_files import MountedFiles
 from stackd.api.transport.paths import docker_socket_path, task_socket_path
 from stackd.base.errors import Retry, TaskFault
@@ -165,8 +166,8 @@ class FilesWithApiSocket:
         )
         return spec if mounts == spec.container.mounts else replace(spec, container=replace(spec.container, mounts=mounts))
 
-    async def fetch(self, spec: TaskSpec) -> None:
-        await self._files.fetch(spec)
+    async def fetch(self, spec: TaskSpec, volumes: VolumeBackend) -> None:
+        await self._files.fetch(spec, volumes)
         if any(self._is_api_socket(spec, mount) for mount in spec.container.mounts):
             try:
                 self._socket.keep()

@@ -15,11 +15,13 @@ from typing import Protocol
 
 import msgspec
 
-from stackd.base.errors import StackdError
+from stackd.agent.executor.base import VolumeBackend
+from stackd.agent.tasks.volume_seeds import seed_volume
+from stackd.base.errors import StackdError, TaskFault
 from stackd.content.archive import ROOT, unpack
 from stackd.content.fetcher import ContentFetcher
 from stackd.spec.mounts import contents_of
-from stackd.spec.stack import TaskSpec
+from stackd.spec.stack import Mount, TaskSpec
 
 log = logging.getLogger(__name__)
 
@@ -34,9 +36,9 @@ class MountedFiles(Protocol):
         """Return the spec with its bind mounts of files from the stack's git repository pointing to the copies on this node."""
         ...
 
-    async def fetch(self, spec: TaskSpec) -> None:
-        """Download the files from the stack's git repository that the spec mounts. Raises StackdError, usually with
-        Retry.LATER.
+    async def fetch(self, spec: TaskSpec, volumes: VolumeBackend) -> None:
+        """Download the files from the stack's git repository that the spec mounts, and seed its new volumes with them. Raises
+        StackdError, usually with Retry.LATER.
         """
         ...
 
@@ -59,13 +61,13 @@ class FetchedFiles:
             return spec
         mounts = tuple(
             msgspec.structs.replace(mount, source=str(self._directory / mount.content / ROOT), read_only=True)
-            if mount.content
+            if mount.content and not mount.seeded_from
             else mount
             for mount in spec.container.mounts
         )
         return msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, mounts=mounts))
 
-    async def fetch(self, spec: TaskSpec) -> None:
+    async def fetch(self, spec: TaskSpec, volumes: VolumeBackend) -> None:
         for mount in spec.container.mounts:
             while mount.content and not (self._directory / mount.content).is_dir():
                 try:
@@ -75,6 +77,20 @@ class FetchedFiles:
                     raise StackdError(error.code, message, hint=error.hint, retry=error.retry) from error
                 async with self._lock:
                     await asyncio.to_thread(self._unpack, mount.content, archive)
+            if mount.seeded_from:
+                await self._seed(mount, spec.container.user, volumes)
+
+    async def _seed(self, mount: Mount, user: str, volumes: VolumeBackend) -> None:
+        folder = await volumes.volume_folder(mount.source, make=True)
+        assert folder is not None
+        seed = self._directory / mount.content / ROOT if mount.content else None
+        try:
+            async with self._lock:
+                await asyncio.to_thread(seed_volume, folder, seed, user, mount.subpath)
+        except OSError as error:
+            raise TaskFault(
+                "agent.files", f"cannot seed the volume {mount.source} from {mount.seeded_from}: {error}"
+            ) from error
 
     async def prune(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
         if not self._directory.is_dir() and self._carrier.store.is_empty:
@@ -109,7 +125,7 @@ class NoFiles:
     def with_local_paths(self, spec: TaskSpec) -> TaskSpec:
         return spec
 
-    async def fetch(self, spec: TaskSpec) -> None:
+    async def fetch(self, spec: TaskSpec, volumes: VolumeBackend) -> None:
         if any(contents_of(spec)):
             raise StackdError("agent.files", "this node cannot fetch the files that the service mounts")
 

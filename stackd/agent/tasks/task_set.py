@@ -298,7 +298,7 @@ class TaskSet:
         runner = TaskRunner(stored, controller, context, self._store, self._on_status, self._clock)
         runner.is_slot_busy = partial(self._is_slot_busy, stored.assignment)
         runner.is_volume_locked = partial(self._uses_locked_volume, stored.spec)
-        runner.fetch_files = partial(self._files.fetch, stored.spec)
+        runner.fetch_files = partial(self._files.fetch, stored.spec, self._executor.volumes)
         self._runners[stored.assignment.id] = runner
         if self._fenced:
             runner.fence()

@@ -30,6 +30,14 @@ def source_row(one: SourceView, now: Instant) -> tuple[str, ...]:
     return one.name, one.kind, location(one), one.label[:_REVISION], _state_label(one), ago(one.seen_at, now)
 
 
+def skipped_files(source: SourceView) -> str:
+    """Format the files of a source that are not deployed, each with the reason."""
+    lines = (
+        f"  {one.path}: {f'stack {one.stack} is left as it is: ' if one.stack else ''}{one.reason}" for one in source.skipped
+    )
+    return "\n".join((f"Skipped in source {source.name}:", *lines))
+
+
 def location(source: SourceView) -> str:
     """Format a git source's URL with its ref and path, if set: `https://host/repo@main:stacks`."""
     ref = f"@{source.ref}" if source.ref else ""

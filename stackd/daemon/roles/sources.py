@@ -375,6 +375,7 @@ def create_origin(
             allowed_variables=named,
             credentials=unseal_credentials(source, key),
             mount_store=MountedFileStore(contents.store) if contents is not None else None,
+            new_names=source.new_names,
         )
     from stackd.gitops.directory_source import DirectorySource  # lazy: git sources don't need watchdog
 
@@ -383,4 +384,5 @@ def create_origin(
         environment=os.environ,
         key=key.secret_digest(b"labels of directory sources").encode(),
         exclude=(options.data_dir,),
+        new_names=source.new_names,
     )

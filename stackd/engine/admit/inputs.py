@@ -33,6 +33,7 @@ from stackd.engine.state.values import (
     SealedLogin,
     SentNotification,
     SkippedCommit,
+    SkippedFile,
     StackKeys,
     UserRole,
     VolumeLocation,
@@ -354,6 +355,7 @@ class ReportSource(Record):
     waits: tuple[Wait, ...] = ()
     outlets: NotificationSettings | None = None
     passed: tuple[SkippedCommit, ...] = ()
+    skipped: tuple[SkippedFile, ...] = ()
 
 
 class ReportNotifications(Record):

@@ -72,6 +72,7 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         signers=given.source.signers if given.with_credentials or before is None else before.signers,
         approval=before.approval if before is not None else None,
         reverts=given.source.reverts if given.with_credentials or before is None else before.reverts,
+        new_names=before is None or before.new_names,
     )
     if source.needs_approval and source.approval is None and (latest := latest_revision(draft, source.name)) is not None:
         # The commit that is already deployed counts as approved.
@@ -226,6 +227,7 @@ def report_source(draft: Draft, given: ReportSource) -> Applied:
         else NotificationSettings(),
         told=before.told if before is not None else (),
         untold=before.untold if before is not None else "",
+        skipped=given.skipped,
         passed=_skipped_commits(draft, before.passed if before is not None else (), given),
     )
     source = draft.sources.get(given.name)

@@ -148,7 +148,7 @@ def is_within(path: str, folder: str) -> bool:
 
 
 def _mount_access(mount: Mount) -> Iterator[HostAccess]:
-    if mount.content:
+    if mount.content and not mount.seeded_from:
         return  # files from the stack's own repository
     key = f"volumes.{mount.target}"
     if mount.type in (MountType.BIND, MountType.NPIPE) or mount.source.startswith("/"):

@@ -311,6 +311,7 @@ class Source(Record, tag="source"):
     - `credentials`: the repository credentials, or None to use those of the polling host.
     - `signers`: the keys of which one must have signed each commit, or "" if no signature is required.
     - `reverts`: a failed commit is reverted to the last converged one.
+    - `new_names`: files such as `app.compose.yaml` count as stacks. False for a source that an earlier release added.
     """
 
     name: str
@@ -329,6 +330,7 @@ class Source(Record, tag="source"):
     approval: Annotated[Approval | None, since(2)] = None
     signers: Annotated[str, since(4)] = ""
     reverts: Annotated[bool, since(4)] = False
+    new_names: Annotated[bool, since(6)] = False
 
     @property
     def key(self) -> str:

@@ -24,6 +24,7 @@ from stackd.engine.state.values import (
     RolloutState,
     SentNotification,
     SkippedCommit,
+    SkippedFile,
     Wait,
 )
 from stackd.spec.stack import ROUTES_LEVEL, Pool, Port
@@ -183,12 +184,14 @@ class Volume(Record, tag="volume"):
 
 
 class SourceStatus(Record, tag="source-status"):
-    """The result of the last poll of a GitOps source. If `error` is set, nothing was deployed.
+    """The result of the last poll of a GitOps source. If `error` is set, nothing was deployed, unless it is about skipped
+    stacks.
 
     - `warnings`: problems that did not block the deployment.
     - `waits`: the changes that are not deployed yet.
     - `outlets`, `told`, `untold`: the notification settings, the recently sent notifications, and the delivery error.
     - `passed`: the most recent commits that were not deployed.
+    - `skipped`: the files that are not deployed as stacks.
     """
 
     name: str
@@ -204,6 +207,7 @@ class SourceStatus(Record, tag="source-status"):
     told: Annotated[tuple[SentNotification, ...], since(4)] = ()
     untold: Annotated[str, since(4)] = ""
     passed: Annotated[tuple[SkippedCommit, ...], since(5)] = ()
+    skipped: Annotated[tuple[SkippedFile, ...], since(6)] = ()
 
     @property
     def key(self) -> str:

@@ -23,6 +23,7 @@ from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Service, SpecRow
 from stackd.engine.state.values import IgnoredKey, StackKeys
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.manager.deploy.volume_seeds import keep_seeds
 from stackd.spec.compose_keys import UNSUPPORTED, key_path, with_keys
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
@@ -69,7 +70,8 @@ class _Decider:
 
     def decide(self, stack: str, service: ServiceSpec, manifest: ServiceManifest) -> tuple[ServiceManifest, list[IgnoredKey]]:
         """Return the service to deploy, and its keys that stay ignored."""
-        if not service.compose_keys:
+        has_seeds = any(mount.seeded_from for mount in service.task.container.mounts)
+        if not service.compose_keys and not has_seeds:
             return manifest, []
         name = self._view.full_service_name(stack, service.name)
         present = self._view.service_named(name)
@@ -79,9 +81,10 @@ class _Decider:
         active = [key for key in keys if key not in ignored]
         self.violations += [_violation(stack, service.name, key) for key in active if key.effect is KeyEffect.UNSUPPORTED]
         task, settings = with_keys(task, manifest.settings, active)
+        task, seeds = keep_seeds(self._view, present, task, settings) if present is not None and has_seeds else (task, [])
         digest = spec_digest(task)
         self.specs.setdefault(digest, SpecRow(digest=digest, spec=task))
-        return replace(manifest, spec=digest, settings=settings), [_record(name, key) for key in ignored]
+        return replace(manifest, spec=digest, settings=settings), [*(_record(name, key) for key in ignored), *seeds]
 
     def _still_ignored(
         self, present: Service, task: TaskSpec, settings: ServiceSettings, keys: Sequence[ComposeKey]

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 import msgspec
 
-from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView, ViolationView
+from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView, ViolationView, WarningView
 from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import DeployRevision, Rejected, StageContent
@@ -26,7 +26,7 @@ from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
 from stackd.spec.redact import redact_values
-from stackd.spec.stack import CONTAINER
+from stackd.spec.stack import CONTAINER, Mount
 
 MAX_STEPS_SHOWN = 500
 """Maximum number of task events (such as starts and stops) that `stackd plan` lists per service. A longer list adds no useful
@@ -75,7 +75,10 @@ def make_plan(
                 changes=any(plan.action != "unchanged" for plan in services),
                 services=services,
                 prune=command.prune,
-                warnings=tuple(one for stack in command.stacks for one in warnings_of(result.view, stack.name)),
+                warnings=(
+                    *(one for stack in command.stacks for one in warnings_of(result.view, stack.name)),
+                    *_new_seeded_volumes(before, result.view, stacks),
+                ),
             )
 
 
@@ -90,6 +93,22 @@ def refused_plan(view: View, refusal: Rejected, prune: tuple[str, ...] = ()) -> 
         refused_hint=refusal.hint,
         violations=tuple(ViolationView(**msgspec.structs.asdict(one)) for one in refusal.violations),
     )
+
+
+def _new_seeded_volumes(before: View, after: View, stacks: set[str]) -> Iterator[WarningView]:
+    """Yield a note for each writable directory of a git repository that this deployment turns into a volume."""
+    old, new = _seeded_volumes(before, stacks), _seeded_volumes(after, stacks)
+    for name in sorted(new.keys() - old.keys()):
+        start = "is seeded once from the commit" if new[name].content else "starts empty"
+        yield WarningView(
+            message=f"{new[name].seeded_from} is writable, so it becomes the volume {name}, which {start}",
+            hint="run `stackd import repo` on the checkout to see how to bring existing data along",
+        )
+
+
+def _seeded_volumes(view: View, stacks: set[str]) -> dict[str, Mount]:
+    rows = (view.specs.get(service.spec) for service in _services(view, stacks).values())
+    return {mount.source: mount for row in rows if row is not None for mount in row.spec.container.mounts if mount.seeded_from}
 
 
 def _service_plans(before: View, result: Forecast, stacks: set[str], options: PlanOptions) -> list[ServicePlanView]:

@@ -38,8 +38,7 @@ def deployable_part(
     """
     latest = latest_revision(view, source)
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
-    rows = (view.manifests.get(digest) for digest in (latest.manifests if latest is not None else ()))
-    current = {row.stack.name: row.stack for row in rows if row is not None and row.stack.name in owned}
+    current = deployed_manifests(view, source)
     changed = {one.name: one.owner.file for one in wanted.stacks if current.get(one.name) != one}
     changed |= {name: owned.get(name, "") for name in wanted.prune}
     approval = _approval(view.sources.get(source), label)
@@ -57,6 +56,14 @@ def deployable_part(
     return DeployablePart(
         _merge(wanted.stacks, current, waiting), tuple(name for name in wanted.prune if name not in waiting), waits
     )
+
+
+def deployed_manifests(view: View, source: str) -> dict[str, StackManifest]:
+    """Return the stacks that a source owns, as its latest revision deployed them."""
+    latest = latest_revision(view, source)
+    owned = {stack.name for stack in view.stacks.values() if stack.owner.source == source}
+    rows = (view.manifests.get(digest) for digest in (latest.manifests if latest is not None else ()))
+    return {row.stack.name: row.stack for row in rows if row is not None and row.stack.name in owned}
 
 
 def wait_of(stack: str, rules: StackRules, approval: Approval | None, now: Instant) -> Wait | None:

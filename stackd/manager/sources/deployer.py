@@ -4,24 +4,28 @@ becomes one recorded deployment (a revision).
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 
+from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource
 from stackd.engine.admit.sources import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.state.manifest import manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
-from stackd.gitops.runner import DeployResult
+from stackd.gitops.runner import DeployResult, violation_problem
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.core.interfaces import BlobSealer
+from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
-from stackd.manager.sources.approvals import DeployablePart, deployable_part
+from stackd.manager.sources.approvals import DeployablePart, deployable_part, deployed_manifests
+from stackd.manager.sources.dry_run import refused_stacks
 from stackd.spec.key_positions import KeyPosition, key_positions
 from stackd.spec.mounts import contents_of
+from stackd.spec.stack import StackSpec
 
 CONTENT_LEVEL = 4
 """Minimum cluster feature level (the compatibility version that all managers support) for storing the repository files that
@@ -51,12 +55,19 @@ class SourceDeployer:
     """
 
     def __init__(
-        self, writer: Writer, sealer: BlobSealer, secure: Replicate = _replicate_nothing, tags: TagResolver | None = None
+        self,
+        writer: Writer,
+        sealer: BlobSealer,
+        secure: Replicate = _replicate_nothing,
+        tags: TagResolver | None = None,
+        off_loop: OffLoop = asyncio.to_thread,
     ) -> None:
         """Create the deployer of git commits. `secure` waits until a majority of managers has the repository files that
-        services mount (see `ContentReplicator`). `tags` resolves image tags to digests.
+        services mount (see `ContentReplicator`). `tags` resolves image tags to digests. `off_loop` runs a blocking function in
+        a thread.
         """
         self._writer = writer
+        self._off_loop = off_loop
         self._replicate = secure
         self._tags = tags or TagResolver(lambda: writer.view)
         self._preparer = CachingPreparer(sealer)
@@ -86,22 +97,52 @@ class SourceDeployer:
         part = deployable_part(view, source, snapshot.label, snapshot.settings, DeployablePart(prepared.manifests, prune), now)
         if not isinstance(part, DeployablePart):
             return DeployResult(_waiting(WAITING), part)
+        # A skipped stack is included in its deployed version, so that a rollback to this revision doesn't remove it.
+        kept, deployed = sorted(snapshot.kept_stacks(self.owned_stacks(source))), deployed_manifests(view, source)
         command = DeployRevision(
             label=snapshot.label,
             source=source,
-            stacks=part.stacks,
+            stacks=(*part.stacks, *(deployed[name] for name in kept if name in deployed)),
             principal=Principal(kind=PrincipalKind.SOURCE, name=source),
             prune=part.prune,
             adopt=adopt,
             author=snapshot.author,
             subject=snapshot.subject,
             places=tuple(self._places(snapshot, prepared)),
-            left=tuple(wait.stack for wait in part.waits) if self._level() >= WAITS_LEVEL else (),
+            left=(*(wait.stack for wait in part.waits), *kept) if self._level() >= WAITS_LEVEL else (),
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
             ignored_keys=tuple(one for one in keys.ignored if all(wait.stack != one.stack for wait in part.waits)),
         )
         await self._replicate(self._new_contents(prepared))
         return DeployResult(await deploy(self._writer, prepared, command), part.waits)
+
+    async def refused_stacks(
+        self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False
+    ) -> Mapping[str, Problem]:
+        view = self._writer.view
+        if deferral_code(view.sources.get(source), snapshot.label):
+            return {}
+        problems: dict[str, Problem] = {}
+        stacks: list[tuple[StackSpec, Owner]] = []
+        for stack in snapshot.stacks:
+            try:
+                stacks.append((self._files.decrypt((stack.spec,))[0], Owner(source=source, file=stack.file)))
+            except SpecErrors as error:
+                problems[stack.spec.name] = error.problems[0]
+        keys = apply_compose_keys(view, [spec for spec, _ in stacks], self._preparer.prepare(stacks))
+        for violation in reversed(keys.refusal.violations if keys.refusal is not None else ()):
+            problems[violation.stack] = violation_problem(violation, snapshot)
+        prepared = self._tags.pin_known(keys.prepared)
+        command = DeployRevision(
+            label=snapshot.label,
+            source=source,
+            stacks=tuple(one for one in prepared.manifests if one.name not in problems),
+            principal=Principal(kind=PrincipalKind.SOURCE, name=source),
+            prune=prune,
+            adopt=adopt,
+        )
+        refused = await self._off_loop(refused_stacks, self._writer.store.fork(), prepared, command)
+        return problems | {name: _problem_of(refusal, snapshot) for name, refusal in refused.items()}
 
     def _level(self) -> int:
         cluster = self._writer.view.cluster
@@ -131,6 +172,12 @@ class SourceDeployer:
 
     async def report(self, report: ReportSource) -> None:
         await self._writer.submit(report)
+
+
+def _problem_of(refusal: Rejected, snapshot: SourceSnapshot) -> Problem:
+    if refusal.violations:
+        return violation_problem(refusal.violations[0], snapshot)
+    return Problem(refusal.code, refusal.message, hint=refusal.hint or None)
 
 
 def _waiting(code: str) -> Rejected:

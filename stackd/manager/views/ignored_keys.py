@@ -28,6 +28,11 @@ def ignored_key_warnings(view: View, stack: str) -> Iterator[WarningView]:
 
 
 def _warning(key: IgnoredKey) -> WarningView:
+    if key.effect is KeyEffect.SEED:
+        return WarningView(
+            message=f"{key.service}: {key.value} has changed in git, but the volume {key.name} was seeded from it only once",
+            hint="copy the changed files in with `stackd cp`, or mount the directory with :ro so that it follows git",
+        )
     message = f"{key.service} runs without {key.name}: {key.value}"
     confirm = f"add x-stackd: {{confirm: [{key.name}]}} to the service"
     if key.effect is KeyEffect.UNSUPPORTED:

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+import msgspec
+
 from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
 from stackd.base.formatting import describe_principal
@@ -19,7 +21,7 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SYSTEM, NodeState, RolloutState, WaitReason
+from stackd.engine.state.values import STACKS_SKIPPED, SYSTEM, NodeState, RolloutState, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
@@ -391,7 +393,12 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         then = f"run `stackd source resume {source.name}` to resume it"
         yield problem("suspended", KNOW, f"source {source.name} is suspended", why, then)
         return
-    if source.error:
+    skipped = [one for one in source.skipped if one.stack] if source.error_code == STACKS_SKIPPED else []
+    for one in skipped:
+        what, then = f"stack {one.stack} of source {source.name} was skipped", f"fix the error in {one.path}"
+        found = problem("source", ACT, what, one.reason, then, source.error_code, effect="the other stacks are deployed")
+        yield msgspec.structs.replace(found, subject=one.stack, stack=one.stack)
+    if source.error and not skipped:
         then = hint_for_git_error(source.name, source.error_code, source.error) or "fix the error in the source"
         if source.error_code.startswith("spec."):
             then = "fix the error in the source; run `stackd validate` to list all errors"

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from stackd.api.views import HoldView, SourceView, StackView, SuspensionView, WaitView, rfc3339
+from stackd.api.views import HoldView, SkippedFileView, SourceView, StackView, SuspensionView, WaitView, rfc3339
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.revisions import latest_revision
 from stackd.engine.admit.sources import UNAPPROVED, deferral_code
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.model import Revision, Source, Stack
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
+from stackd.engine.state.values import STACKS_SKIPPED, Hold, RevisionState, Suspension, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import is_rolled_back, rollback_cause
@@ -75,6 +75,9 @@ def _stack_sync(view: View, stack: Stack) -> str:
     if any(service.override or is_rolled_back(view, service) for service in view.services_of_stack(stack.name)):
         return "out-of-sync"
     status = view.source_statuses.get(stack.owner.source)
+    if status is not None and status.error_code == STACKS_SKIPPED and status.skipped:
+        is_skipped = any(one.stack and (one.stack == stack.name or one.path == stack.owner.file) for one in status.skipped)
+        return "error" if is_skipped else "synced"
     return "error" if status is not None and status.error else "synced"
 
 
@@ -108,6 +111,9 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
         warnings=source_warnings(view, status) if status else (),
         standing=_source_state(source, status, revision, [stack.health for stack in stacks]),
         moved=source.moved,
+        skipped=tuple(
+            SkippedFileView(path=one.path, reason=one.reason, stack=one.stack) for one in (status.skipped if status else ())
+        ),
         allowed=source.allowed,
         interval_seconds=source.interval_ns / SECOND,
         node=node_name(view, source.node) if source.node else "",

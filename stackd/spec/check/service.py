@@ -48,7 +48,7 @@ class _Checker:
         if not self._service.image:
             is_built = self._service.build != BuildDocument()
             hint = (
-                "build the image, push it to a registry, and set image: to its name"
+                "use `stackd apply --build`; or build the image, push it, and set image: to its name"
                 if is_built
                 else "set image: to the image that the service should run"
             )

@@ -37,8 +37,8 @@ EXTENDS = _keys("service file")
 ENV_FILE = _keys("path required format")
 
 BUILD = frozenset(["context", "dockerfile", "args", "labels", "cache_from", "extra_hosts", "network", "target"])
-"""The keys of a service's `build` section that `stackd config` prints. Other keys are accepted too, since stackd builds no
-images and the section is for other tools.
+"""The keys of a service's `build` section that `stackd apply --build` uses. Others are accepted, because other tools
+may build.
 """
 
 DEPENDENCY = _keys("condition required", ignored={"restart": "a service is not restarted when its dependencies are"})
@@ -133,7 +133,7 @@ _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condi
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
 STACK_EXTENSION = _keys(
-    "executor fence drain drain_time docker_socket volumes",
+    "executor fence drain drain_time docker_socket env_file volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
     hooks=_JOBS,
@@ -177,7 +177,7 @@ _DEPLOY = _keys("mode replicas endpoint_mode update_config rollback_config resta
 
 _SERVICE_WITHOUT_EFFECT = {
     "attach": "use `stackd service logs` to see the output of all tasks",
-    "build": "build and push the image before deploying",
+    "build": "only `stackd apply --build` builds images",
     "cgroup_parent": "the container runtime manages the cgroups of tasks",
     "develop": "it is only used by `docker compose watch`",
     "domainname": "set hostname to the fully qualified name",

@@ -188,9 +188,10 @@ def _env_file(value: Value) -> EnvFileDocument:
     fields = value.fields(keys.ENV_FILE)
     if "path" not in fields:
         value.error("spec.value.form", f"{value.path} has no path", "set path to the env file")
-    fields.read("format", lambda field: field.choice(("raw",)), "")
     return EnvFileDocument(
-        path=fields.read("path", Value.filled_text, ""), required=fields.read("required", Value.boolean, True)
+        path=fields.read("path", Value.filled_text, ""),
+        required=fields.read("required", Value.boolean, True),
+        format=fields.read("format", lambda field: field.choice(("raw",)), ""),
     )
 
 
@@ -206,8 +207,8 @@ def _base(value: Value) -> Located[Base] | None:
 
 
 def _build(value: Value) -> BuildDocument:
-    """Read a service's `build` section, only so that `stackd config` can print it. stackd builds no images, so keys that it
-    does not know are ignored without validation.
+    """Read a service's `build` section. Keys that stackd doesn't know are only listed, since the section may be for other
+    tools.
     """
     if not value.is_mapping():
         return BuildDocument(context=value.text())
@@ -221,6 +222,7 @@ def _build(value: Value) -> BuildDocument:
         extra_hosts=fields.read("extra_hosts", read_hosts, ()),
         network=fields.read("network", Value.text, ""),
         target=fields.read("target", Value.text, ""),
+        other_keys=tuple(name for name in value.entries() if name not in keys.BUILD and not name.startswith("x-")),
     )
 
 

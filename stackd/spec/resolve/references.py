@@ -25,11 +25,13 @@ from stackd.spec.document import (
     TmpfsDocument,
     VolumeOptionsDocument,
 )
-from stackd.spec.files import Packed
+from stackd.spec.files import Packed, PathKind
 from stackd.spec.host_paths import host_path, is_relative
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of
 from stackd.spec.nodes import nearest
 from stackd.spec.path_problems import PathProblems
+from stackd.spec.resolve.git_mounts import GitMounts
+from stackd.spec.resolve.git_mounts import with_packed_content as with_packed_content
 from stackd.spec.stack import SECRETS_FOLDER, CredentialSpec, FileRef, Mount, MountType, NetworkAttachment
 
 DEFAULT_NETWORK = "default"
@@ -54,9 +56,10 @@ class ReferenceResolver:
         environment: Mapping[str, str],
         problems: PathProblems,
         pack: Callable[[str], Packed] | None = None,
+        kind_of: Callable[[str], PathKind] = lambda _path: PathKind.FOLDER,
     ) -> None:
         """Create a resolver for the networks, volumes, configs and secrets that one stack's services refer to. For a stack from
-        git, `pack` turns bind-mounted repository files into an archive that nodes download.
+        git, `pack` and `kind_of` give access to the paths of relative bind mounts.
         """
         self.used: set[tuple[str, str]] = set()
         self._document = document
@@ -64,7 +67,7 @@ class ReferenceResolver:
         self._directory = directory
         self._environment = environment
         self._problems = problems
-        self._pack = pack
+        self._git_mounts = GitMounts(document, stack, problems, pack, kind_of) if pack is not None else None
 
     def is_defined(self, kind: str, key: str, known: Iterable[str], said: Located[object]) -> bool:
         """Return True if a referenced volume, config or secret is defined at the top level of the stack file. Otherwise report
@@ -126,8 +129,8 @@ class ReferenceResolver:
     def _resolve_source(self, mount: Mount, said: Located[MountDocument]) -> Mount:
         """Resolve a mount's source to a host path, an archive of files from git, or a cluster-wide volume name."""
         match mount.type:
-            case MountType.BIND if self._pack is not None and is_relative(mount.source):
-                return self._packed(mount, said, self._pack)
+            case MountType.BIND if self._git_mounts is not None and is_relative(mount.source):
+                return self._git_mounts.resolve(mount, said)
             case MountType.BIND:
                 return msgspec.structs.replace(mount, source=posixpath.normpath(self.host_path(said)))
             case MountType.VOLUME if mount.source:
@@ -136,21 +139,6 @@ class ReferenceResolver:
                 return self._of_volume(mount, said)
             case _:
                 return mount
-
-    def _packed(self, mount: Mount, said: Located[MountDocument], pack: Callable[[str], Packed]) -> Mount:
-        """Return a bind mount of files in a git repository, changed to point to an archive of those files that nodes download.
-        If it is not read-only or cannot be archived, report an error and return it unchanged.
-        """
-        try:
-            if not mount.read_only:
-                message = f'"{mount.source}" comes from git and can only be mounted read-only'
-                hint = "add :ro (read_only: true), and use a volume for data that the service writes"
-                raise StackdError("spec.mount.relative_in_git", message, hint=hint)
-            packed = pack(mount.source)
-        except StackdError as error:
-            self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
-            return mount
-        return with_packed_content(mount, mount.source, packed)
 
     def host_path(self, said: Located[MountDocument]) -> str:
         """Return the absolute path of a bind mount's source."""
@@ -231,15 +219,6 @@ class ReferenceResolver:
             hint = _undefined_hint("config", said.config, list(self._document.configs))
             self._problems.error("spec.reference.undefined", message, f"{path}.config", hint)
         return CredentialSpec(config=name_of(self._stack, said.config, self._document.configs.get(said.config)))
-
-
-def with_packed_content(mount: Mount, path: str, packed: Packed) -> Mount:
-    """Return `mount` changed to use `packed`, an archive of git repository files that nodes download, instead of a host path.
-    `path` is the mount's source as written, relative to the stack file's directory.
-    """
-    source = posixpath.normpath(path)
-    display_path = source if source.startswith("..") else f"./{source}"
-    return msgspec.structs.replace(mount, source=display_path, content=packed.digest, size_bytes=packed.size_bytes)
 
 
 def networks_of(service: ServiceDocument) -> Mapping[str, AttachmentDocument | None]:

@@ -101,7 +101,9 @@ class _Resolver:
         self._stack = stack
         self._problems = problems
         self._compose_keys = compose_keys_of(document, stack)
-        self._references = ReferenceResolver(document, stack, around.files.directory, around.environment, problems, around.pack)
+        self._references = ReferenceResolver(
+            document, stack, around.files.directory, around.environment, problems, around.pack, around.kind_of
+        )
 
     def spec(self) -> StackSpec:
         configs = self._configs()

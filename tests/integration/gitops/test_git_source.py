@@ -192,7 +192,7 @@ def test_git_source_follows_symlinks_only_within_the_commit(repository: Reposito
         assert [problem.code for problem in poll(a_source(repository)).problems] == ["spec.file.escapes"], path
 
 
-def test_git_source_rejects_a_writable_relative_bind_mount(repository: Repository) -> None:
+def test_git_source_that_cannot_store_files_rejects_a_relative_bind_mount(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file(extra="    volumes: ['./data:/data']\n")})
     assert [problem.code for problem in poll(a_source(repository)).problems] == ["spec.mount.relative_in_git"]
 

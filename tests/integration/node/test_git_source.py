@@ -39,11 +39,11 @@ def test_git_source_deploys_valid_commits_and_ignores_invalid_ones(idle_node: Ru
     assert (status.sync, status.sources[0].label) == ("error", second)
     assert node.tasks("hello_web") == before
 
-    relative = web(port, "fourth") + "    volumes:\n      - ./data:/data\n"
+    relative = web(port, "fourth") + "    volumes:\n      - ./app.conf:/app.conf\n"
     repository.commit({"stacks/hello.yaml": relative})
     done = node.cli("sync")
     assert done.code == 1
-    assert '"./data" comes from git and can only be mounted read-only' in done.err
+    assert '"./app.conf" not found in the commit' in done.err
     assert node.tasks("hello_web") == before
     assert node.eventually(lambda: http(port), "the service responds") == "second"
 

@@ -22,7 +22,7 @@ from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.load import LoadedStack
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import ServiceSpec
-from tests.support.builders.live_manager import NODE, LiveManager
+from tests.support.builders.live_manager import NODE, LiveManager, at_once
 
 
 class Repository:
@@ -63,8 +63,11 @@ class Repository:
         return all(row.finished_at for row in self.manager.view.revisions.values())
 
     async def poll(self) -> None:
-        proposals = SourceDeployer(self.manager.writer, self.manager.key)
-        await SourceRunner("main", self, proposals, VirtualClock()).sync_now()
+        await self.runner().sync_now()
+
+    def runner(self) -> SourceRunner:
+        deployer = SourceDeployer(self.manager.writer, self.manager.key, _on_the_only_manager, off_loop=at_once)
+        return SourceRunner("main", self, deployer, VirtualClock())
 
     def images(self) -> dict[str, str]:
         view = self.manager.view
@@ -75,6 +78,10 @@ class Repository:
         if self.error is not None:
             raise self.error
         return self.commit
+
+
+async def _on_the_only_manager(contents: object) -> None:
+    """Replicate mounted files, which takes nothing with one manager."""
 
 
 def _service(image: str, *, privileged: bool) -> ServiceSpec:

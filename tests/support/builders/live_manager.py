@@ -58,7 +58,7 @@ _NEXT_STATE = {
 }
 
 
-async def _at_once(function: Callable[..., T], *arguments: object) -> T:
+async def at_once(function: Callable[..., T], *arguments: object) -> T:
     return function(*arguments)
 
 
@@ -200,7 +200,7 @@ class LiveManager:
             session_of=self.logs.session,
             node_idle=self._idle,
             stop=self._stop,
-            off_loop=asyncio.to_thread if self._threads else _at_once,
+            off_loop=asyncio.to_thread if self._threads else at_once,
             tags=TagResolver(lambda: self.view, self._ask),
         )
         self.handlers = control.handlers

@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+from stackd.base.errors import Problem
 from stackd.base.ids import RevisionId
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import Applied, Rejected, ReportSource
@@ -76,6 +77,11 @@ class MemoryCluster:
         self.files |= {stack.spec.name: stack.file for stack in snapshot.stacks}
         self.stacks = (self.stacks | snapshot.stack_names()) - set(prune)
         return DeployResult(Applied(changed=True, revision=RevisionId(f"r{len(self.deployed)}")), self.waits)
+
+    async def refused_stacks(
+        self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False
+    ) -> dict[str, Problem]:
+        return {}
 
     def last_seen(self, source: str) -> str:
         return self.reports[-1].seen if self.reports else ""

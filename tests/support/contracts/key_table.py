@@ -970,6 +970,7 @@ def _compose() -> tuple[Key, ...]:
             Note("passed to the device driver"),
             Note("refused: needs Docker Engine"),
         ),
+        Key("Mount.seeded_from", "volumes: writable ./FOLDER in git", **both(Note("the agent seeds the volume"))),
         Key("Pool.aux_addresses", "networks.ipam.config.aux_addresses", **both(Note("never assigned to tasks"))),
     )
 

@@ -2,12 +2,14 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from stackd.gitops import snapshot
+from stackd.gitops import reader as reader_module
 from stackd.gitops.directory import DirectoryTree
-from stackd.gitops.snapshot import ReadResult, StackReader
+from stackd.gitops.reader import StackReader
+from stackd.gitops.snapshot import ReadResult
 from stackd.spec.load import LoadedStack
 from stackd.spec.load_context import LoadContext
 from tests.support.builders.sources import a_stack_file, write
@@ -26,13 +28,13 @@ class CountingReader:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.parsed: list[str] = []
-        original = snapshot.load_stack
+        original = reader_module.load_stack
 
-        def counting(text: bytes, around: LoadContext) -> LoadedStack:
+        def counting(text: bytes, around: LoadContext, *overrides: Any) -> LoadedStack:
             self.parsed.append(around.file)
-            return original(text, around)
+            return original(text, around, *overrides)
 
-        monkeypatch.setattr(snapshot, "load_stack", counting)
+        monkeypatch.setattr(reader_module, "load_stack", counting)
         # The check for recent changes uses ctime, which cannot be set back.
         monkeypatch.setattr("stackd.gitops.directory.RECENT_CHANGE_NS", -(10**18))
         self.reader = StackReader({})

@@ -39,7 +39,7 @@ def export_image(invocation: Invocation, image: str) -> Iterator[BinaryIO]:
     """
     with tempfile.TemporaryFile() as file:
         if not (invocation.is_local and _try_export_from_daemon(invocation, image, file)):
-            _export_from_docker(invocation, image, file)
+            export_from_docker(invocation, image, file)
         file.seek(0)
         yield file
 
@@ -64,7 +64,7 @@ def _try_export_from_daemon(invocation: Invocation, image: str, file: BinaryIO) 
     return True
 
 
-def _export_from_docker(invocation: Invocation, image: str, file: BinaryIO) -> None:
+def export_from_docker(invocation: Invocation, image: str, file: BinaryIO) -> None:
     hint = "run `stackd image ls` or `docker image ls` to list images, or use `stackd image push --file ARCHIVE`"
     try:
         done = subprocess.run(

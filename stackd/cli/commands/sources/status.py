@@ -16,7 +16,7 @@ from stackd.cli.core.options import example, host_option, output_option, timeout
 from stackd.cli.render.formats import document, table, truncate_middle
 from stackd.cli.render.humanize import ago, count, format_expiry, parse_instant, yes_no
 from stackd.cli.render.problems import problem_blocks
-from stackd.cli.render.sources import source_row
+from stackd.cli.render.sources import skipped_files, source_row
 from stackd.cli.wait.sources import wait_for_sources
 
 _REVISION = 12
@@ -71,6 +71,7 @@ def format_status(status: StatusView, now: Instant) -> str:
     blocks = [_summary_lines(status, now), *problem_blocks(status, now)]
     if status.sources:
         blocks.append(_source_table(status.sources, now))
+    blocks += [skipped_files(source) for source in status.sources if source.skipped]
     blocks.append(_stack_table(status) if status.stacks else "No stacks are deployed.")
     if status.newer_images:
         blocks.append("\n".join(map(_newer_image_line, status.newer_images)))

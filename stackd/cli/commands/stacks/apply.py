@@ -26,6 +26,7 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
+from stackd.cli.commands.stacks.build import build_images, push_images
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
@@ -50,9 +51,18 @@ from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 from stackd.spec.key_positions import key_positions
 
 
-@click.command(epilog=example("stackd apply -f stacks/shop/stack.yaml", "stackd apply -f stacks/ --timeout 5m --yes"))
+@click.command(
+    epilog=example(
+        "stackd apply -f stacks/shop/stack.yaml",
+        "stackd apply -f stacks/ --timeout 5m --yes",
+        "stackd apply -f compose.yaml --build",
+    )
+)
 @file_options
 @click.option("--adopt", is_flag=True, help="Take over stacks that belong to a source.")
+@click.option(
+    "--build", is_flag=True, help="Build the services that have a build section with the local Docker, and push the images."
+)
 @in_place_option
 @click.option(
     "--on-failure",
@@ -70,6 +80,7 @@ def apply(
     invocation: Invocation,
     selection: StackSelection,
     adopt: bool,
+    build: bool,
     in_place: bool,
     on_failure: str,
     resolve_image: str,
@@ -82,9 +93,11 @@ def apply(
     Asks for confirmation only before removing services or taking over stacks. Exit codes: 4 if the wait timed out; 5 if the
     rollout is paused or failed, or a task can't run; 6 if it was rolled back; 7 if another change superseded it.
     """
-    files = read_stacks(selection, invocation.environment)
+    files = read_stacks(selection, invocation.environment, builds=build)
+    files, images = build_images(invocation, files) if build else (files, ())
     started = time.monotonic()
     with invocation.daemon() as daemon:
+        push_images(invocation, daemon, images)
         plan = _plan(daemon, files, adopt=adopt)
         containers = containers_in_place(daemon, files, plan) if in_place else ()
         migration = SwarmMigration(daemon, files) if in_place else None

@@ -1,95 +1,90 @@
-"""Previews local stack files as they would be deployed from git, for `stackd plan`.
+"""Previews local stack files as they would be deployed from git, for `stackd plan` and `stackd validate`.
 
-In a stack deployed from git, read-only bind mounts of repository files are downloaded by each node, rather than read from its
-host.
+From git, relative bind mounts become archives and volumes, and neither ignored files nor the shell's variables are available.
 """
 
 from __future__ import annotations
 
-import hashlib
 import os
-import tempfile
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
-from msgspec.structs import replace
-
-from stackd.api.control.sources import SOURCES
-from stackd.api.rpc.method import Empty
-from stackd.cli.core.invocation import Daemon
-from stackd.cli.stack_files import StackFile
-from stackd.spec.files import Packed, PackedFile
-from stackd.spec.resolve.references import with_packed_content
-from stackd.spec.stack import Mount, MountType, ServiceSpec, StackSpec
+from stackd.base.errors import Position, Problem, StackdError
+from stackd.cli.stack_files import StackFile, relative_to_root
+from stackd.engine.state.host_policy import DATA_FOLDERS
+from stackd.spec.load import LoadedStack
+from stackd.spec.stack import MountType, StackSpec
 
 
-def as_committed(files: Sequence[StackFile], daemon: Daemon) -> tuple[StackSpec, ...]:
-    """Return the specs that the local stack files would have once committed, so that `stackd plan` compares like with like. In
-    stacks that the cluster deploys from git, read-only bind mounts of repository files become references to archives that nodes
-    download.
+def has_bind_mounts(files: Sequence[StackFile]) -> bool:
+    """Return True if any of the stacks may mean something else when it comes from git."""
+    mounts = (mount for file in files for service in file.spec.services for mount in service.task.container.mounts)
+    return any(mount.type is MountType.BIND for mount in mounts)
 
-    Raises StackdError if mounted files can't be distributed to nodes.
+
+def as_committed(files: Sequence[StackFile], names: frozenset[str]) -> tuple[StackSpec, ...]:
+    """Return the specs of `files`, with the stacks in `names` as they would be once committed. Raises SpecErrors if their
+    mounted files can't be sent to nodes.
     """
-    mounting = {file.spec.name for file in files if _mounts_repository_files(file)}
-    if not mounting:
-        return tuple(file.spec for file in files)
-    owned = {name for source in daemon.call(SOURCES, Empty()).items if source.kind == "git" for name in source.stacks}
-    return tuple(_committed(file) if file.spec.name in mounting & owned else file.spec for file in files)
+    from stackd.cli.checkout import checkout_tree, repository_root  # lazy import: takes 0.1 s, and few plans need it
+
+    trees, specs = {}, []
+    for file in files:
+        if file.spec.name not in names or not has_bind_mounts((file,)):
+            specs.append(file.spec)
+            continue
+        folder = Path(os.path.abspath(file.path)).parent.resolve()
+        top = repository_root(folder) or folder
+        if top not in trees:
+            trees[top] = checkout_tree(top)
+        packer = trees[top].files(os.path.relpath(folder, top)).packer
+        assert packer is not None
+        specs.append(file.load_from_git(packer).spec)
+    return tuple(specs)
 
 
-def _mounts_repository_files(file: StackFile) -> bool:
-    root = _repository_root(_folder(file))
-    return any(_is_repository_mount(mount, root) for service in file.spec.services for mount in service.task.container.mounts)
-
-
-def _folder(file: StackFile) -> Path:
-    return Path(file.path).resolve().parent
-
-
-def _repository_root(folder: Path) -> Path:
-    """Return the root of the git repository that contains `folder`, or `folder` itself if there is none."""
-    return next((candidate for candidate in (folder, *folder.parents) if (candidate / ".git").exists()), folder)
-
-
-def _is_repository_mount(mount: Mount, root: Path) -> bool:
-    return mount.type is MountType.BIND and mount.read_only and Path(mount.source).is_relative_to(root)
-
-
-def _committed(file: StackFile) -> StackSpec:
-    from stackd.gitops.worktree import worktree  # lazy import: takes 0.1 s, and few plans need it
-
-    folder = _folder(file)
-    root = _repository_root(folder)
-    packer = worktree(root, _DigestOnlyStore()).files(os.path.relpath(folder, root)).packer
-    assert packer is not None
-
-    def mount_of(mount: Mount) -> Mount:
-        if not _is_repository_mount(mount, root):
-            return mount
-        path = os.path.relpath(mount.source, folder)
-        return with_packed_content(mount, path, packer.pack(path))
-
-    def service_of(service: ServiceSpec) -> ServiceSpec:
-        mounts = tuple(map(mount_of, service.task.container.mounts))
-        container = replace(service.task.container, mounts=mounts)
-        return replace(service, task=replace(service.task, container=container))
-
-    return replace(file.spec, services=tuple(map(service_of, file.spec.services)))
-
-
-class _DigestOnlyStore:
-    """A stand-in for the cluster's store of archived bind mount files, for `stackd plan`. It computes each archive's digest and
-    size, but stores nothing. Implements `gitops.mounted.Shelf`.
+def git_source_problems(root: Path, known: Sequence[Problem], *, strict: bool) -> Iterator[Problem]:
+    """Yield what a git source would refuse in the checkout `root`, beyond the `known` problems. These are errors if `strict`,
+    and otherwise warnings, because the files may be deployed in another way. Without `strict`, a directory outside git has
+    none.
     """
+    from stackd.cli.checkout import checkout_tree, repository_root  # lazy import: takes 0.1 s
+    from stackd.gitops.reader import StackReader
 
-    def has(self, digest: str) -> bool:
-        return True
+    if not strict and repository_root(root.resolve()) is None:
+        return
+    try:
+        found = StackReader({}).read(checkout_tree(root), root.resolve().name)
+    except StackdError as error:
+        if strict:
+            yield Problem(error.code, f"from git: {error.message}", Position(str(root)), error.hint)
+        return  # the directory is ignored by git, so it isn't deployed from there
+    errors = (*found.problems, *(one.problem for one in found.broken))
+    warnings = (
+        *(one for stack in found.stacks for one in stack.warnings if one.code in _GIT_WARNINGS),
+        *(one for stack in found.stacks for one in _host_access(stack)),
+    )
+    seen = {(one.code, one.position) for one in known}
+    for problem in (relative_to_root(root, one) for one in (*errors, *warnings)):
+        if (problem.code, problem.position) not in seen:
+            yield replace(problem, message=f"from git: {problem.message}", severity=problem.severity if strict else "warning")
 
-    def put(self, files: Iterator[PackedFile]) -> Packed:
-        from stackd.content.archive import pack
 
-        with tempfile.TemporaryFile() as archive:
-            pack(files, archive)
-            size = archive.tell()
-            archive.seek(0)
-            return Packed(hashlib.file_digest(archive, "sha256").hexdigest(), size)
+_GIT_WARNINGS = ("spec.variable.unset", "spec.mount.read_only")
+
+
+def _host_access(stack: LoadedStack) -> Iterator[Problem]:
+    """Yield one warning if the stack uses more of its hosts than a new cluster allows."""
+    from stackd.gitops.stack_needs import allow_command, allowlist_entries, denied_host_access
+
+    if denied := denied_host_access(stack.spec, DATA_FOLDERS):
+        service, access = denied[0]
+        more = f" (and {len(denied) - 1} more)" if len(denied) > 1 else ""
+        yield Problem(
+            "policy.path" if access.path else "policy.host",
+            f"{service} {access.what}{more}, which a cluster made with `stackd cluster init` refuses by default",
+            stack.sources.position(f"services.{service}.{access.key}"),
+            f"run `{allow_command(allowlist_entries(denied))}`",
+            severity="warning",
+        )

@@ -9,19 +9,21 @@ from collections.abc import Sequence
 import click
 import msgspec
 
-from stackd.api.control.service import PLAN, PlanRequest
+from stackd.api.control.service import PLAN, STACKS, PlanRequest
+from stackd.api.control.sources import SOURCES
 from stackd.api.node import ContainerView
+from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView
 from stackd.base.errors import Refused
-from stackd.cli.commands.stacks.git_preview import as_committed
+from stackd.cli.commands.stacks.git_preview import as_committed, has_bind_mounts
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.errors import EXIT_CHANGES
-from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, host_option, in_place_option, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, refusal_error
-from stackd.cli.stack_files import read_stacks
+from stackd.cli.stack_files import StackFile, read_stacks
 
 
 @click.command(
@@ -31,6 +33,7 @@ from stackd.cli.stack_files import read_stacks
 )
 @file_options
 @click.option("--adopt", is_flag=True, help="Plan as if stacks of another owner were taken over.")
+@click.option("--git", "from_git", is_flag=True, help="Plan new stacks as if they were deployed from git.")
 @in_place_option
 @click.option("--exit-code", "detailed_exit_code", is_flag=True, help="Exit with 2 if there are changes.")
 @output_option("table", "wide", "json", "markdown")
@@ -42,6 +45,7 @@ def plan(
     invocation: Invocation,
     selection: StackSelection,
     adopt: bool,
+    from_git: bool,
     in_place: bool,
     detailed_exit_code: bool,
 ) -> None:
@@ -53,7 +57,7 @@ def plan(
     files = read_stacks(selection, invocation.environment)
     with invocation.daemon() as daemon:
         request = PlanRequest(
-            stacks=as_committed(files, daemon),
+            stacks=as_committed(files, _stacks_from_git(daemon, files, from_git)),
             files=tuple(file.path for file in files),
             adopt=adopt,
         )
@@ -67,6 +71,17 @@ def plan(
     _raise_if_blocked(found)
     if detailed_exit_code and found.changes:
         ctx.exit(EXIT_CHANGES)
+
+
+def _stacks_from_git(daemon: Daemon, files: Sequence[StackFile], from_git: bool) -> frozenset[str]:
+    """Return the stacks to plan as committed: all if `from_git`, else those of git sources and the new ones planned
+    with them.
+    """
+    names = frozenset(file.spec.name for file in files)
+    if from_git or not has_bind_mounts(files):
+        return names
+    owned = names & {name for source in daemon.call(SOURCES, Empty()).items if source.kind == "git" for name in source.stacks}
+    return owned | (names - {stack.name for stack in daemon.call(STACKS, Empty()).items}) if owned and owned != names else owned
 
 
 def _print(invocation: Invocation, found: PlanView, containers: Sequence[ContainerView] | None) -> None:

@@ -3,32 +3,43 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import click
 
 from stackd.base.errors import Position, Problem
+from stackd.cli.commands.stacks.git_preview import git_source_problems
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
-from stackd.spec.report import format_problems, problem_record
+from stackd.spec.report import format_problems, format_summarized, problem_record
 
 
-@click.command(epilog=example("stackd validate -f stacks/", "stackd validate -f web.yaml -o github"))
+@click.command(
+    epilog=example("stackd validate -f stacks/", "stackd validate --git -f .", "stackd validate -f web.yaml -o github")
+)
 @file_options
+@click.option("--git", "from_git", is_flag=True, help="Report what a git source would refuse as errors, not as warnings.")
+@click.option("--all", "show_all", is_flag=True, help="List each harmless warning instead of summing them up.")
 @output_option("table", "json", "github", "sarif")
 @pass_invocation
 @click.pass_context
-def validate(ctx: click.Context, invocation: Invocation, selection: StackSelection) -> None:
+def validate(ctx: click.Context, invocation: Invocation, selection: StackSelection, from_git: bool, show_all: bool) -> None:
     """Validate stack files.
 
-    Reports all problems. For a directory, also checks its source settings (.stackd.yaml). No daemon is needed. Exits with 1 if
-    there are errors.
+    Reports all problems. For a directory, also checks its source settings (.stackd.yaml), and in a git checkout what a git
+    source would refuse. No daemon is needed. Exits with 1 if there are errors.
     """
-    findings = check_stacks(selection, invocation.environment)
+    roots = [path for path in map(Path, selection.paths) if path.is_dir()]
+    if from_git and len(roots) != len(selection.paths):
+        raise click.UsageError("--git needs the directory that the source deploys from, not a file")
+    findings = check_stacks(selection, invocation.environment, as_new_source=True)
     unsupported = (problem for stack in findings.stacks for problem in stack.loaded.unsupported_keys())
     findings = replace(findings, problems=(*findings.problems, *unsupported, *settings_problems(selection, findings)))
+    from_source = [one for root in roots for one in git_source_problems(root, findings.problems, strict=from_git)]
+    findings = replace(findings, problems=(*findings.problems, *from_source))
     match invocation.output:
         case "json":
             click.echo(document("ValidationReport", _report(findings)))
@@ -42,14 +53,16 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
             click.echo(sarif(findings.problems))
             click.echo(_summary(findings), err=True)
         case _:
-            _print_text(findings)
+            _print_text(findings, show_all)
     if findings.errors:
         ctx.exit(1)
 
 
-def _print_text(findings: StackLoadResult) -> None:
+def _print_text(findings: StackLoadResult, show_all: bool) -> None:
     if findings.problems:
-        click.echo(format_problems(findings.problems))
+        click.echo((format_problems if show_all else format_summarized)(findings.problems))
+    for line in findings.skipped_lines():
+        click.echo(line)
     click.echo(_summary(findings))
 
 
@@ -67,6 +80,7 @@ def _report(findings: StackLoadResult) -> dict[str, object]:
         "errors": len(findings.errors),
         "warnings": len(findings.warnings),
         "items": [problem_record(problem) for problem in findings.problems],
+        **({"skipped": [{"path": path, "reason": why} for path, why in findings.skipped.items()]} if findings.skipped else {}),
     }
 
 

@@ -11,7 +11,7 @@ from stackd.base.errors import SpecErrors, StackdError
 from stackd.gitops.directory import DirectoryFiles
 from stackd.spec.decoding import decoded
 from stackd.spec.load import load_document, load_stack
-from stackd.spec.load_context import LoadContext
+from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.takeover.compose_file import RelocationError, relocate_compose_file
 from stackd.takeover.container_types import FILES, FOLDER, Engine
 from stackd.takeover.result import ImportedStack, Note
@@ -50,7 +50,7 @@ def _reuse_compose_file(labels: Mapping[str, str], stack: ImportedStack, environ
         raise RelocationError(f"its paths are relative to {folder}")
     side_files = DirectoryFiles(folder, confined=False)
     text = side_files.text(file.name)
-    load_context = LoadContext(str(file), stack.name, side_files, environment)
+    load_context = LoadContext(str(file), stack.name, side_files, environment, env_file_format=COMPOSE_FORMAT)
     loaded = load_stack(text, load_context)
     if missing := sorted(stack.document["services"].keys() - {service.name for service in loaded.spec.services}):
         raise RelocationError(f"it does not define the running service {', '.join(missing)}")

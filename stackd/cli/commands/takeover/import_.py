@@ -12,6 +12,7 @@ import msgspec
 from stackd.base.errors import NotFound
 from stackd.cli.commands.takeover.compose_file import with_original_compose_file
 from stackd.cli.commands.takeover.docker_cli import DockerCli
+from stackd.cli.commands.takeover.import_repo import repo
 from stackd.cli.commands.takeover.write_files import write_stacks
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
@@ -35,7 +36,7 @@ _DOCKER_HOST = click.option(
 
 @click.group("import", cls=Group, epilog=example("stackd import swarm --to stacks/", "stackd plan -f stacks/"))
 def import_() -> None:
-    """Generate stack files from Docker Swarm or Compose.
+    """Import from Swarm, Compose or a Compose repository.
 
     Running containers are not changed, and existing files are not overwritten.
     """
@@ -102,6 +103,9 @@ def compose(invocation: Invocation, project: str | None, folder: Path, from_cont
     found = (import_project(engine, name) for name in projects)
     kept = (stack if from_containers else with_original_compose_file(engine, stack, invocation.environment) for stack in found)
     write_stacks(invocation, tuple(kept), folder)
+
+
+import_.add_command(repo)
 
 
 def _read_swarm(docker: DockerCli) -> swarm_types.Swarm:

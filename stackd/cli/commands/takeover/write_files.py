@@ -43,7 +43,7 @@ def write_stacks(invocation: Invocation, stacks: Sequence[ImportedStack], folder
             raise Refused("cli.import.exists", f"{path} already exists; nothing was written", hint=hint)
     for one in written:
         for path, data in one.files.items():
-            _write_new(path, data)
+            write_new_file(path, data)
     if invocation.as_json:
         click.echo(list_document("ImportList", map(_record, written)))
         return
@@ -59,11 +59,11 @@ def _prepare_stack(stack: ImportedStack, folder: Path) -> _ImportedStack:
     return _ImportedStack(stack, files, (*stack.notes, *validate_imported_file(text, stack.name, str(file), stack.files)))
 
 
-def _write_new(path: Path, data: bytes) -> None:
-    """Create a new file with mode 0600."""
+def write_new_file(path: Path, data: bytes, mode: int = 0o600) -> None:
+    """Create a file that must not exist yet."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb") as file:
+        with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode), "wb") as file:
             file.write(data)
     except OSError as error:
         raise StackdError("cli.import.unwritable", f"cannot write {path}: {error.strerror}") from error

@@ -153,7 +153,7 @@ def test_plan_treats_read_only_mounts_in_a_git_stack_as_repository_files_not_hos
     assert isinstance(request, PlanRequest)
     data, site = request.stacks[0].services[0].task.container.mounts
     assert (site.source, len(site.content)) == ("./html", 64)
-    assert (data.source, data.content) == (str(Path("data").resolve()), "")
+    assert (data.source, data.seeded_from) == ("shop_data", "./data")
 
     stackd.control.handlers[SOURCES] = lambda _: SourcesView(items=())
     stackd("plan", "-f", shop)

@@ -1,0 +1,55 @@
+"""Reads a local checkout as a git source would read it once it is committed: without ignored files, and without the shell's
+variables.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from stackd.content.archive import pack
+from stackd.gitops.git_tree import GitTree
+from stackd.gitops.worktree import worktree
+from stackd.spec.files import Packed, PackedFile
+
+
+def repository_root(folder: Path) -> Path | None:
+    """Return the root of the git repository that contains the absolute path `folder`, or None."""
+    return next((candidate for candidate in (folder, *folder.parents) if (candidate / ".git").exists()), None)
+
+
+def checkout_tree(folder: Path) -> GitTree:
+    """Return the files that `git add --all` would commit, with `folder` as the directory to deploy from. Outside a repository,
+    these are all files under `folder`.
+    """
+    folder = folder.resolve()
+    top = repository_root(folder) or folder
+    return worktree(top, DigestOnlyStore(), _committable_paths(top), "" if top == folder else str(folder.relative_to(top)))
+
+
+def _committable_paths(top: Path) -> list[str] | None:
+    """Return the tracked files and the untracked ones that aren't ignored, or None if git can't tell."""
+    command = ["git", "-C", str(top), "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+    try:
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    except FileNotFoundError:
+        return None
+    return None if done.returncode else [os.fsdecode(path) for path in done.stdout.split(b"\0") if path]
+
+
+class DigestOnlyStore:
+    """Computes the digest and size of each archive of bind-mounted files, but stores nothing. Implements `MountStore`."""
+
+    def has(self, digest: str) -> bool:
+        return True
+
+    def put(self, files: Iterator[PackedFile]) -> Packed:
+        with tempfile.TemporaryFile() as archive:
+            pack(files, archive)
+            size = archive.tell()
+            archive.seek(0)
+            return Packed(hashlib.file_digest(archive, "sha256").hexdigest(), size)

@@ -1,0 +1,169 @@
+"""`stackd import repo`: prepare an existing Compose repository for use as a git source, without changing its stack files."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from stackd.base.errors import NotFound, SpecErrors
+from stackd.cli.commands.takeover.write_files import write_new_file
+from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.options import example, output_option
+from stackd.cli.render.formats import document
+from stackd.cli.render.humanize import count
+from stackd.spec.report import problem_record
+from stackd.spec.stack import ExternalKind
+from stackd.spec.yaml_writer import yaml_text
+
+if TYPE_CHECKING:
+    from stackd.gitops.stack_needs import SeededVolume, StackNeeds
+
+
+@click.command(epilog=example("stackd import repo .", "stackd import repo ~/homelab --dry-run -o json"))
+@click.argument("folder", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.option("--dry-run", is_flag=True, help="Print the settings instead of writing .stackd.yaml.")
+@output_option("table", "json")
+@pass_invocation
+def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
+    """Prepare a repository of Compose files for deployment from git.
+
+    Writes DIR/.stackd.yaml, unless it exists, and changes no other file. Lists what each stack still needs (access to hosts,
+    external networks, variables, secrets and files that git ignores), and prints the commands that provide it. No daemon is
+    needed.
+    """
+    from stackd.cli.checkout import checkout_tree  # lazy imports: they take 0.1 s
+    from stackd.gitops.directory import DirectoryFiles
+    from stackd.gitops.proposed_settings import propose_settings, settings_document
+    from stackd.gitops.reader import StackReader
+    from stackd.gitops.settings import SETTINGS_FILE, load_settings
+    from stackd.gitops.stack_needs import needs_of
+
+    tree, name, path = checkout_tree(folder), folder.resolve().name, folder / SETTINGS_FILE
+    exists = path.exists() or path.is_symlink()
+    settings, problems = load_settings(DirectoryFiles(folder)) if exists else (propose_settings(tree, name), ())
+    if problems:
+        raise SpecErrors(problems)
+    found = StackReader({}, settings=settings).read(tree, name)
+    if not found.files:
+        raise NotFound(
+            "cli.files.none", f"no Compose file in {folder}", hint="pass the root of a checkout; ignored files don't count"
+        )
+    stacks = [needs_of(file, tree.files(file.folder), settings) for file in found.files]
+    proposal = settings_document(propose_settings(tree, name) if exists else settings)
+    if not exists and not dry_run:
+        write_new_file(path, yaml_text(proposal).encode(), mode=0o644)
+    without_exclude = StackReader({}, settings=replace(settings, exclude=())).read(tree, name)
+    skipped = {path: without_exclude.skipped.get(path, reason) for path, reason in found.skipped.items()}  # the real reasons
+    steps = list(_steps(folder, stacks))
+    if invocation.as_json:
+        report = {
+            "settings": proposal,
+            "written": not exists and not dry_run,
+            "stacks": [_record(one) for one in stacks],
+            "skipped": [{"path": path, "reason": reason} for path, reason in skipped.items()],
+            "commands": [command for _, commands in steps for command in commands],
+        }
+        click.echo(document("RepositoryImport", report))
+        return
+    for line in _stack_lines(stacks, skipped):
+        click.echo(line)
+    if not exists and not dry_run:
+        click.echo(f"\nWrote {path} for {count(len(stacks), 'stack')}.")
+    elif not exists or proposal != settings_document(settings):
+        click.echo(f"\n{path} {'exists and was not changed' if exists else 'was not written'}. Proposed settings:\n")
+        click.echo(yaml_text(proposal), nl=False)
+    for title, commands in steps:
+        click.echo("\n".join((f"\n# {title}", *commands)))
+
+
+def _needs(one: StackNeeds) -> dict[str, Sequence[str]]:
+    return {
+        "host_access": one.host_access,
+        "external_networks": one.externals(ExternalKind.NETWORK),
+        "external_secrets": one.externals(ExternalKind.SECRET),
+        "external_configs": one.externals(ExternalKind.CONFIG),
+        "variables": one.variables,
+        "files_not_in_git": one.files,
+    }
+
+
+def _record(one: StackNeeds) -> dict[str, object]:
+    volumes = [{"name": volume.name, "path": volume.path} for volume in one.volumes]
+    return {
+        "name": one.spec.name,
+        "file": one.file,
+        **_needs(one),
+        "volumes": volumes,
+        "errors": list(map(problem_record, one.errors)),
+    }
+
+
+def _stack_lines(stacks: Iterable[StackNeeds], skipped: Mapping[str, str]) -> Iterator[str]:
+    for one in stacks:
+        lines = [f"  {kind.replace('_', ' ')}: {', '.join(names)}" for kind, names in _needs(one).items() if names]
+        lines += [
+            f"  error: {error.position}: {error.message}" + (f" ({error.hint})" if error.hint else "") for error in one.errors
+        ]
+        yield f"{one.spec.name} ({one.file}){'' if lines else ': ready'}"
+        yield from lines
+        yield from (f"  {volume.path} is writable, so it becomes the volume {volume.name}" for volume in one.volumes)
+    yield from (f"skipped {path}: {reason}" for path, reason in skipped.items())
+
+
+def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, list[str]]]:
+    """Yield each thing that is left to do, with its commands."""
+    from stackd.gitops.stack_needs import allow_command, outermost
+
+    def shown(path: str) -> str:
+        return shlex.quote(str(folder / path))
+
+    entries = outermost(entry for one in stacks for entry in one.host_access)
+    variables = sorted({name for one in stacks for name in one.variables})
+    files = sorted({path for one in stacks for path in one.files})
+    secret_files = {path for one in stacks for path in one.secret_files}
+    git = f"git -C {shlex.quote(str(folder))}"
+    steps = {
+        "Allow this access to the hosts. The entry `host` allows everything, so check which stacks need it.": (
+            [allow_command((entry,)) for entry in entries]
+        ),
+        "Create the external objects that no stack defines.": [
+            f"stackd {kind} create {shlex.quote(name)}{'' if kind is ExternalKind.NETWORK else ' FILE'}"
+            for kind in ExternalKind
+            for name in _undefined_externals(stacks, kind)
+        ],
+        "Commit these variables in a .env beside the stack file, or set them in each manager's environment and allow them.": (
+            [allow_command(f"env:{name}" for name in variables)] if variables else []
+        ),
+        "Add the files that git doesn't have. Those with secrets are encrypted in place first, so keep a copy for Compose.": [
+            *(["stackd secret keygen"] if secret_files else []),
+            *(f"stackd secret encrypt {shown(path)}" for path in files if path in secret_files),
+            *(f"{git} add --force {shlex.quote(path)}" for path in files),
+        ],
+        _COPY_DATA: [_copy_command(folder, volume) for one in stacks for volume in one.volumes],
+        "Check, commit and push, then deploy.": [
+            f"stackd validate --git -f {shown('.')}",
+            f"{git} add .stackd.yaml",
+            "stackd source add NAME --git URL",
+        ],
+    }
+    return ((title, commands) for title, commands in steps.items() if commands)
+
+
+_COPY_DATA = """\
+To bring existing data along, stop the Compose project and fill the volumes as root, on the node that will run the stack.
+# A volume with data is not seeded. Without Docker, copy to DATA_DIR/process/volumes/VOLUME/_data instead."""
+
+
+def _copy_command(folder: Path, volume: SeededVolume) -> str:
+    target = f"$(docker volume inspect --format '{{{{.Mountpoint}}}}' {volume.name})"
+    return f'docker volume create {volume.name} && cp -a {shlex.quote(f"{folder / volume.path}/.")} "{target}"'
+
+
+def _undefined_externals(stacks: Sequence[StackNeeds], kind: ExternalKind) -> list[str]:
+    defined = {item.name for one in stacks for item in getattr(one.spec, f"{kind}s")}
+    return sorted({name for one in stacks for name in one.externals(kind)} - defined)

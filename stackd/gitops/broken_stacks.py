@@ -1,0 +1,36 @@
+"""Sets aside the stacks that have errors, for sources with `on_error: skip-stack`. Does no I/O.
+
+Such a stack is neither deployed nor removed. A file that can't be parsed may hold any stack, so while there is one that the
+source has never deployed, all removals are held back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from stackd.base.errors import Problem, StackdError
+from stackd.engine.state.values import STACKS_SKIPPED
+from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
+
+
+def without_stacks(snapshot: SourceSnapshot, problems: Mapping[str, Problem], files: Mapping[str, str]) -> SourceSnapshot:
+    """Return `snapshot` with the stacks that `problems` names marked as broken. `files` has the paths of those that it
+    lacks.
+    """
+    paths = {**files, **{stack.spec.name: stack.file for stack in snapshot.stacks}}
+    return replace(
+        snapshot,
+        stacks=tuple(stack for stack in snapshot.stacks if stack.spec.name not in problems),
+        broken=(*snapshot.broken, *(BrokenStack(paths[name], name, problem) for name, problem in sorted(problems.items()))),
+    )
+
+
+def skipped_error(broken: Sequence[BrokenStack]) -> StackdError:
+    """Return the error that reports the skipped stacks, with the first one's cause."""
+    first, names = broken[0], list(dict.fromkeys(one.name for one in broken))
+    others = f" (and {len(names) - 1} more)" if len(names) > 1 else ""
+    where = f"{first.problem.position}: " if first.problem.position else ""
+    return StackdError(
+        STACKS_SKIPPED, f"skipped stack {first.name}{others}: {where}{first.problem.message}", hint=first.problem.hint
+    )

@@ -1,0 +1,121 @@
+"""Proposes the `.stackd.yaml` with which an existing Compose repository deploys as it does with Compose, for `stackd import
+repo`.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from stackd.base.errors import StackdError
+from stackd.gitops.discovery import StackFile, is_conventional, project_name
+from stackd.gitops.layout import NEEDS_INCLUDE, derived_name, is_variant
+from stackd.gitops.not_stacks import declared_name, is_compose_file
+from stackd.gitops.patterns import pattern_for
+from stackd.gitops.reader import StackReader
+from stackd.gitops.settings import DeployRules, SourceSettings
+from stackd.gitops.snapshot import SourceTree
+from stackd.spec.load_context import COMPOSE_FORMAT
+from stackd.spec.shorthand import MAX_NAME, parse_or_default, stack_name
+
+_PREFERRED = ("stack.yaml", "stack.yml", "compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+"""The order in which to choose among several stack files in one directory. After stackd's own names, it is Compose's order."""
+
+_NOT_DEPLOYED = frozenset({"test", "tests", "testdata", "fixtures", "e2e", "example", "examples", "docs", "node_modules"})
+
+
+def propose_settings(tree: SourceTree, root_name: str) -> SourceSettings:
+    """Return the settings for the repository `tree`. They name every decision, so they also suit a source that already
+    exists.
+    """
+    paths = sorted(tree.paths())
+    settings = SourceSettings(
+        top=DeployRules(env_file_format=COMPOSE_FORMAT),
+        skips_errors=True,
+        merges_overrides=any(posixpath.splitext(path)[0].endswith("compose.override") for path in paths),
+        exclude=tuple(map(pattern_for, _outranked(paths))),
+    )
+    first = StackReader({}, settings=settings)
+    found = first.read(tree, root_name)
+    folders = {file.folder for file in found.files if is_conventional(file.path)}
+    further = [
+        path
+        for path in sorted(set(paths) - first.paths_read() - {file.path for file in found.files})
+        if found.skipped.get(path, NEEDS_INCLUDE) == NEEDS_INCLUDE
+        and posixpath.dirname(path) not in folders
+        and _may_be_deployed(path)
+        and is_compose_file(_text(tree, path))
+    ]
+    second = StackReader({}, settings=replace(settings, include=tuple(map(pattern_for, further))))
+    files = second.read(tree, root_name).files
+    parts = set(further) & second.paths_read(with_stack_files=True)
+    files = tuple(file for file in files if file.path not in parts)
+    listed = [file.path for file in files if file.path not in paths or not _counts_everywhere(file.path)]
+    skipped = [path for path, reason in found.skipped.items() if not reason.endswith(NEEDS_INCLUDE)]
+    return replace(
+        settings, include=tuple(map(pattern_for, listed)), exclude=tuple(map(pattern_for, skipped)), names=_names(tree, files)
+    )
+
+
+def settings_document(settings: SourceSettings) -> dict[str, Any]:
+    """Return the content of the `.stackd.yaml` for proposed settings."""
+    document = {
+        "env_file": settings.top.env_file_format,
+        "overrides": "merge" if settings.merges_overrides else "",
+        "on_error": "skip-stack" if settings.skips_errors else "",
+        "include": list(settings.include),
+        "exclude": list(settings.exclude),
+        "names": dict(settings.names),
+    }
+    return {key: value for key, value in document.items() if value}
+
+
+def _outranked(paths: Iterable[str]) -> list[str]:
+    """Return the conventional stack files that Compose would not choose, because their directory has a preferred one."""
+    ranked = sorted(
+        (path for path in paths if is_conventional(path)), key=lambda path: _PREFERRED.index(posixpath.basename(path))
+    )
+    chosen = {posixpath.dirname(path): path for path in reversed(ranked)}
+    return sorted(set(ranked) - set(chosen.values()))
+
+
+def _counts_everywhere(path: str) -> bool:
+    """Return True if even a source that an earlier release added takes `path` for a stack, under the same name."""
+    return is_conventional(path) or ("/" not in path and path.count(".") == 1)
+
+
+def _may_be_deployed(path: str) -> bool:
+    """Return False for examples, and for variants such as `docker-compose.dev.yml` other than the one for production."""
+    is_other_variant = is_variant(path) and not {"prod", "production"} & set(
+        posixpath.basename(path).replace("-", ".").split(".")
+    )
+    return not is_other_variant and not _NOT_DEPLOYED & set(path.split("/")[:-1])
+
+
+def _names(tree: SourceTree, files: Sequence[StackFile]) -> dict[str, str]:
+    """Return a name, made from its path, for each stack whose own name is invalid or not unique."""
+    own = {file.path: declared_name(_text(tree, file.path)) or file.name for file in files}
+    counts, names = Counter(own.values()), {}
+    for path, name in own.items():
+        if counts[name] == 1 and parse_or_default(stack_name, name, ""):
+            continue
+        last = derived_name(path, name)
+        words = (
+            [*path.split("/")[:-1], last]
+            if posixpath.basename(posixpath.dirname(path)).lower() != last
+            else path.split("/")[:-1]
+        )
+        choices = (project_name("-".join(words[start:]))[-MAX_NAME:] for start in range(max(len(words) - 2, 0), -1, -1))
+        if unique := next((one for one in choices if one not in counts and parse_or_default(stack_name, one, "")), ""):
+            names[path], counts[unique] = unique, 1
+    return names
+
+
+def _text(tree: SourceTree, path: str) -> bytes:
+    try:
+        return tree.files(posixpath.dirname(path)).text(posixpath.basename(path))
+    except StackdError:
+        return b""

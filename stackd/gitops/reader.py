@@ -1,0 +1,321 @@
+"""Loads all stack files of a git commit or local directory, and the files that they reference.
+
+Reading is incremental: a stack file is parsed again only if it or a file that it references has changed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.gitops.discovery import (
+    StackFile,
+    drop_used_override_warnings,
+    filter_load_problems,
+    is_conventional,
+)
+from stackd.gitops.layout import find_candidates
+from stackd.gitops.load_options import env_file_format, override_texts
+from stackd.gitops.not_stacks import LoadOutcome, declared_name, files_to_skip
+from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
+from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
+from stackd.spec.files import Packed, PathKind
+from stackd.spec.load import LoadedStack, load_stack
+from stackd.spec.load_context import LoadContext
+
+
+class StackReader:
+    """Loads all stack files of a git commit or local directory on each poll, parsing only those that have changed. Not
+    thread-safe.
+
+    `environment` supplies the values for `${VAR}`. `key` keys the hash of all files read. That hash is shown to users and the
+    files may hold secrets, which an unkeyed hash would allow guessing. `new_names` is False for a source that was added by an
+    earlier release (see `layout`). `settings` replace those in `.stackd.yaml`.
+    """
+
+    def __init__(
+        self,
+        environment: Mapping[str, str],
+        *,
+        key: bytes = b"",
+        new_names: bool = True,
+        settings: SourceSettings | None = None,
+    ) -> None:
+        self._given_settings = settings
+        self._environment = environment
+        self._new_names = new_names
+        self._key = key
+        self._cache: dict[StackFile, _Parsed] = {}
+        self._settings = _ReadSettings()
+
+    def read(self, tree: SourceTree, root_name: str) -> ReadResult:
+        """Read all stacks in `tree`. Raises StackdError if the tree itself cannot be read."""
+        paths, before = frozenset(tree.paths()), self._settings.value
+        self._settings = self._settings_of(tree.files(""))
+        settings = self._settings.value
+        if settings != before:
+            self._cache = {}
+        found = find_candidates(paths, tree.links, root_name, settings, new_names=self._new_names)
+        # Rebuild the cache on every read, so that deleted files are dropped.
+        self._cache = {file: self._parsed(file, tree.files(file.folder)) for file in found.files}
+        outcomes = {file: parsed.outcome(file) for file, parsed in self._cache.items()}
+        skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: self._cache[file].text, new_names=self._new_names)}
+        parsed = {file: each for file, each in self._cache.items() if file.path not in skipped}
+        stacks = tuple(each.stack for each in parsed.values() if each.stack is not None)
+        duplicates = _duplicate_names(stacks)
+        problems = (
+            *self._settings.problems,
+            *found.problems,
+            *(problem for each in parsed.values() for problem in each.problems),
+            *duplicates.values(),
+        )
+        if not _errors(problems):
+            problems = (*problems, *warn_unknown_names(settings, {stack.spec.name: stack.file for stack in stacks}))
+        if paths and not any(each.stack or each.problems for each in parsed.values()):
+            problems = (*problems, _NO_STACKS)
+        # Stacks that share a file report the same problems, so remove duplicates.
+        problems = drop_used_override_warnings(dict.fromkeys(problems), self.paths_read)
+        broken = tuple(_broken_stacks(parsed, duplicates, _errors(found.problems))) if settings.skips_errors else ()
+        return ReadResult(
+            stacks=tuple(stack for stack in stacks if all(one.file != stack.file for one in broken)),
+            problems=() if settings.skips_errors else _errors(problems),
+            warnings=tuple(problem for problem in problems if problem.severity != "error"),
+            unseen=tree.unseen,
+            digest=self._digest(),
+            variables_used={file.path: each.variables_used for file, each in parsed.items() if each.variables_used},
+            settings=settings,
+            skipped=dict(sorted(skipped.items())),
+            broken=broken,
+            paths=paths,
+            files=tuple(file for file, each in parsed.items() if each.stack or _errors(each.problems)),
+        )
+
+    def files_read(self) -> tuple[tuple[str, str], ...]:
+        """Return every file that the last load of the stacks tried to open, including missing ones, as (stack file's directory,
+        path relative to it).
+        """
+        return (("", SETTINGS_FILE), *((file.folder, path) for file, parsed in self._cache.items() for path in parsed.seen))
+
+    def paths_read(self, *, with_stack_files: bool = False) -> set[str]:
+        """Return the paths, from the top of the repository or directory, of the files that stack files reference, such as env
+        files. Without `with_stack_files`, those that are stack files themselves are excluded.
+        """
+        read = {path for file, parsed in self._cache.items() for path in parsed.outcome(file).reads if path != file.path}
+        return read if with_stack_files else read - {file.path for file in self._cache}
+
+    def _settings_of(self, files: TreeFiles) -> _ReadSettings:
+        if self._given_settings is not None:
+            return _ReadSettings(self._given_settings)
+        known = self._settings
+        if known.fingerprint and known.fingerprint == files.fingerprint(SETTINGS_FILE):
+            return known
+        recorder = _RecordingFiles(files, self._key)
+        settings, problems = load_settings(recorder)
+        seen = recorder.seen[SETTINGS_FILE]
+        exists = problems or settings is not NO_SETTINGS  # a missing file must not affect the label
+        return _ReadSettings(settings, problems, seen.fingerprint, seen.digest if exists else "")
+
+    def _parsed(self, file: StackFile, files: TreeFiles) -> _Parsed:
+        known = self._cache.get(file)
+        if known is not None and known.is_current(files):
+            return known
+        recorder, environment = _RecordingFiles(files, self._key), _RecordingEnvironment(self._environment)
+        text, pack = b"", recorder.pack if files.packer is not None else None
+        try:
+            text = recorder.text(posixpath.basename(file.path))
+            syntax = env_file_format(self._settings.value, file, text)
+            context = LoadContext(
+                file.path, file.name, recorder, environment, pack=pack, kind_of=recorder.kind_of, env_file_format=syntax
+            )
+            stack = load_stack(text, context, override_texts(file, recorder.text))
+        except SpecErrors as exc:
+            problems = filter_load_problems(file.path, exc.problems)
+            return _Parsed(None, problems, recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
+        except StackdError as exc:
+            problem = Problem(exc.code, exc.message, exc.position or Position(file.path), exc.hint)
+            return _Parsed(None, (problem,), recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
+        # `stackd validate` shows the other warnings
+        unset = tuple(one for one in stack.warnings if one.code == "spec.variable.unset")
+        return _Parsed(stack, unset, recorder.seen, frozenset(environment.names), recorder.packed, recorder.kinds)
+
+    def _digest(self) -> str:
+        total = hashlib.blake2b(self._settings.digest.encode(), digest_size=16, key=self._key)
+        for file, parsed in sorted(self._cache.items(), key=lambda item: item[0].path):
+            for path, seen in sorted(parsed.seen.items()):
+                total.update(f"{file.path}\0{path}\0{seen.digest}\0".encode(errors="surrogateescape"))
+        return total.hexdigest()
+
+
+@dataclass(frozen=True, slots=True)
+class _FileState:
+    """The state of a file when it was read. `fingerprint` (stat data or a git blob ID) detects changes cheaply, and `digest` is
+    a hash of the content.
+    """
+
+    fingerprint: str | None
+    digest: str
+
+
+@dataclass(frozen=True, slots=True)
+class _ReadSettings:
+    """A cached, parsed `.stackd.yaml`. `fingerprint` (stat data or a git blob ID) tells when to parse it again. `digest` is a
+    hash of the content, or "" if there is no file.
+    """
+
+    value: SourceSettings = NO_SETTINGS
+    problems: tuple[Problem, ...] = ()
+    fingerprint: str | None = None
+    digest: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class _Parsed:
+    """The cached result of loading one stack file, with all files read for it. `packed` holds the archives of its bind mounts
+    (None if archiving failed), and `kinds` what was at the writable ones. `text` is kept if there are errors.
+    """
+
+    stack: LoadedStack | None
+    problems: tuple[Problem, ...]
+    seen: Mapping[str, _FileState] = field(default_factory=dict)
+    variables_used: frozenset[str] = frozenset()
+    packed: Mapping[str, Packed | None] = field(default_factory=dict)
+    kinds: Mapping[str, PathKind | None] = field(default_factory=dict)
+    text: bytes = b""
+
+    def outcome(self, file: StackFile) -> LoadOutcome:
+        return LoadOutcome(
+            bool(_errors(self.problems)), {posixpath.normpath(posixpath.join(file.folder, path)) for path in self.seen}
+        )
+
+    def is_current(self, files: TreeFiles) -> bool:
+        packer = files.packer
+        return (
+            all(seen.fingerprint and seen.fingerprint == files.fingerprint(path) for path, seen in self.seen.items())
+            and all(packed and packer and packer.is_current(path, packed) for path, packed in self.packed.items())
+            and all(packer and _has_kind(packer, path, kind) for path, kind in self.kinds.items())
+        )
+
+
+def _has_kind(packer: Packer, path: str, kind: PathKind | None) -> bool:
+    try:
+        return packer.kind_of(path) is kind
+    except StackdError:
+        return False
+
+
+class _RecordingEnvironment(Mapping[str, str]):
+    """An environment mapping that records the `names` of the variables read from it."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self._environment = environment
+        self.names: set[str] = set()
+
+    def __getitem__(self, name: str) -> str:
+        value = self._environment[name]
+        self.names.add(name)
+        return value
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._environment
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._environment)
+
+    def __len__(self) -> int:
+        return len(self._environment)
+
+
+class _RecordingFiles:
+    """Wraps file access and records each file read, to track the dependencies of a parsed stack."""
+
+    def __init__(self, files: TreeFiles, key: bytes) -> None:
+        self._files = files
+        self._key = key
+        self.seen: dict[str, _FileState] = {}
+        self.packed: dict[str, Packed | None] = {}
+        self.kinds: dict[str, PathKind | None] = {}
+
+    @property
+    def directory(self) -> str | None:
+        return self._files.directory
+
+    def text(self, name: str) -> bytes:
+        # Take the fingerprint before reading, so that a concurrent change is detected at the next poll.
+        fingerprint = self._files.fingerprint(name)
+        data = self._files.text(name)
+        self._note(name, fingerprint, data)
+        return data
+
+    def read(self, path: str) -> bytes:
+        fingerprint = self._files.fingerprint(path)
+        try:
+            data = self._files.read(path)
+        except StackdError as exc:
+            self._note(path, fingerprint, exc.code.encode())
+            raise
+        self._note(path, fingerprint, data)
+        return data
+
+    def pack(self, path: str) -> Packed:
+        assert self._files.packer is not None
+        self.packed[path] = None
+        packed = self.packed[path] = self._files.packer.pack(path)
+        return packed
+
+    def kind_of(self, path: str) -> PathKind:
+        assert self._files.packer is not None
+        self.kinds[path] = None
+        kind = self.kinds[path] = self._files.packer.kind_of(path)
+        return kind
+
+    def _note(self, path: str, fingerprint: str | None, data: bytes) -> None:
+        self.seen[path] = _FileState(fingerprint, hashlib.blake2b(data, digest_size=16, key=self._key).hexdigest())
+
+
+_NO_STACKS = Problem(
+    "source.stacks.none",
+    "none of the YAML files is a stack file",
+    hint=f"list the stack files under include in {SETTINGS_FILE}, or run `stackd import repo` on a checkout",
+    severity="warning",
+)
+
+
+def _errors(problems: Iterable[Problem]) -> tuple[Problem, ...]:
+    return tuple(problem for problem in problems if problem.severity == "error")
+
+
+def _broken_stacks(
+    parsed: Mapping[StackFile, _Parsed], duplicates: Mapping[str, Problem], path_errors: Iterable[Problem]
+) -> Iterator[BrokenStack]:
+    """Yield each stack file with its first error: one of its own, a duplicate stack name, or a second file in its directory."""
+    ambiguous = {posixpath.dirname(one.position.file): one for one in path_errors if one.position is not None}
+    yield from (BrokenStack("", "?", one, is_guess=True) for one in path_errors if one.position is None)
+    for file, each in parsed.items():
+        declared = each.stack.spec.name if each.stack else file.name if file.is_renamed else declared_name(each.text)
+        name = declared or file.name
+        problems = (
+            *_errors(each.problems),
+            duplicates.get(name),
+            ambiguous.get(file.folder) if is_conventional(file.path) else None,
+        )
+        if (problem := next(filter(None, problems), None)) is not None:
+            yield BrokenStack(file.path, name, problem, is_guess=declared is None)
+
+
+def _duplicate_names(stacks: Iterable[LoadedStack]) -> dict[str, Problem]:
+    """Return an error for each stack name that is used by more than one file of the GitOps source."""
+    first: dict[str, str] = {}
+    problems: dict[str, Problem] = {}
+    for stack in stacks:
+        other = first.setdefault(stack.spec.name, stack.file)
+        if other != stack.file:
+            problems[stack.spec.name] = Problem(
+                "source.stack.duplicate",
+                f'{other} and {stack.file} both define the stack "{stack.spec.name}"',
+                position=stack.sources.position("name") or Position(stack.file),
+                hint=f"rename one of the stacks with a top-level `name:` key, or under names in {SETTINGS_FILE}",
+            )
+    return problems

@@ -1,0 +1,125 @@
+"""Works out what the stacks of a repository need from outside git before they can be deployed, for `stackd import repo`."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+import shlex
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.engine.state.host_policy import DATA_FOLDERS, HOST, HostAccess, denied_access, host_access_of, is_within
+from stackd.gitops.discovery import StackFile
+from stackd.gitops.load_options import env_file_format, override_texts
+from stackd.gitops.settings import SourceSettings
+from stackd.gitops.snapshot import TreeFiles
+from stackd.spec.compose_keys import effective_task
+from stackd.spec.load import LoadedStack, load_document
+from stackd.spec.load_context import LoadContext
+from stackd.spec.resolve.stack import resolve
+from stackd.spec.stack import ExternalKind, StackSpec
+
+_UNSET = ("spec.variable.unset", "spec.variable.required")
+_SECRET_KEY = re.compile(r"secrets\.|\S+\.env_file\b")
+_QUOTED = re.compile(r'"([^"]+)"')
+
+
+@dataclass(frozen=True, slots=True)
+class SeededVolume:
+    """A writable directory `path` (relative to the repository's root) that becomes the volume `name`."""
+
+    name: str
+    path: str
+
+
+@dataclass(frozen=True, slots=True)
+class StackNeeds:
+    """What one stack needs: allowlist entries, external objects, variables without a value, and files that git doesn't have. Of
+    those, `secret_files` are env files and secrets, which may be committed encrypted. `errors` are its other errors, which need
+    a change of its files. `spec` is incomplete if anything is missing.
+    """
+
+    file: str
+    spec: StackSpec
+    host_access: tuple[str, ...] = ()
+    variables: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    secret_files: tuple[str, ...] = ()
+    volumes: tuple[SeededVolume, ...] = ()
+    errors: tuple[Problem, ...] = ()
+
+    def externals(self, kind: ExternalKind) -> tuple[str, ...]:
+        return tuple(one.name for one in self.spec.externals if one.kind is kind)
+
+
+def needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings) -> StackNeeds:
+    """Load a stack as far as possible, so that one missing file doesn't hide its other needs, and return them."""
+    assert files.packer is not None
+    try:
+        text = files.text(posixpath.basename(file.path))
+        syntax, packer = env_file_format(settings, file, text), files.packer
+        context = LoadContext(file.path, file.name, files, {}, pack=packer.pack, kind_of=packer.kind_of, env_file_format=syntax)
+        loaded = load_document(text, context, override_texts(file, files.text))
+    except StackdError as error:
+        own = (
+            error.problems
+            if isinstance(error, SpecErrors)
+            else (Problem(error.code, error.message, Position(file.path), error.hint),)
+        )
+        return StackNeeds(file.path, StackSpec(name=file.name), errors=own)
+    spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
+    errors, warnings = loaded.problems.errors(), loaded.problems.warnings()
+    missing = {one: name for one in errors if one.code == "spec.file.missing" and (name := _quoted(one))}
+    unsupported = LoadedStack(spec, loaded.sources, (), file.path, ()).unsupported_keys()
+    return StackNeeds(
+        file=file.path,
+        spec=spec,
+        host_access=allowlist_entries(denied_host_access(spec, DATA_FOLDERS)),
+        variables=tuple(sorted({name for one in (*errors, *warnings) if one.code in _UNSET and (name := _quoted(one))})),
+        files=tuple(sorted({_from_root(file, name) for name in missing.values()})),
+        secret_files=tuple(_from_root(file, name) for one, name in missing.items() if _SECRET_KEY.match(one.message)),
+        volumes=_seeded_volumes(file, spec),
+        errors=(*(one for one in errors if one.code not in _UNSET and one not in missing), *unsupported),
+    )
+
+
+def denied_host_access(spec: StackSpec, allowed: Sequence[str]) -> list[tuple[str, HostAccess]]:
+    """Return each host path or privilege of a new stack that the allowlist `allowed` doesn't permit, with its service."""
+    return [
+        (service.name, access)
+        for service in spec.services
+        for access in denied_access(host_access_of(effective_task(service)), allowed)
+        if not access.path or access.path.startswith("/")  # any other path has been reported as an error
+    ]
+
+
+def allowlist_entries(denied: Iterable[tuple[str, HostAccess]]) -> tuple[str, ...]:
+    """Return the allowlist entries that permit the `denied` host access."""
+    return outermost(access.path or HOST for _, access in denied)
+
+
+def outermost(entries: Iterable[str]) -> tuple[str, ...]:
+    """Return the allowlist `entries` without the paths that another one of them contains."""
+    found = set(entries)
+    return tuple(sorted(one for one in found if not any(one != other and is_within(one, other) for other in found)))
+
+
+def allow_command(entries: Iterable[str]) -> str:
+    return shlex.join(("stackd", "cluster", "update", *(word for entry in entries for word in ("--allow-add", entry))))
+
+
+def _seeded_volumes(file: StackFile, spec: StackSpec) -> tuple[SeededVolume, ...]:
+    mounts = (mount for service in spec.services for mount in service.task.container.mounts)
+    found = {mount.source: mount.seeded_from for mount in mounts if mount.seeded_from}
+    return tuple(SeededVolume(name, _from_root(file, path)) for name, path in sorted(found.items()))
+
+
+def _from_root(file: StackFile, path: str) -> str:
+    return posixpath.normpath(posixpath.join(file.folder, path))
+
+
+def _quoted(problem: Problem) -> str:
+    """Return the name of the variable or file that a loader's message is about, which it puts in quotes."""
+    found = _QUOTED.search(problem.message)
+    return found[1] if found else ""

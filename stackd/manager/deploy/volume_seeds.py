@@ -1,0 +1,38 @@
+"""Handles a commit that changes a directory from which a volume was seeded. Does no I/O.
+
+The volume keeps its data, so such a change alone replaces no tasks. It is recorded with the stack's ignored keys, which `plan`
+and `status` report, until the service changes for another reason.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from stackd.engine.state.model import Service
+from stackd.engine.state.values import IgnoredKey
+from stackd.engine.state.view import View
+from stackd.manager.deploy.image_tags import is_same_spec
+from stackd.spec.stack import KeyEffect, Mount, ServiceSettings, TaskSpec
+
+
+def keep_seeds(view: View, present: Service, task: TaskSpec, settings: ServiceSettings) -> tuple[TaskSpec, list[IgnoredKey]]:
+    """Return the task spec to deploy for the service `present`, and a record for each of its seeds that `task` changes."""
+    row = view.specs.get(present.submitted.spec)
+    if row is None:
+        return task, []
+    before = {mount.source: mount for mount in row.spec.container.mounts if mount.seeded_from}
+    mounts = tuple(_with_earlier_seed(mount, before) for mount in task.container.mounts)
+    changed = {one.seeded_from: one.source for one, kept in zip(task.container.mounts, mounts, strict=True) if one != kept}
+    records = [
+        IgnoredKey(service=present.name, name=volume, value=path, effect=KeyEffect.SEED)
+        for path, volume in sorted(changed.items())
+    ]
+    kept = replace(task, container=replace(task.container, mounts=mounts))
+    return kept if settings == present.submitted.settings and is_same_spec(row.spec, kept) else task, records
+
+
+def _with_earlier_seed(mount: Mount, before: Mapping[str, Mount]) -> Mount:
+    earlier = before.get(mount.source) if mount.seeded_from else None
+    return mount if earlier is None else replace(mount, content=earlier.content, size_bytes=earlier.size_bytes)

@@ -1,0 +1,36 @@
+"""Finds the stacks of a commit that the cluster would refuse, for sources with `on_error: skip-stack`.
+
+The engine admits a commit whole or not at all, and doesn't always say which stack is at fault. So the stacks are tried one by
+one on a copy of the state.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from stackd.engine.admit.inputs import DeployRevision, Input, Rejected, StageContent
+from stackd.engine.forecast import forecast
+from stackd.engine.state.store import Store
+from stackd.manager.deploy.staging import PreparedStacks
+
+
+def refused_stacks(copy: Store, prepared: PreparedStacks, command: DeployRevision) -> dict[str, Rejected]:
+    """Return the refusal of each stack in `command` that can't be deployed along with the others. `copy` is modified.
+
+    A stack may need the network of a later one, so refused stacks are tried again as long as others succeed.
+    """
+
+    def refusal(given: Input) -> Rejected | None:
+        (reply,) = forecast(copy, (given,), copy.view.now, ahead=False).replies
+        return reply if isinstance(reply, Rejected) else None
+
+    refusal(StageContent(specs=prepared.specs, blobs=prepared.blobs))
+    if refusal(command) is None:
+        return {}
+    refusal(replace(command, stacks=()))  # the removals free names and ports
+    waiting = command.stacks
+    while True:
+        refused = {one.name: why for one in waiting if (why := refusal(replace(command, stacks=(one,), prune=()))) is not None}
+        if len(refused) in (0, len(waiting)):
+            return refused
+        waiting = tuple(one for one in waiting if one.name in refused)

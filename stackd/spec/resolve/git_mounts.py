@@ -1,0 +1,117 @@
+"""Resolves the relative bind mounts of a stack that comes from git, and so has no directory on the nodes.
+
+A file, or a directory that no service writes to, is sent to the nodes and mounted read-only, so it follows the commit. A
+directory that a service writes to (`./data:/data`) becomes a named volume, which is seeded once with the directory's files in
+the commit.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from stackd.base.errors import StackdError
+from stackd.spec.document import Located, MountDocument, StackDocument
+from stackd.spec.files import Packed, PathKind
+from stackd.spec.host_paths import is_relative
+from stackd.spec.names import name_of, scoped
+from stackd.spec.path_problems import PathProblems
+from stackd.spec.shorthand import MAX_OBJECT_NAME
+from stackd.spec.stack import Mount, MountType
+
+_FILE_NAME = re.compile(r".*\.(?:cfg|cnf|conf|crt|db|env|ini|json|key|log|pem|php|py|sh|sock|sqlite3?|toml|txt|xml|ya?ml)")
+"""Matches a path that is probably a file. If git doesn't have it, an empty volume in its place would only hide the mistake."""
+
+
+class GitMounts:
+    """Resolves the relative bind mounts of one stack. `pack` archives a path of the commit, and `kind_of` says what is
+    there.
+    """
+
+    def __init__(
+        self,
+        document: StackDocument,
+        stack: str,
+        problems: PathProblems,
+        pack: Callable[[str], Packed],
+        kind_of: Callable[[str], PathKind],
+    ) -> None:
+        self._stack = stack
+        self._problems = problems
+        self._pack = pack
+        self._kind_of = kind_of
+        self._owners = {name_of(stack, key, volume): f"volumes.{key}" for key, volume in document.volumes.items()}
+        """What each volume name is used for: a volume of the stack file, or a directory."""
+        mounts = (item.value for service in document.services.values() for item in service.volumes)
+        self._written = {
+            posixpath.normpath(one.source)
+            for one in mounts
+            if one.type == MountType.BIND and is_relative(one.source) and not one.read_only
+        }
+
+    def resolve(self, mount: Mount, said: Located[MountDocument]) -> Mount:
+        """Return the mount to use for the relative bind mount `mount`. After reporting an error, return it unchanged."""
+        path = posixpath.normpath(mount.source)
+        top = self._written_top(path)
+        try:
+            kind = self._kind_of(path) if top else None
+            if top is None or kind is PathKind.FILE or (kind is PathKind.MISSING and _FILE_NAME.fullmatch(path)):
+                if not mount.read_only:
+                    message = f'{said.path}: "{mount.source}" is a file from git, so it is mounted read-only'
+                    self._problems.warning(
+                        "spec.mount.read_only", message, said.path, "if the service writes to it, mount its directory"
+                    )
+                return with_packed_content(mount, path, self._pack(mount.source))
+            return self._volume(mount, path, top)
+        except StackdError as error:
+            self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
+            return mount
+
+    def _written_top(self, path: str) -> str | None:
+        """Return the outermost path at or above `path` that a service writes to, or None. The stack's own directory and its
+        parents don't count for the paths in them.
+        """
+        parts = path.split("/")
+        above = ("/".join(parts[:length]) for length in range(1, len(parts)) if parts[length - 1] != "..")
+        return next((one for one in (*above, path) if one in self._written), None)
+
+    def _volume(self, mount: Mount, path: str, top: str) -> Mount:
+        name = volume_name(self._stack, top)
+        if (owner := self._owners.setdefault(name, _shown(top))) != _shown(top):
+            message = f'"{_shown(top)}" would become the volume {name}, which is already the name of {owner}'
+            raise StackdError(
+                "spec.mount.relative_in_git", message, hint="rename the directory, or mount a named volume instead"
+            )
+        seed = self._pack(top) if self._kind_of(top) is PathKind.FOLDER else Packed("", 0)
+        return Mount(
+            type=MountType.VOLUME,
+            source=name,
+            target=mount.target,
+            read_only=mount.read_only,
+            subpath=path[len(top) + 1 :],
+            content=seed.digest,
+            size_bytes=seed.size_bytes,
+            seeded_from=_shown(top),
+        )
+
+
+def volume_name(stack: str, path: str) -> str:
+    """Return the name of the volume that replaces the normalized relative path `path`: `shop_data` for `data`."""
+    words = ["parent" if part == ".." else "project" if part == "." else part for part in path.split("/")]
+    return scoped(stack, re.sub(r"[^a-zA-Z0-9._-]", "-", "-".join(words))[-MAX_OBJECT_NAME:])
+
+
+def _shown(path: str) -> str:
+    return path if path.startswith("..") else f"./{path}"
+
+
+def with_packed_content(mount: Mount, path: str, packed: Packed) -> Mount:
+    """Return `mount` changed to use `packed`, an archive of git repository files that nodes download, instead of a host path.
+    `path` is the mount's source as written, relative to the stack file's directory.
+    """
+    return replace(
+        mount, source=_shown(posixpath.normpath(path)), read_only=True, content=packed.digest, size_bytes=packed.size_bytes
+    )

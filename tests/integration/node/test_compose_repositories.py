@@ -1,0 +1,117 @@
+"""Compose repositories deploy on a real node without changes to their stack files."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from tests.integration.node.conftest import IMAGE
+from tests.support.builders.sources import Repository, write
+from tests.support.hosts.node import running_node
+from tests.support.stack_files.repositories import APP, LAYOUTS, Layout
+
+pytestmark = pytest.mark.needs("git")
+
+SLEEPER = APP.replace("sample", IMAGE)
+
+
+def run(node, service, script):
+    done = node.cli("exec", service, "sh", "-c", script)
+    assert done.code == 0, done.err
+    return done.out.strip()
+
+
+def running(node, *names):
+    def run_all():
+        return set(names) <= set(node.services()) and all(
+            any(task.state == "running" for task in node.tasks(name)) for name in names
+        )
+
+    node.eventually(run_all, "the services run")
+
+
+@pytest.mark.needs("root", "net")
+def test_imported_repository_with_every_layout_deploys_and_lists_what_it_skipped():
+    files = {path: text for layout in LAYOUTS.values() for path, text in layout.files.items()}
+    links = {path: target for layout in LAYOUTS.values() for path, target in layout.links.items()}
+    stacks = {name for layout in LAYOUTS.values() for name in layout.stacks}
+    with running_node("process", started=False) as node:
+        repository = Layout({**files, "broken/compose.yaml": "services: {app: {}}\n"}, (), links).create(node.home / "repo")
+        assert node.cli("import", "repo", repository.path).code == 0
+        repository.commit({})
+        node.follows = ("--git", str(repository.path), "--interval", "1h")
+        running(node.start(), *(f"{name}_app" for name in stacks))
+        assert {stack.name for stack in node.status().stacks} == stacks
+        assert run(node, "vault_app", 'echo "$URL $MODE"') == "postgres://db/app local"
+        assert run(node, "notes_app", "cat /data/welcome.txt; getent hosts my-notes > /dev/null") == "hello"
+        status = node.cli("status").out
+        assert "stack broken of source main was skipped" in status
+        assert "mkdocs.yml: matches /mkdocs.yml under exclude" in status
+
+
+def test_seeded_volume_keeps_its_data_when_the_commit_changes(idle_node):
+    def compose(version):
+        return f"services:\n  app: {{{SLEEPER}, user: '1000', environment: {{V: '{version}'}}, volumes: [./data:/data]}}\n"
+
+    node, repository = idle_node, Repository(idle_node.home / "repo")
+    repository.commit({"shop/compose.yaml": compose(1), "shop/data/sub/note": "first\n"})
+    node.follows = ("--git", str(repository.path), "--interval", "1h")
+    running(node.start(), "shop_app")
+    run(node, "shop_app", "echo mine >> /data/sub/note")
+    repository.commit({"shop/compose.yaml": compose(2), "shop/data/sub/note": "second\n"})
+    assert node.cli("sync").code == 0
+    node.eventually(lambda: node.cli("exec", "shop_app", "sh", "-c", "test $V = 2").code == 0, "the new task runs")
+    assert run(node, "shop_app", "cat /data/sub/note") == "first\nmine"
+
+
+@pytest.mark.long
+def test_network_keys_have_their_effect_and_a_fixed_address_survives_an_update(node):
+    def apply(version):
+        file = node.home / "lan.yaml"
+        file.write_text(f"""\
+services:
+  dns: {{{SLEEPER}, user: '{version}', container_name: lan-dns, networks: {{default: {{ipv4_address: 10.77.0.2}}}}}}
+  client: {{{SLEEPER}, links: ["dns:resolver"], tmpfs: "/scratch:exec,uid=12"}}
+  sealed: {{{SLEEPER}, network_mode: none}}
+  open: {{{SLEEPER}, network_mode: host}}
+networks: {{default: {{ipam: {{config: [{{subnet: 10.77.0.0/24}}]}}}}}}
+""")
+        done = node.cli("apply", "-f", file, seconds=120)
+        assert done.code == 0, done.err
+
+    for version in (1, 2):
+        apply(version)
+        assert "10.77.0.2\n" in run(node, "lan_dns", "cat /proc/net/fib_trie")
+    lookup = 'python3 -c \'import socket; print(len({socket.gethostbyname(name) for name in ("dns", "lan-dns", "resolver")}))\''
+    assert run(node, "lan_client", lookup) == "1"
+    assert run(node, "lan_sealed", "tail -n +2 /proc/net/route") == ""
+    assert run(node, "lan_open", "readlink /proc/self/ns/net") == os.readlink(
+        f"/proc/{node.engine.pid if node.engine else node.pid}/ns/net"
+    )
+
+
+@pytest.mark.long
+def test_apply_builds_an_image_names_it_by_its_content_and_pushes_it(docker_node, monkeypatch):
+    node, folder = docker_node, docker_node.home / "site"
+    monkeypatch.setenv("DOCKER_HOST", node.engine.url)
+
+    def apply(page):
+        compose = (
+            "services:\n  web: {build: {context: web, args: {WHO: you}}, command: [sleep, '1000'], stop_grace_period: 1s}\n"
+        )
+        write(
+            folder,
+            {
+                "compose.yaml": compose,
+                "web/page": page,
+                "web/Dockerfile": f"FROM {IMAGE}\nARG WHO\nENV WHO=$WHO\nCOPY page /page\n",
+            },
+        )
+        done = node.cli("apply", "--build", "-f", folder / "compose.yaml", "-o", "json", seconds=180)
+        assert done.code == 0, done.err
+        return done.json()["changed"], "Pushing site-web:" in done.err
+
+    assert [apply("one"), apply("one"), apply("two")] == [(True, True), (False, False), (True, True)]
+    assert run(node, "site_web", "cat /page; echo $WHO") == "twoyou"
+    assert len(node.cli("image", "ls", "--pushed", "-o", "json").json()["items"]) == 2

@@ -1,0 +1,157 @@
+"""Tests which files of a repository count as stacks, in new sources and in those that an earlier release added."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackd.cli.checkout import DigestOnlyStore
+from stackd.gitops.directory import DirectoryTree
+from stackd.gitops.patterns import matches
+from stackd.gitops.proposed_settings import propose_settings, settings_document
+from stackd.gitops.reader import StackReader
+from stackd.gitops.sync import decide, hidden_stacks
+from stackd.gitops.worktree import worktree
+from stackd.spec.yaml_writer import yaml_text
+from tests.support.builders.sources import write
+from tests.support.stack_files.repositories import LAYOUTS, STACK, stack
+
+TREES = {"directory": DirectoryTree, "commit": lambda path: worktree(path, DigestOnlyStore())}
+
+
+def read(path, files=None, *, kind="commit", new_names=True):
+    write(path, files or {})
+    return StackReader({}, new_names=new_names).read(TREES[kind](path), "repo").snapshot("one")
+
+
+def create(path, name):
+    layout = LAYOUTS[name]
+    write(path, layout.files)
+    for link, target in layout.links.items():
+        (path / link).parent.mkdir(exist_ok=True)
+        (path / link).symlink_to(target)
+    return layout
+
+
+@pytest.mark.parametrize("kind", TREES)
+@pytest.mark.parametrize("name", [name for name, layout in LAYOUTS.items() if not layout.needs_settings])
+def test_new_source_finds_the_stacks_of_a_layout_without_settings(tmp_path, name, kind):
+    layout = create(tmp_path, name)
+    found = read(tmp_path, kind=kind)
+    assert (found.problems, found.stack_names()) == ((), set(layout.stacks))
+
+
+@pytest.mark.parametrize("new_names", [True, False])
+@pytest.mark.parametrize("name", LAYOUTS)
+def test_proposed_settings_give_new_and_existing_sources_the_stacks_of_a_layout(tmp_path, name, new_names):
+    layout = create(tmp_path, name)
+    settings = yaml_text(settings_document(propose_settings(TREES["commit"](tmp_path), "repo")))
+    found = read(tmp_path, {".stackd.yaml": settings}, new_names=new_names)
+    assert (found.problems, found.broken, found.stack_names()) == ((), (), set(layout.stacks))
+
+
+def test_existing_source_keeps_its_stacks_and_gets_new_names_only_through_include(tmp_path):
+    files = {
+        "apps/wiki.compose.yaml": STACK,
+        "tests/compose.yaml": STACK,
+        "common.yaml": STACK,
+        "web-stack.yaml": "include: [common.yaml]\n",
+    }
+    found = read(tmp_path, files, new_names=False)
+    assert found.stack_names() == {"tests", "common", "web-stack"}
+    assert "under include" in found.skipped["apps/wiki.compose.yaml"]
+    assert "wiki" in read(tmp_path, {".stackd.yaml": "include: ['*.compose.yaml']\n"}, new_names=False).stack_names()
+
+
+@pytest.mark.parametrize("text", ["servces:\n  web: {image: x}\n", "services:\n  web: [\n", "services:\n", ""])
+def test_stack_file_with_a_mistake_is_an_error_and_not_skipped(tmp_path, text):
+    found = read(tmp_path, {"shop.yaml": text})
+    assert (bool(found.problems), found.skipped) == (True, {})
+
+
+@pytest.mark.parametrize(
+    ("file", "files"),
+    [
+        ("shop.yaml", {"shop.yaml": "title: Shop\n"}),
+        ("shop/compose.yaml", {"shop/compose.yaml": STACK, ".stackd.yaml": "exclude: [shop]\n"}),
+        ("shop/compose.yaml", {"shop/shop.compose.yaml": STACK}),
+        ("apps/shop.yaml", {"apps/shop.yaml": STACK}),
+    ],
+)
+def test_deployed_stack_whose_file_is_no_longer_recognized_is_an_error(tmp_path, file, files):
+    assert hidden_stacks({"shop": file}, read(tmp_path, files, new_names=False))["shop"].code == "source.stack.unrecognized"
+
+
+def test_source_without_a_stack_file_says_so(tmp_path):
+    assert [one.code for one in read(tmp_path, {"apps/wiki.yaml": STACK}).warnings] == ["source.stacks.none"]
+
+
+@pytest.mark.parametrize(
+    ("files", "prune", "held"),
+    [
+        ({"b.yaml": "services: [\n"}, ("c",), ()),
+        ({"moved/compose.yaml": "name: b\nservices: {app: {}}\n"}, ("c",), ()),
+        ({"moved/compose.yaml": "name: b\nservices: [\n", "c.yaml": STACK}, (), ("b",)),
+    ],
+)
+def test_skipped_stack_is_never_removed_even_if_its_file_moved(tmp_path, files, prune, held):
+    found = read(tmp_path, {".stackd.yaml": "on_error: skip-stack\n", "a.yaml": STACK, **files})
+    decision = decide({"a": "a.yaml", "b": "b.yaml", "c": "c.yaml"}, found)
+    assert (decision.deploy, decision.prune, decision.held) == (True, prune, held)
+
+
+@pytest.mark.parametrize(
+    ("settings", "header", "value"),
+    [
+        ("{}", "", '"a b" # note'),
+        ("env_file: compose", "", "a b"),
+        ("stacks: {named: {env_file: compose}}", "name: named\n", "a b"),
+        ("env_file: compose", "x-stackd: {env_file: docker}\n", '"a b" # note'),
+    ],
+)
+def test_settings_or_the_stack_file_choose_the_syntax_of_env_files(tmp_path, settings, header, value):
+    files = {".stackd.yaml": settings, "a/compose.yaml": header + stack("env_file: e"), "a/e": 'A="a b" # note\n'}
+    assert read(tmp_path, files).stacks[0].spec.services[0].task.container.env == (f"A={value}",)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "path", "expected"),
+    [
+        ("tests/", "a/tests/b/compose.yaml", True),
+        ("/tests", "a/tests/compose.yaml", False),
+        ("apps/*.yaml", "apps/a/b.yaml", False),
+        ("apps/**/*.yaml", "apps/b.yaml", True),
+        ("./apps/**", "apps/a/b.yaml", True),
+        ("*.yml", "a/b.yaml", False),
+    ],
+)
+def test_patterns_match_like_those_of_gitignore(pattern, path, expected):
+    assert matches(pattern, path) is expected
+
+
+def mounts(tmp_path, volumes, files):
+    found = read(tmp_path, {"a/compose.yaml": stack(f"volumes: {volumes}", "volumes: {taken: }\n"), **files})
+    return found.problems or found.stacks[0].spec.services[0].task.container.mounts
+
+
+def test_writable_directory_becomes_a_seeded_volume_and_a_single_file_follows_git(tmp_path):
+    files = {"a/data/x": "1", "a/data/app.conf": "2", "a/db/.gitkeep": ""}
+    volumes = "[./data:/a, './data/logs:/b:ro', ./data/app.conf:/c, ./db:/d]"
+    found = [(one.type, one.source, one.subpath, bool(one.content), one.read_only) for one in mounts(tmp_path, volumes, files)]
+    assert found == [
+        ("volume", "a_data", "", True, False),
+        ("volume", "a_data", "logs", True, True),
+        ("bind", "./data/app.conf", "", True, True),
+        ("volume", "a_db", "", False, False),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("volumes", "code"),
+    [
+        ("[./acme.json:/acme.json]", "spec.file.missing"),
+        ("[./taken:/a]", "spec.mount.relative_in_git"),
+        ("[../../x:/a]", "spec.file.escapes"),
+    ],
+)
+def test_writable_path_that_cannot_become_a_volume_is_an_error(tmp_path, volumes, code):
+    assert [one.code for one in mounts(tmp_path, volumes, {})] == [code]

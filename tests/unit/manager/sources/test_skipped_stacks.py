@@ -1,0 +1,111 @@
+"""Tests `on_error: skip-stack` and seeded volumes, from the files of a commit to the cluster's state."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackd.base.errors import SpecErrors, StackdError
+from stackd.cli.checkout import DigestOnlyStore
+from stackd.engine.admit.inputs import CreateNetwork
+from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.state.values import SYSTEM
+from stackd.gitops.reader import StackReader
+from stackd.gitops.worktree import worktree
+from stackd.manager.views.stacks import stack_view
+from stackd.spec.stack import NetworkSpec
+from tests.support.builders.commits import Repository
+from tests.support.builders.live_manager import play
+from tests.support.builders.sources import write
+
+SKIP = {".stackd.yaml": "on_error: skip-stack\n"}
+EXTERNAL = "networks: {default: {name: proxy, external: true}}\n"
+
+
+def stack(image, settings=""):
+    return f"services: {{app: {{image: '{image}', {settings}}}}}\n"
+
+
+async def push(repository, path, label, files):
+    write(path, files)
+    repository.commit = StackReader({}).read(worktree(path, DigestOnlyStore()), "repo").snapshot(label)
+    await repository.poll()
+
+
+async def following(manager):
+    repository = Repository(manager)
+    await repository.follow()
+    return repository
+
+
+@pytest.mark.parametrize(
+    "broken",
+    [
+        "services: [\n",
+        stack("b:2", "network_mode: 'service:vpn'"),
+        stack("b:2") + EXTERNAL,
+        stack("b:2", "ports: ['80:80']"),
+        "title: x\n",
+    ],
+    ids=["syntax", "unsupported-key", "missing-network", "port-taken", "unrecognized"],
+)
+def test_broken_stack_stays_as_it_runs_while_the_rest_is_deployed(tmp_path, broken):
+    async def story(manager):
+        repository = await following(manager)
+        await push(repository, tmp_path, "one", {**SKIP, "a.yaml": stack("a:1", "ports: ['80:80']"), "b.yaml": stack("b:1")})
+        with pytest.raises(StackdError, match="skipped stack b"):
+            await push(repository, tmp_path, "two", {"a.yaml": stack("a:2", "ports: ['80:80']"), "b.yaml": broken})
+        view = manager.view
+        assert repository.images() == {"a_app": "a:2", "b_app": "b:1"}
+        assert [stack_view(view, view.stacks[name]).sync for name in "ab"] == ["synced", "error"]
+        assert latest_revision(view, "main").stacks == ("a", "b")
+        await push(repository, tmp_path, "three", {"b.yaml": stack("b:3")})
+        assert (repository.images()["b_app"], manager.view.source_statuses["main"].error) == ("b:3", "")
+
+    play(story)
+
+
+def test_by_default_one_broken_stack_stops_the_whole_commit(tmp_path):
+    async def story(manager):
+        repository = await following(manager)
+        with pytest.raises(SpecErrors):
+            await push(repository, tmp_path, "one", {"a.yaml": stack("a:1"), "b.yaml": "services: [\n"})
+        assert repository.images() == {}
+
+    play(story)
+
+
+def test_skipped_stack_is_deployed_at_the_next_poll_once_its_network_exists(tmp_path):
+    async def story(manager):
+        repository = await following(manager)
+        files = {**SKIP, "a.yaml": stack("a:1") + EXTERNAL, "b.yaml": stack("b:1")}
+        with pytest.raises(StackdError):
+            await push(repository, tmp_path, "one", files)
+        runner = repository.runner()
+        with pytest.raises(StackdError, match="proxy"):
+            await runner.sync_now(force=False)
+        await manager.submit(CreateNetwork(spec=NetworkSpec(name="proxy"), principal=SYSTEM))
+        await runner.sync_now(force=False)
+        assert repository.images() == {"a_app": "a:1", "b_app": "b:1"}
+
+    play(story)
+
+
+def test_changing_a_seeded_directory_replaces_no_task_and_is_reported_by_plan_and_status(tmp_path):
+    async def story(manager):
+        repository = await following(manager)
+
+        async def plan(files):
+            write(tmp_path, files)
+            (found,) = StackReader({}).read(worktree(tmp_path, DigestOnlyStore()), "repo").stacks
+            return " ".join(one.message for one in (await manager.plan(found.spec)).warnings)
+
+        files = {"a/compose.yaml": stack("a:1", "volumes: [./data:/data]"), "a/data/x": "1"}
+        assert "./data is writable, so it becomes the volume a_data" in await plan(files)
+        await push(repository, tmp_path, "one", {})
+        before = manager.service("a_app").spec_version
+        assert "./data has changed in git" in await plan({"a/data/x": "2"})
+        await push(repository, tmp_path, "two", {})
+        assert manager.service("a_app").spec_version == before
+        assert "seeded from it only once" in stack_view(manager.view, manager.view.stacks["a"]).warnings[0].message
+
+    play(story)
