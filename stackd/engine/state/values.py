@@ -69,11 +69,37 @@ class NodeState(enum.StrEnum):
     DISCONNECTED = "disconnected"
 
 
+class NodeWarning(Record):
+    """A reduced mode or a fault of a node that still runs tasks, such as published ports that use the userspace relay.
+
+    `effect` is a clause about the node that says what is lost, and `hint` says how to remove the `cause`. `is_outage` is True
+    if traffic is lost.
+    """
+
+    code: str
+    effect: str
+    cause: str
+    hint: str = ""
+    is_outage: bool = False
+
+
+class PathReport(Record):
+    """The result of a node's probes on one path between nodes, such as "overlay" (`net.probes`).
+
+    It exists once the node has been sending probes on that path for a while. `silent` are the addresses of the nodes from which
+    none arrive.
+    """
+
+    path: str
+    silent: tuple[str, ...] = ()
+
+
 class NodeDescription(Record):
     """An agent's description of its host.
 
     `executors` lists the ways in which it can run tasks, such as with Docker or as plain processes, best first. `features`
-    holds flags for the scheduler's filters, such as "ports-map" (published ports may differ from target ports).
+    holds flags for the scheduler's filters, such as "ports-map" (published ports may differ from target ports). `firewall` and
+    `firewall_chain` name the host's firewall (`net.firewall.commands`).
     """
 
     hostname: str
@@ -85,6 +111,10 @@ class NodeDescription(Record):
     engine_labels: Pairs = ()
     features: tuple[str, ...] = ()
     disks: Annotated[tuple[DiskUsage, ...], since(6)] = ()
+    warnings: Annotated[tuple[NodeWarning, ...], since(6)] = ()
+    paths: Annotated[tuple[PathReport, ...], since(6)] = ()
+    firewall: Annotated[str, since(6)] = ""
+    firewall_chain: Annotated[str, since(6)] = ""
 
 
 class NodeCondition(Record):

@@ -1,4 +1,4 @@
-"""Deletion of stale UDP entries from the conntrack table.
+"""Upkeep of the conntrack table: deletes stale UDP entries, and keeps the entries of half-closed TCP connections.
 
 conntrack sends all datagrams of a flow to the destination of its first one, for as long as the client keeps sending. So entries
 must be deleted when an endpoint goes away, or appears on a port that had none. TCP needs no such cleanup, because connections
@@ -7,6 +7,7 @@ end. The table can be large, so its dump is parsed here (linux/netfilter/nfnetli
 
 from __future__ import annotations
 
+import logging
 import socket
 from collections.abc import Callable
 from contextlib import suppress
@@ -16,6 +17,8 @@ from typing import NamedTuple
 from stackd.net.kernel.codec import ACK, DUMP, HEADER_BYTES, NESTED, encode, raw_attribute, raw_message, split_attributes
 from stackd.net.kernel.netlink import NETLINK_NETFILTER, NetlinkSocket
 
+log = logging.getLogger(__name__)
+
 _CT_DELETE = 0x102
 _CTA_TUPLE_ORIG, _CTA_TUPLE_REPLY = 1, 2
 _CTA_TUPLE_IP, _CTA_TUPLE_PROTO = 1, 2
@@ -23,16 +26,41 @@ _CTA_IP_V4_SRC, _CTA_IP_V4_DST = 1, 2
 _CTA_PROTO_NUM, _CTA_PROTO_DST_PORT = 1, 3
 _IPV4 = {"nfgen_family": socket.AF_INET}
 
+HALF_CLOSED_SECONDS = 3600
+
+_CLOSE_WAIT_TIMEOUT = Path("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait")
+_DEFAULT_CLOSE_WAIT_SECONDS = 60
+
 LOOPBACKS = ("7F", "00000000000000000000000001000000")
 """Suffixes of loopback addresses in the tables of /proc/net: 127.0.0.0/8 (also IPv4-mapped), and ::1."""
 
 
 class UdpFlow(NamedTuple):
-    """A UDP conntrack entry: the address and port that the client sends to, and the address that replies after NAT."""
+    """A UDP conntrack entry: the address and port that the client sends to, and the address that replies after NAT.
+
+    `reply_destination` is the address that replies are sent to: the client's own, unless it is masqueraded.
+    """
 
     address: str
     port: int
     reply_source: str
+    reply_destination: str = ""
+
+    @property
+    def ends_at_host(self) -> bool:
+        """Return True if the flow is delivered to this host itself, because no NAT rule matched its first datagram."""
+        return self.reply_source == self.address and is_local(self.address)
+
+
+def keep_half_closed_connections() -> None:
+    """Make conntrack in the caller's network namespace remember half-closed TCP connections for an hour.
+
+    By default it forgets them, and with them their NAT, after a minute of silence. A slower response to a client that has
+    closed its sending side would be lost. A timeout that an administrator has set is left alone, and so is a read-only one.
+    """
+    with suppress(OSError):
+        if int(_CLOSE_WAIT_TIMEOUT.read_text()) == _DEFAULT_CLOSE_WAIT_SECONDS:
+            _CLOSE_WAIT_TIMEOUT.write_text(str(HALF_CLOSED_SECONDS))
 
 
 def delete_flows(is_stale: Callable[[UdpFlow], bool]) -> int:
@@ -47,6 +75,14 @@ def delete_flows(is_stale: Callable[[UdpFlow], bool]) -> int:
                     netlink.send_batch(_delete_request(message))
                     deleted += 1
     return deleted
+
+
+def forget_flows(is_stale: Callable[[UdpFlow], bool]) -> None:
+    """Delete the UDP entries that `is_stale` selects. A failure is only logged, since idle entries expire by themselves."""
+    try:
+        delete_flows(is_stale)
+    except OSError as error:
+        log.info("failed to delete stale conntrack entries, UDP clients may keep sending to a stopped task: error=%s", error)
 
 
 def has_flows() -> bool:
@@ -82,8 +118,9 @@ def _parse_udp_flow(message: bytes) -> UdpFlow | None:
     if protocol[_CTA_PROTO_NUM][0] != socket.IPPROTO_UDP:
         return None
     destination = split_attributes(original[_CTA_TUPLE_IP])[_CTA_IP_V4_DST]
-    source = split_attributes(split_attributes(entry[_CTA_TUPLE_REPLY])[_CTA_TUPLE_IP])[_CTA_IP_V4_SRC]
-    return UdpFlow(socket.inet_ntoa(destination), int.from_bytes(protocol[_CTA_PROTO_DST_PORT]), socket.inet_ntoa(source))
+    reply = split_attributes(split_attributes(entry[_CTA_TUPLE_REPLY])[_CTA_TUPLE_IP])
+    addresses = (socket.inet_ntoa(reply[kind]) for kind in (_CTA_IP_V4_SRC, _CTA_IP_V4_DST))
+    return UdpFlow(socket.inet_ntoa(destination), int.from_bytes(protocol[_CTA_PROTO_DST_PORT]), *addresses)
 
 
 def _delete_request(message: bytes) -> bytes:

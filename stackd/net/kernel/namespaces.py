@@ -47,6 +47,18 @@ def make(path: Path) -> None:
         _call("mount", _OWN.encode(), os.fsencode(path), b"none", ctypes.c_ulong(_MS_BIND), None, path_for_error=str(path))
 
 
+@contextmanager
+def anonymous() -> Iterator[int]:
+    """Create a network namespace and provide its descriptor. After the block, it lasts only as long as sockets in it."""
+    with _restoring_namespace():
+        _call("unshare", _CLONE_NEWNET, path_for_error=_OWN)
+        descriptor = os.open(_OWN, os.O_RDONLY)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
 def remove(path: Path) -> None:
     """Unmount and delete a named network namespace, if it exists."""
     while is_namespace(path):

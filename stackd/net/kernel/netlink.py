@@ -46,7 +46,8 @@ _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFAL
 _IFLA_NET_NS_FD, _IFLA_NUM_TX_QUEUES, _IFLA_NUM_RX_QUEUES = 28, 31, 32
 _IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
-_RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_TABLE = 1, 4, 5, 15
+_RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY, _RTA_METRICS, _RTA_TABLE = 1, 4, 5, 6, 8, 15
+_RTAX_MTU, _RTM_TYPE_OFFSET = 2, 7
 _RT_TABLE_MAIN, _RTPROT_KERNEL, _RTPROT_STATIC, _RTN_UNICAST, _FR_ACT_TO_TBL = 254, 2, 4, 1, 1
 _RT_SCOPE_UNIVERSE, _RT_SCOPE_LINK = 0, 253
 _RECEIVE_BYTES = 1 << 16
@@ -57,13 +58,31 @@ _STATIC_ROUTE = {"family": socket.AF_INET, "proto": _RTPROT_STATIC, "type": _RTN
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """A network interface. `master` is the index of its bridge, or 0. Comparisons ignore `is_up`."""
+    """A network interface. `master` is the index of its bridge, or 0. Comparisons ignore its settings."""
 
     index: int
     name: str
     master: int = 0
     alias: str = ""
     is_up: bool = field(default=False, compare=False)
+    mtu: int = field(default=0, compare=False)
+    hardware_address: bytes = field(default=b"", compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """An IPv4 unicast route. `index` is its interface, or 0 if it has several. `mtu` is 0 unless the route has its own."""
+
+    destination: IPv4Network
+    index: int
+    table: int = _RT_TABLE_MAIN
+    metric: int = 0
+    mtu: int = 0
+
+    @property
+    def is_default(self) -> bool:
+        """Return True if this is a default route of the main routing table."""
+        return self.destination.prefixlen == 0 and self.table == _RT_TABLE_MAIN
 
 
 class NetlinkSocket:
@@ -131,7 +150,8 @@ class Netlink(NetlinkSocket):
             index, flags = struct.unpack_from("=4xiI", message, HEADER_BYTES)
             attributes = split_attributes(message, HEADER_BYTES + 16)
             name, alias = (_text(attributes.get(kind, b"")) for kind in (_IFLA_IFNAME, _IFLA_IFALIAS))
-            links.append(Link(index, name, _number(attributes.get(_IFLA_MASTER, b"")), alias, bool(flags & _IFF_UP)))
+            master, mtu = (_number(attributes.get(kind, b"")) for kind in (_IFLA_MASTER, _IFLA_MTU))
+            links.append(Link(index, name, master, alias, bool(flags & _IFF_UP), mtu, attributes.get(_IFLA_ADDRESS, b"")))
         return links
 
     def addresses(self) -> list[tuple[int, IPv4Interface | IPv6Interface]]:
@@ -149,6 +169,15 @@ class Netlink(NetlinkSocket):
         return [
             IPv4Network((route[_RTA_DST], prefix)) for prefix, _, route in self._routes(socket.AF_INET) if _RTA_DST in route
         ]
+
+    def unicast_routes(self) -> Iterator[Route]:
+        """Yield the IPv4 routes of all tables that lead to other machines, including default routes."""
+        for message in self.dump(dump_request("RTM_GETROUTE", socket.AF_INET)):
+            if message[HEADER_BYTES + _RTM_TYPE_OFFSET] == _RTN_UNICAST:
+                route = split_attributes(message, HEADER_BYTES + 12)
+                index, table, metric = (_number(route.get(kind, b"")) for kind in (_RTA_OIF, _RTA_TABLE, _RTA_PRIORITY))
+                mtu = _number(split_attributes(route.get(_RTA_METRICS, b"")).get(_RTAX_MTU, b""))
+                yield Route(IPv4Network((route.get(_RTA_DST, 0), message[HEADER_BYTES + 1])), index, table, metric, mtu)
 
     def subnets(self) -> list[tuple[int, IPv4Network | IPv6Network]]:
         """Return the directly connected subnets of the main routing table, each with the index of its interface."""

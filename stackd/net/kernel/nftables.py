@@ -7,24 +7,27 @@ from __future__ import annotations
 
 import ctypes
 import errno
-import shutil
+import json
+import os
 import subprocess
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import cache
-from typing import Protocol
+from functools import cache, partial
+from typing import Any, Protocol
 
 from stackd.base.errors import StackdError
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.codec import HEADER_BYTES, REQUEST, encode, split_attributes, split_messages
 from stackd.net.kernel.low_fds import LowDescriptors
 from stackd.net.kernel.netlink import NETLINK_NETFILTER, NetlinkSocket
+from stackd.net.kernel.programs import find_program
 
 _LIBRARY = "libnftables.so.1"
 
 _NFT_MSG_NEWGEN, _NFTA_GEN_ID = 0xA0F, 1
 _SOL_NETLINK, _NETLINK_CAP_ACK = 270, 10
+_OUTPUT_JSON, _OUTPUT_TERSE = 1 << 4, 1 << 11
 _NEVER = -1
 """Placeholder for the kernel's nftables generation counter, used until stackd has loaded rules for the first time."""
 
@@ -43,6 +46,10 @@ class Nft(Protocol):
         """Run the nft commands in `ruleset` as one atomic transaction and return their output. Raises NftFailed."""
         ...
 
+    def list_objects(self, what: str) -> list[dict[str, Any]]:
+        """Return the objects that `nft --json --terse list WHAT` prints. Raises NftFailed."""
+        ...
+
     def close(self) -> None: ...
 
 
@@ -59,7 +66,7 @@ def open_nft(namespace: str = "") -> Nft | None:
         context = namespaces.inside(namespace, lambda: _context(library)) if namespace else _context(library)
         if context is not None:
             return _Library(library, context)
-    command = shutil.which("nft") or shutil.which("nft", path="/usr/sbin:/sbin")
+    command = find_program("nft")
     return _Command(command, namespace) if command else None
 
 
@@ -72,6 +79,8 @@ class OwnedTable:
         self._table = table
         self._nft: Nft | None = None
         self._lock = threading.Lock()
+        self._ruleset = ""
+        self._listing = ""
 
     @property
     def is_available(self) -> bool:
@@ -84,10 +93,30 @@ class OwnedTable:
         """Replace the table with its definition in `ruleset` in one transaction; "" deletes the table. Raises NftFailed."""
         with self._lock:
             self._nft = self._nft or open_nft()
-            if self._nft is not None:
-                self._nft.run(f"add table {self._table}\ndelete table {self._table}\n{ruleset}")
-            elif ruleset:
+            if self._nft is None and ruleset:
                 raise NftFailed("neither libnftables nor the nft command is installed")
+            if self._nft is not None and (ruleset or self._list()):
+                self._load(self._nft, ruleset)
+            self._ruleset = ruleset
+
+    def repair(self) -> bool:
+        """Load the table again if another program has changed or deleted it, and return True in that case. Raises NftFailed."""
+        with self._lock:
+            if self._nft is None or not self._ruleset or self._list() == self._listing:
+                return False
+            self._load(self._nft, self._ruleset)
+            return True
+
+    def _load(self, nft: Nft, ruleset: str) -> None:
+        nft.run(f"add table {self._table}\ndelete table {self._table}\n{ruleset}")
+        self._listing = self._list()
+
+    def _list(self) -> str:
+        """Return the table's listing, or "" if there is none. Without root, libnftables would print an error itself."""
+        try:
+            return self._nft.run(f"list table {self._table}") if self._nft is not None and os.geteuid() == 0 else ""
+        except NftFailed:
+            return ""  # the table doesn't exist
 
 
 class RulesetWatcher(NetlinkSocket):
@@ -132,6 +161,13 @@ class RulesetWatcher(NetlinkSocket):
         self._expected = self.generation()
 
 
+def _parse_listing(text: str) -> list[dict[str, Any]]:
+    try:
+        return list(json.loads(text)["nftables"])
+    except (ValueError, KeyError) as error:
+        raise NftFailed(f"cannot parse the JSON listing of the ruleset: {error}") from error
+
+
 @cache
 def _generation_request() -> bytes:
     return encode("NFT_MSG_GETGEN", REQUEST, {})
@@ -145,6 +181,7 @@ def _library() -> ctypes.CDLL:
     library.nft_ctx_new.argtypes = [ctypes.c_uint32]
     library.nft_run_cmd_from_buffer.argtypes = [ctypes.c_void_p, ctypes.c_char_p]
     library.nft_ctx_free.argtypes = [ctypes.c_void_p]
+    library.nft_ctx_output_set_flags.argtypes = [ctypes.c_void_p, ctypes.c_uint]
     for name in ("output", "error"):
         getattr(library, f"nft_ctx_buffer_{name}").argtypes = [ctypes.c_void_p]
         getter = getattr(library, f"nft_ctx_get_{name}_buffer")
@@ -180,6 +217,13 @@ class _Library:
             raise NftFailed(error.decode(errors="replace"))
         return output.decode(errors="replace")
 
+    def list_objects(self, what: str) -> list[dict[str, Any]]:
+        self._library.nft_ctx_output_set_flags(self._context, _OUTPUT_JSON | _OUTPUT_TERSE)
+        try:
+            return _parse_listing(self.run(f"list {what}"))
+        finally:
+            self._library.nft_ctx_output_set_flags(self._context, 0)
+
     def close(self) -> None:
         """Free the libnftables context in a background thread, because closing its socket takes the kernel 10 ms after a rule
         change.
@@ -208,14 +252,19 @@ class _Command:
         self._command = command
         self._namespace = namespace
 
-    def run(self, ruleset: str) -> str:
-        return namespaces.inside(self._namespace, lambda: self._run(ruleset)) if self._namespace else self._run(ruleset)
+    def run(self, ruleset: str, *options: str) -> str:
+        action = partial(self._run, ruleset, *options)
+        return namespaces.inside(self._namespace, action) if self._namespace else action()
+
+    def list_objects(self, what: str) -> list[dict[str, Any]]:
+        return _parse_listing(self.run("", "--json", "--terse", "list", *what.split()))
 
     def close(self) -> None:
         """Do nothing on close, because running the `nft` command holds no resources."""
 
-    def _run(self, ruleset: str) -> str:
-        done = subprocess.run([self._command, "-f", "-"], input=ruleset, capture_output=True, text=True, check=False)
+    def _run(self, ruleset: str, *options: str) -> str:
+        command = [self._command, *(options or ("-f", "-"))]
+        done = subprocess.run(command, input=ruleset, capture_output=True, text=True, check=False)
         if done.returncode != 0:
             raise NftFailed(done.stderr)
         return done.stdout

@@ -38,7 +38,9 @@ class VxlanEntries:
 class VxlanNetlink(Netlink):
     """An rtnetlink socket with operations on VXLAN devices."""
 
-    def add_tunnel(self, name: str, vni: int, port: int, namespace: int, *, mtu: int, is_v6: bool = False) -> None:
+    def add_tunnel(
+        self, name: str, vni: int, port: int, namespace: int, *, mtu: int, is_v6: bool = False, **attributes: object
+    ) -> None:
         """Create a VXLAN device, still down, in the namespace of the descriptor `namespace`.
 
         Its UDP socket stays in the namespace of this netlink socket. Set `is_v6` if the hosts have IPv6 addresses. Raises
@@ -51,7 +53,7 @@ class VxlanNetlink(Netlink):
             IFLA_VXLAN_PROXY=1,
             IFLA_VXLAN_LOCAL6="::" if is_v6 else None,
         )
-        self.add_link(name, "vxlan", data, IFLA_MTU=mtu, IFLA_NET_NS_FD=namespace)
+        self.add_link(name, "vxlan", data, IFLA_MTU=mtu, IFLA_NET_NS_FD=namespace, **attributes)
 
     def entries(self, index: int) -> VxlanEntries:
         """Return the static forwarding database (FDB) and neighbour entries of the VXLAN device with this interface index."""

@@ -100,7 +100,7 @@ def test_conntrack_cleanup_deletes_only_the_selected_udp_entries(namespace: str)
             client.sendto(b"", ("127.0.0.1", port))
 
     def delete() -> int:
-        return delete_flows(lambda flow: flow == UdpFlow("127.0.0.1", 9, "127.0.0.1"))
+        return delete_flows(lambda flow: flow == UdpFlow("127.0.0.1", 9, "127.0.0.1", "127.0.0.1"))
 
     assert [namespaces.inside(namespace, delete) for _ in range(2)] == [1, 0]
 
