@@ -1,0 +1,47 @@
+"""Changes to firewalld's runtime configuration. firewalld's chains end with a reject, so appended rules would have no effect.
+
+Nothing is made permanent and firewalld is never reloaded, because a reload discards the administrator's runtime settings.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from stackd.net.constants import TUNNEL_NETWORK, VXLAN_PORT
+from stackd.net.firewall.commands import rich_rule
+from stackd.net.firewall.nftables import NftablesTable
+from stackd.net.firewall.rules import Hook, Packet
+from stackd.net.kernel.host_interfaces import HostInterfaces
+from stackd.net.kernel.programs import run_program
+
+TABLE = "inet firewalld"
+
+_IP_FORWARD = Path("/proc/sys/net/ipv4/ip_forward")
+
+
+def configure(table: NftablesTable, host: HostInterfaces) -> bool:
+    """Add the runtime settings that stackd's devices need to firewalld, whose nftables `table` shows what is missing. Return
+    True if any was added. Raises OSError.
+    """
+    options = [f"--add-interface={name}" for name in _interfaces_to_bind(table, host)]
+    if host.wireguard_devices and not table.mentions(str(TUNNEL_NETWORK.network_address)):
+        options.append(f"--add-rich-rule={rich_rule(str(TUNNEL_NETWORK), VXLAN_PORT, 'udp')}")
+    for option in options:
+        run_program("firewall-cmd", option)
+    return bool(options)
+
+
+def _interfaces_to_bind(table: NftablesTable, host: HostInterfaces) -> Iterator[str]:
+    """Yield the uplinks that must be bound to firewalld's default zone before tasks can send through them.
+
+    An unbound interface is filtered by the default zone already, so binding it opens no port. But the zone forwards only to its
+    bound interfaces. On a router, binding would also let its networks reach each other, so that is left to the administrator.
+    """
+    if len(host.uplinks) > 1 and _IP_FORWARD.read_text().strip() != "0":
+        return
+    chains = [chain for chain in table.base_chains if chain.hook is Hook.FORWARD]
+    for link in host.uplinks:
+        is_blocked = any(chain.drops(Packet(bridge, link.name)) for chain in chains for bridge in host.task_bridges)
+        if is_blocked and not table.mentions(repr(link.name)):
+            yield link.name
