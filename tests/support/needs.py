@@ -95,6 +95,8 @@ _CHECKS = {
     "s3": _s3,
     "haproxy": partial(_program, "haproxy"),
     "pebble": partial(_program, "pebble"),
+    "ufw": partial(_program, "ufw"),
+    "firewalld": partial(_program, "firewalld"),
     "traefik": partial(_program, "traefik"),
 }
 
