@@ -22,9 +22,11 @@ from pathlib import Path
 from stackd.base.errors import Retry, TaskFault
 from stackd.net.bridge import ipam
 from stackd.net.bridge.ipam import BridgeEndpoint
-from stackd.net.kernel import forward_chain, masquerade
-from stackd.net.kernel.conntrack import UdpFlow, delete_flows, is_local
+from stackd.net.firewall.reconciler import sync_firewall
+from stackd.net.kernel import masquerade
+from stackd.net.kernel.conntrack import UdpFlow, forget_flows, keep_half_closed_connections
 from stackd.net.kernel.forwarding import OWNER_ALIAS, Forwarding
+from stackd.net.kernel.host_interfaces import DEFAULT_MTU, HostInterfaces
 from stackd.net.kernel.netlink import Link, Netlink
 from stackd.net.kernel.nftables import NftFailed, RulesetWatcher
 from stackd.net.ports import rules as ports
@@ -61,6 +63,7 @@ class BridgeNetwork:
         self._subnet: IPv4Network | None = None
         self._endpoints: dict[str, BridgeEndpoint] = {}
         self._ports = PortRegistry()
+        self._mtu = DEFAULT_MTU
 
     def reopen(
         self,
@@ -129,7 +132,7 @@ class BridgeNetwork:
             descriptor = os.open(namespace, os.O_RDONLY)
             try:
                 mac = ipam.hardware_address(endpoint.address)
-                self._netlink.add_veth(endpoint.name, self._bridge.index, _TASK_INTERFACE, descriptor, mac)
+                self._netlink.add_veth(endpoint.name, self._bridge.index, _TASK_INTERFACE, descriptor, mac, mtu=self._mtu)
             finally:
                 os.close(descriptor)
             with Netlink.inside(namespace) as inner:
@@ -161,12 +164,11 @@ class BridgeNetwork:
             try:
                 if self._nft is None:
                     raise NftFailed("no longer available since the task was prepared")
-                forward_chain.allow_forwarding(self._nft, self._bridge.name)
                 self._update_ports(changed)
             except NftFailed as error:
                 self._ports.close(name)
                 raise TaskFault("net.port.publish", f"cannot publish ports: {error.message}") from error
-            self._delete_stale_flows(changed, lambda flow: flow.reply_source == flow.address and is_local(flow.address))
+            self._delete_stale_flows(changed, lambda flow: flow.ends_at_host)
 
     def shares_port(self, name: str) -> bool:
         """Return True if another task on the bridge shares one of this task's published ports."""
@@ -207,6 +209,22 @@ class BridgeNetwork:
         with self._lock:
             return [*self._repair_bridge(), *self._repair_rules()] if self._bridge is not None else []
 
+    def use_nftables(self) -> bool:
+        """Switch from the userspace relay to nftables if that has become available, and return True if it is in use. Running
+        tasks keep their relays. Raises OSError or NftFailed.
+        """
+        with self._lock:
+            if self._nft is not None:
+                return True
+            self.publishing = detect_port_backend()
+            self._nft = self.publishing.nft
+            if self._nft is None:
+                return False
+            self._watcher = RulesetWatcher()
+            if self._bridge is not None:
+                self._enable_forwarding()
+            return True
+
     def close(self) -> None:
         """Close the netlink sockets and leave the kernel state unchanged."""
         self._netlink.close()
@@ -230,8 +248,11 @@ class BridgeNetwork:
         if (self._bridge.index, address) not in self._netlink.addresses():
             yield f"address {address} of bridge {self._bridge.name}"
             self._netlink.add_address(self._bridge.index, address)
+        self._mtu = HostInterfaces(tuple(links.values()), tuple(self._netlink.unicast_routes())).mtu
         for name in self._endpoints:
             link = links.get(name)
+            if link is not None and link.mtu != self._mtu:
+                self._netlink.set_mtu(link.index, self._mtu)  # the host's MTU has changed; the bridge follows its ports
             if link is not None and not (link.is_up and link.master == self._bridge.index):
                 yield f"bridge port {name}"
                 self._netlink.join(link.index, self._bridge.index)
@@ -244,9 +265,9 @@ class BridgeNetwork:
             return
         before = self._listing()
         self._load_table()
-        forward_chain.allow_forwarding(self._nft, self._bridge.name)
         self._watcher.accept()
         if self._listing() != before:
+            self._delete_untranslated_flows()
             yield f"nftables rules of bridge {self._bridge.name}"
 
     def _listing(self) -> list[str]:
@@ -276,14 +297,16 @@ class BridgeNetwork:
     def _delete_stale_flows(self, host_ports: Sequence[HostPort], is_stale: Callable[[UdpFlow], bool]) -> None:
         """Delete the stale UDP conntrack entries of these host ports, so that their clients get a new target."""
         numbers = {host_port.number for host_port in host_ports if host_port.protocol == "udp"}
-        if not numbers:
-            return
-        try:
-            delete_flows(lambda flow: flow.port in numbers and is_stale(flow))
-        except OSError as error:
-            log.info(
-                "failed to delete stale conntrack entries, UDP clients may keep sending to a stopped task: error=%s", error
-            )
+        if numbers:
+            forget_flows(lambda flow: flow.port in numbers and is_stale(flow))
+
+    def _delete_untranslated_flows(self) -> None:
+        """Delete the UDP conntrack entries that were made while the bridge's NAT rules were missing: those of clients that
+        reached no task, and those of tasks that weren't masqueraded.
+        """
+        self._delete_stale_flows(tuple(self._ports.host_ports()), lambda flow: flow.ends_at_host)
+        tasks = {str(endpoint.address) for endpoint in self._endpoints.values()}
+        forget_flows(lambda flow: flow.reply_destination in tasks and flow.reply_source == flow.address)
 
     def _change(self, change: str) -> None:
         """Apply nft commands to the bridge's nftables table. If that fails, for example because another program flushed the
@@ -343,8 +366,10 @@ class BridgeNetwork:
             _enable_sysctl(name)
         with self._changing():
             self._load_table()
-            forward_chain.allow_forwarding(self._nft, self._bridge.name)
+            sync_firewall()
             self._sync_forwarding()
+        keep_half_closed_connections()
+        self._mtu = HostInterfaces.read().mtu
 
     def _sync_forwarding(self) -> list[str]:
         """Enable IP forwarding for stackd's network devices only, or disable it once none is left. Return a description of each
@@ -412,13 +437,13 @@ class BridgeNetwork:
             self._remove(found.name)
 
     def _remove(self, bridge: str) -> None:
-        """Remove a bridge with its nftables table and FORWARD rules."""
+        """Remove a bridge with its nftables table and its rules in the host's firewall."""
         if self._nft is not None:
             self._nft.run(ports.drop_table(bridge))
         elif self.publishing.has_egress:
             masquerade.drop(bridge)
-        forward_chain.revoke_forwarding(self._nft, bridge)
         self._netlink.delete(bridge)
+        sync_firewall()
         self._sync_forwarding()
 
 

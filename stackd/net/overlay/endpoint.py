@@ -14,7 +14,7 @@ from pathlib import Path
 
 from stackd.net.dns import sockets
 from stackd.net.kernel import namespaces
-from stackd.net.kernel.conntrack import UdpFlow, delete_flows, has_flows, has_udp_senders
+from stackd.net.kernel.conntrack import UdpFlow, delete_flows, has_flows, has_udp_senders, keep_half_closed_connections
 from stackd.net.kernel.netlink import Netlink
 from stackd.net.kernel.nftables import NftFailed, RulesetWatcher, open_nft
 from stackd.net.overlay import load_balancer
@@ -67,6 +67,12 @@ class OverlayEndpoint:
         """Set the MTU of an interface. Existing connections adapt to it."""
         self._netlink.set_mtu(self._netlink.index(interface), mtu)
 
+    def follow_host_mtu(self, mtu: int, *, may_raise: bool) -> None:
+        """Give the task's outbound interface the host's `mtu`. Without `may_raise`, a lower MTU is kept."""
+        for link in self._netlink.links():
+            if link.name == GATEWAY_INTERFACE and (link.mtu > mtu or (may_raise and link.mtu < mtu)):
+                self._netlink.set_mtu(link.index, mtu)
+
     def remove(self, interface: str) -> None:
         self._netlink.delete(interface)
 
@@ -97,6 +103,7 @@ class OverlayEndpoint:
             is_incremental = before and wanted and bool(gate) == bool(previous_chain)
             if not (is_incremental and self._change(before or {}, wanted, previous_chain, gate)):
                 self._run(load_balancer.render_table(wanted, GATEWAY_INTERFACE, gate))
+                namespaces.inside(self._path, keep_half_closed_connections)
         self._backends, self._isolation_chain = wanted, gate
         changed = {address: tasks for address, tasks in (before or {}).items() if tasks != wanted.get(address)}
         if shrunk := {address for address, tasks in changed.items() if set(tasks) - set(wanted.get(address, ()))}:
@@ -167,7 +174,7 @@ class OverlayEndpoint:
         """
         nft = open_nft(self._path)
         if nft is None:
-            raise NftFailed("libnftables and the nft command are no longer available")
+            raise NftFailed("neither libnftables nor the nft command is installed")
         try:
             return nft.run(text)
         finally:

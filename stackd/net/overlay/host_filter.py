@@ -13,12 +13,13 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
+from stackd.net.constants import VXLAN_PORT
 from stackd.net.desired_state import DesiredNetworks
 from stackd.net.kernel.filter_table import NO_FILTER, Filter, FilterTable, render_table
 from stackd.net.kernel.netlink import Netlink
 from stackd.net.kernel.nftables import NftFailed
 from stackd.net.overlay.endpoint import GATEWAY_INTERFACE
-from stackd.net.overlay.tunnel import PORT, tunnel_of
+from stackd.net.overlay.tunnel import tunnel_of
 
 log = logging.getLogger(__name__)
 
@@ -148,7 +149,7 @@ def _render_encrypted(device: str, vnis: Collection[int]) -> str:
     }}
     chain input {{
         type filter hook input priority filter
-        udp dport {PORT} iifname != "{device}" goto unencrypted
+        udp dport {VXLAN_PORT} iifname != "{device}" goto unencrypted
     }}
     chain into_tunnel {{
         type filter hook forward priority filter

@@ -13,13 +13,16 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import NetworkId, TaskId
 from stackd.net.desired_state import DesiredNetworks, NetworkObservation, NodeNetworks, WireGuardPeer, merge_update
+from stackd.net.kernel.host_interfaces import DEFAULT_MTU, HostInterfaces
 from stackd.net.kernel.nftables import NftFailed
+from stackd.net.kernel.programs import find_program
 from stackd.net.overlay import isolation
 from stackd.net.overlay.apply import OverlayKernel, remove_orphans
 from stackd.net.overlay.endpoint import GATEWAY_INTERFACE, OverlayEndpoint
@@ -113,6 +116,7 @@ class OverlayReconciler:
         self._desired: DesiredNetworks = {}
         self._effective: DesiredNetworks = {}
         self._next_check_at = 0.0
+        self._host_mtu = 0
         self._thread = ReconcilerThread[NodeNetworks]("networks", self._reconcile, self._idle)
 
     @property
@@ -151,6 +155,19 @@ class OverlayReconciler:
             self._update_mtu()
         self._next_check_at = time.monotonic() + CHECK_INTERVAL_SECONDS
         self._thread.start()
+
+    @property
+    def may_gain_tunnels(self) -> bool:
+        """Return True if VXLAN, or a WireGuard that is installed, isn't in use yet."""
+        return not self._kernel.has_tunnels or (not self._encryption.key and find_program("wg") is not None)
+
+    def retry_tunnels(self) -> None:
+        """Start using VXLAN and WireGuard if the host has gained them since the last attempt."""
+        with self._lock, suppress(OSError, NftFailed):
+            if not self._kernel.has_tunnels:
+                self._kernel.check_support()
+            if self._kernel.has_tunnels:
+                self._encryption.open()
 
     def close(self) -> None:
         """Stop the reconciler and leave the kernel state unchanged."""
@@ -197,6 +214,8 @@ class OverlayReconciler:
             try:
                 self._open_endpoint(member, namespace)
                 self._filter.load()
+                if self._host_mtu < DEFAULT_MTU:
+                    self._follow_host_mtu([member])
                 if previous is None:
                     self._connect(member)
                 else:
@@ -207,7 +226,7 @@ class OverlayReconciler:
                     self._update_load_balancers()  # the other tasks' isolation filters must allow this one
             except (OSError, NftFailed) as error:
                 self.detach(member.id)
-                reason = error.message if isinstance(error, NftFailed) else error.strerror
+                reason = error.message if isinstance(error, NftFailed) else error.strerror or str(error)
                 raise TaskFault("net.attach", f"cannot attach the task to its networks: {reason}", retry=Retry.LATER) from error
 
     def set_networks(self, member: OverlayMember, namespace: str) -> None:
@@ -410,6 +429,9 @@ class OverlayReconciler:
             self._sync_wireguard()
         if self._vxlan.measure_mtu():
             self._update_mtu()
+        if (mtu := HostInterfaces.read().mtu) != self._host_mtu:
+            self._host_mtu = mtu
+            self._follow_host_mtu(self._members.values())
         for what in self._repair_others():
             self._count_repair(what)
         for name, endpoint in self._endpoints.items():
@@ -469,6 +491,17 @@ class OverlayReconciler:
                 self._kernel.update_mtu(network, self._endpoints, veths)
             except OSError as error:
                 log.warning("failed to set the MTU of a network: network=%s error=%s", network, error)
+
+    def _follow_host_mtu(self, members: Iterable[OverlayMember]) -> None:
+        """Give the outbound interface of these tasks the host's MTU. A container's is only lowered, since its Docker bridge has
+        an MTU of its own.
+        """
+        for member in members:
+            if member.isolation and (endpoint := self._endpoints.get(member.name)):
+                try:
+                    endpoint.follow_host_mtu(self._host_mtu, may_raise=not member.isolation.gateway)
+                except OSError as error:
+                    log.warning("failed to set the MTU of a task: task=%s error=%s", member.id, error)
 
     def _sync_wireguard(self) -> None:
         """Configure the WireGuard peers while a local task is on an encrypted network, and remove them otherwise."""

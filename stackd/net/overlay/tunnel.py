@@ -13,13 +13,8 @@ from dataclasses import dataclass
 from stackd.net.desired_state import DesiredNetwork, NetworkMember
 from stackd.net.kernel.vxlan import VxlanEntries, canonical_address
 
-PORT = 2377
-"""UDP port for VXLAN. The standard port isn't used: Docker Swarm may run on the same host with that port and the same IDs."""
-
 OVERHEAD = {4: 50, 6: 70}
 """Bytes that VXLAN adds to each packet, by the IP version of the hosts."""
-
-DEFAULT_MTU = 1500
 
 _MIN_MTU = 1280
 """Minimum MTU of IPv6 (RFC 8200, section 5)."""

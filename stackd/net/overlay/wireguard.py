@@ -15,24 +15,23 @@ import logging
 import math
 import os
 import random
-import shutil
 import socket
 import subprocess
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from ipaddress import IPv6Address, IPv6Interface, ip_address
+from ipaddress import IPv6Interface, ip_address
 from pathlib import Path
 
 from stackd.engine.state import network_keys
+from stackd.net.constants import TUNNEL_NETWORK, WIREGUARD_DEVICE_PREFIX, WIREGUARD_PORT
 from stackd.net.desired_state import WireGuardPeer
+from stackd.net.firewall.reconciler import sync_firewall
 from stackd.net.kernel.netlink import Netlink
+from stackd.net.kernel.programs import find_program, run_program
 from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
-
-PORT = 2378
-"""UDP port for WireGuard."""
 
 MAX_KEY_AGE_SECONDS = 7 * 24 * 3600.0
 """Maximum age of a host's static key. Traffic is encrypted with session keys that derive from it and change every two
@@ -44,9 +43,6 @@ OVERHEAD = 80
 
 MTU = 1420
 """MTU of the WireGuard device on a 1500-byte path, for either IP version."""
-
-_PREFIX = int(IPv6Address("fd53:7461:636b:6400::"))
-"""stackd's unique local IPv6 prefix for tunnel addresses (RFC 4193)."""
 
 _TUNNEL_DEVICE = Path("/dev/net/tun")
 _DEVICE_TIMEOUT_SECONDS = 3.0
@@ -72,7 +68,7 @@ def tunnel_address(host: str) -> str:
     """Return a host's IPv6 address inside the WireGuard tunnel, derived from its normal IP address `host`."""
     address = ip_address(host)
     number = int(address) if address.version == 4 else int.from_bytes(hashlib.sha256(address.packed).digest()[:8])
-    return str(IPv6Address(_PREFIX | number))
+    return str(TUNNEL_NETWORK[number])
 
 
 class WireGuard:
@@ -81,7 +77,7 @@ class WireGuard:
     """
 
     def __init__(self, owner: Path) -> None:
-        self.device = f"sdwg{hashlib.sha256(os.fsencode(owner)).hexdigest()[:8]}"
+        self.device = f"{WIREGUARD_DEVICE_PREFIX}{hashlib.sha256(os.fsencode(owner)).hexdigest()[:8]}"
         self._file = owner / "wireguard"
         self._next_file = owner / "wireguard-next"
         self._round_file = owner / "wireguard-round"
@@ -97,14 +93,14 @@ class WireGuard:
 
     def open(self) -> str:
         """Check that WireGuard is available, and load or generate the key. Return the reason for a failure, or ""."""
-        if _program("wg") is None:
+        if find_program("wg") is None:
             return "the wg command is not installed (package wireguard-tools)"
         with Netlink() as netlink:
             exists = any(link.name == self.device for link in netlink.links())
             in_kernel = exists or _add_kernel_device(netlink, self.device)
             if in_kernel and not exists:
                 netlink.delete(self.device)
-        if not in_kernel and (_program("wireguard-go") is None or not _TUNNEL_DEVICE.exists()):
+        if not in_kernel and (find_program("wireguard-go") is None or not _TUNNEL_DEVICE.exists()):
             return "the kernel does not support WireGuard, and wireguard-go is not installed"
         try:
             if not self._file.exists():
@@ -143,7 +139,8 @@ class WireGuard:
             self._rotate_if_due(key_round)
         with Netlink() as netlink:
             if local is None or not others:
-                netlink.delete(self.device)  # wireguard-go exits when its device is deleted
+                if netlink.delete(self.device):  # wireguard-go exits when its device is deleted
+                    sync_firewall()
                 self._peers = self._others = ()
                 return
             if not any(link.name == self.device for link in netlink.links()):
@@ -151,7 +148,9 @@ class WireGuard:
             elif self._peers == peers:
                 return
         # `setconf` resets all handshakes, so `retry_handshakes` sees only those with the new key.
-        _run("wg", "setconf" if has_rotated else "syncconf", self.device, "/dev/stdin", stdin=self._configuration(others))
+        run_program(
+            "wg", "setconf" if has_rotated else "syncconf", self.device, "/dev/stdin", stdin=self._configuration(others)
+        )
         self._peers, self._others = tuple(peers), others
         if has_rotated:
             self._retries_left = _HANDSHAKE_RETRIES
@@ -167,11 +166,11 @@ class WireGuard:
         self.retry_at = math.inf
         if not self._others:
             return
-        handshakes = dict(line.split() for line in _run("wg", "show", self.device, "latest-handshakes").splitlines())
+        handshakes = dict(line.split() for line in run_program("wg", "show", self.device, "latest-handshakes").splitlines())
         if silent := [peer for peer in self._others if handshakes.get(peer.key, "0") == "0"]:
-            _run("wg", "set", self.device, *(word for peer in silent for word in ("peer", peer.key, "remove")))
+            run_program("wg", "set", self.device, *(word for peer in silent for word in ("peer", peer.key, "remove")))
             try:
-                _run("wg", "addconf", self.device, "/dev/stdin", stdin="".join(map(_peer_section, silent)))
+                run_program("wg", "addconf", self.device, "/dev/stdin", stdin="".join(map(_peer_section, silent)))
             except OSError:
                 self._peers = ()  # the next drift check adds the peers again
                 raise
@@ -190,7 +189,7 @@ class WireGuard:
             self.retry_at = time.monotonic() + random.uniform(*_HANDSHAKE_DELAY_SECONDS)
 
     def _configuration(self, others: Sequence[WireGuardPeer]) -> str:
-        own = f"[Interface]\nPrivateKey = {self._file.read_text().strip()}\nListenPort = {PORT}\n"
+        own = f"[Interface]\nPrivateKey = {self._file.read_text().strip()}\nListenPort = {WIREGUARD_PORT}\n"
         return own + "".join(map(_peer_section, others))
 
     def _activate_next_key(self, key_round: int) -> None:
@@ -223,7 +222,7 @@ class WireGuard:
     def _start(self, netlink: Netlink, local: WireGuardPeer) -> None:
         if not _add_kernel_device(netlink, self.device):
             environment = {**os.environ, "WG_I_PREFER_BUGGY_USERSPACE_TO_POLISHED_KMOD": "1"}
-            program = _program("wireguard-go") or "wireguard-go"
+            program = find_program("wireguard-go") or "wireguard-go"
             quiet = subprocess.DEVNULL
             subprocess.run([program, self.device], check=True, env=environment, stdin=quiet, stdout=quiet, stderr=quiet)
         deadline = time.monotonic() + _DEVICE_TIMEOUT_SECONDS
@@ -234,14 +233,15 @@ class WireGuard:
         index = netlink.index(self.device)
         netlink.add_address(index, IPv6Interface(f"{tunnel_address(local.host)}/64"))
         netlink.set_up(index)
+        sync_firewall()
 
 
 def _make_key(path: Path) -> None:
-    write_atomic(path, _run("wg", "genkey").encode(), mode=0o600)
+    write_atomic(path, run_program("wg", "genkey").encode(), mode=0o600)
 
 
 def _public_key(path: Path) -> str:
-    return _run("wg", "pubkey", stdin=path.read_text()).strip()
+    return run_program("wg", "pubkey", stdin=path.read_text()).strip()
 
 
 def _peer_section(peer: WireGuardPeer) -> str:
@@ -249,8 +249,8 @@ def _peer_section(peer: WireGuardPeer) -> str:
     second peer, which may complete handshakes but carries no traffic.
     """
     host = f"[{peer.host}]" if ":" in peer.host else peer.host
-    text = f"[Peer]\nPublicKey = {peer.key}\nEndpoint = {host}:{PORT}\nAllowedIPs = {tunnel_address(peer.host)}/128\n"
-    return text + (f"[Peer]\nPublicKey = {peer.next}\nEndpoint = {host}:{PORT}\n" if peer.next else "")
+    text = f"[Peer]\nPublicKey = {peer.key}\nEndpoint = {host}:{WIREGUARD_PORT}\nAllowedIPs = {tunnel_address(peer.host)}/128\n"
+    return text + (f"[Peer]\nPublicKey = {peer.next}\nEndpoint = {host}:{WIREGUARD_PORT}\n" if peer.next else "")
 
 
 def _add_kernel_device(netlink: Netlink, name: str) -> bool:
@@ -262,15 +262,3 @@ def _add_kernel_device(netlink: Netlink, name: str) -> bool:
             return False
         raise
     return True
-
-
-def _program(name: str) -> str | None:
-    return shutil.which(name) or shutil.which(name, path="/usr/sbin:/sbin")
-
-
-def _run(name: str, *arguments: str, stdin: str = "") -> str:
-    """Run a program and return its output. Raises OSError with its stderr if it fails."""
-    done = subprocess.run([_program(name) or name, *arguments], input=stdin, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise OSError(errno.EIO, done.stderr.strip() or f"{name} failed")
-    return done.stdout

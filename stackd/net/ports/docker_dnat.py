@@ -11,6 +11,7 @@ import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from stackd.net.kernel.conntrack import keep_half_closed_connections
 from stackd.net.kernel.nftables import NftFailed, OwnedTable
 from stackd.net.ports import rules as ports
 from stackd.net.ports.rules import HostPort, PortTarget
@@ -42,10 +43,16 @@ class DockerDnat:
         try:
             if self._table.is_available:
                 self._table.replace(table(self._name, forwards) if forwards else "")
+            if forwards:
+                keep_half_closed_connections()
         except NftFailed as error:
             log.warning(
                 "failed to load DNAT rules, containers see this host's address instead of the client's: error=%s", error
             )
+
+    def repair(self) -> bool:
+        """Restore the DNAT rules if another program has changed them, and return True in that case. Raises NftFailed."""
+        return self._table.repair()
 
 
 def table(name: str, forwards: Sequence[DnatTarget]) -> str:

@@ -93,6 +93,11 @@ class RelayManager:
         with self._lock:
             return self._ports.shares_port(name)
 
+    def holds(self, port: PublishedPort) -> bool:
+        """Return True if a relay has bound this host port for tasks that share it with the port's own."""
+        with self._lock:
+            return any(group == port.group and held[:2] == port.host_port[:2] for group, held, _ in self._members())
+
     def withdraw(self, name: str) -> None:
         """Stop forwarding new clients of published ports to the task `name`. Existing connections continue."""
         with self._lock:
@@ -255,7 +260,10 @@ def _spawn(directory: Path) -> subprocess.Popen[bytes]:
 
 
 def _request(directory: Path, text: str) -> str | None:
-    """Send a request to the port-forwarding relay process in `directory`. Return its response, or None if there is none."""
+    """Send a request to the port-forwarding relay process in `directory`. Return its response, or None if it has exited.
+
+    Raises TaskFault if the relay is too slow to respond. It must not be replaced then, because it still holds its ports.
+    """
     try:
         with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
             client.settimeout(_RESPONSE_TIMEOUT_SECONDS)
@@ -263,7 +271,10 @@ def _request(directory: Path, text: str) -> str | None:
             client.sendall(text.encode())
             client.shutdown(socket.SHUT_WR)
             return client.recv(_RESPONSE_BYTES).decode() or None
+    except TimeoutError:
+        text = f"the relay for published ports did not respond within {_RESPONSE_TIMEOUT_SECONDS:g} s"
+        raise TaskFault("net.port.relay", text, retry=Retry.LATER) from None
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE):
-            log.warning("the relay for published ports did not respond: group=%s error=%s", directory.name, error)
+            log.warning("failed to contact the relay for published ports: group=%s error=%s", directory.name, error)
         return None

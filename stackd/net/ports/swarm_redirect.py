@@ -44,6 +44,10 @@ class SwarmRedirects:
         wanted = tuple(dict.fromkeys(redirects))
         self._table.replace(table(self._name, wanted) if wanted else "")
 
+    def repair(self) -> bool:
+        """Restore the redirects if another program has changed them, and return True in that case. Raises NftFailed."""
+        return self._table.repair()
+
 
 def table(name: str, redirects: Iterable[PortRedirect]) -> str:
     """Return the definition of the nftables table `name`, which redirects new connections from host ports to other local

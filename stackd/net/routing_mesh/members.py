@@ -9,10 +9,10 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from ipaddress import ip_address
 
+from stackd.net.constants import VXLAN_PORT, WIREGUARD_DEVICE_PREFIX
 from stackd.net.kernel.filter_table import NO_FILTER, Filter
 from stackd.net.kernel.forwarding import OWNER_ALIAS
 from stackd.net.kernel.netlink import Netlink
-from stackd.net.overlay.tunnel import PORT
 
 TABLE = "inet stackd_members"
 
@@ -26,8 +26,7 @@ MAX_ADDRESSES = 64
 addresses are preferred, since the kernel lists them first.
 """
 
-_WIREGUARD = "sdwg"
-_LOCAL_DEVICES = (_WIREGUARD, "docker")
+_LOCAL_DEVICES = (WIREGUARD_DEVICE_PREFIX, "docker")
 """Name prefixes of devices whose addresses aren't used between hosts."""
 
 
@@ -78,12 +77,12 @@ def build_filter(members: Collection[str]) -> Filter:
     }}
     chain input {{
         type filter hook input priority filter
-        udp dport {PORT} iifname != "lo" iifname != "{_WIREGUARD}*" goto from_member
+        udp dport {VXLAN_PORT} iifname != "lo" iifname != "{WIREGUARD_DEVICE_PREFIX}*" goto from_member
     }}
     chain forward {{
         type filter hook forward priority filter
-        udp dport {PORT} ip daddr @members4 goto from_member
-        udp dport {PORT} ip6 daddr @members6 goto from_member
+        udp dport {VXLAN_PORT} ip daddr @members4 goto from_member
+        udp dport {VXLAN_PORT} ip6 daddr @members6 goto from_member
     }}
 """
     v6 = frozenset(address for address in members if ":" in address)

@@ -7,12 +7,13 @@ routes outlive the daemon, as tasks do.
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 
-from stackd.net.kernel import forward_chain
-from stackd.net.kernel.conntrack import delete_flows
+from stackd.net.firewall.reconciler import sync_firewall
+from stackd.net.kernel.conntrack import UdpFlow, forget_flows, keep_half_closed_connections
 from stackd.net.kernel.filter_table import NO_FILTER, FilterTable
 from stackd.net.kernel.forwarding import OWNER_ALIAS, Forwarding
 from stackd.net.kernel.nftables import Nft, NftFailed, RulesetWatcher, open_nft
@@ -61,6 +62,8 @@ class RoutingMeshReconciler:
         self._desired = NO_MESH
         self._is_prepared = False
         self._routes = MeshRoutes()
+        self._paths = PathMtuCache()
+        self._check_device_at = time.monotonic() + CHECK_INTERVAL_SECONDS
         self._forwarding = Forwarding()
         self._members = FilterTable(members.TABLE)
         self._watcher = RulesetWatcher()
@@ -75,6 +78,10 @@ class RoutingMeshReconciler:
 
     def open(self) -> str:
         """Start the reconciler. Return the reason why this host can't join the routing mesh, or "" on success."""
+        try:
+            self._watcher.generation()
+        except OSError:  # libnftables would print its own error
+            return "stackd does not run as root, or the kernel lacks nftables"
         self._nft = open_nft()
         if self._nft is None:
             return "neither libnftables nor the nft command is installed"
@@ -92,8 +99,7 @@ class RoutingMeshReconciler:
         try:
             probe = rules.render_table(_PROBE_HOSTS[:1], (), _PROBE_HOSTS[1], has_zones=self._has_zones) + rules.drop_table()
             self._nft.run(probe if device is None else "list tables")
-            self._watcher.generation()
-        except (NftFailed, OSError) as error:
+        except NftFailed as error:
             return f"the kernel rejected the routing mesh rules: {error}"
         self._thread.start()
         return ""
@@ -170,8 +176,13 @@ class RoutingMeshReconciler:
             if not had_device:  # other hosts may send clients as soon as the device exists, so marks and zones must be ready
                 self._load(hosts, (), desired.here, count_repairs=False)
             self._routes.clear()
-            self._routes.add_device(desired.here, inner_mtu(PathMtuCache().path_mtu(hosts), 4), self._alias)
+            self._routes.add_device(desired.here, inner_mtu(self._paths.path_mtu(hosts), 4), self._alias)
+            sync_firewall()
             count_repairs = self._count_repair("routing mesh device", count_repairs and had_device)
+        elif count_repairs or time.monotonic() >= self._check_device_at:  # frequent updates must not postpone this
+            self._check_device_at = time.monotonic() + 2 * CHECK_INTERVAL_SECONDS
+            if self._routes.repair_device(desired.here, inner_mtu(self._paths.path_mtu(hosts), 4)):
+                count_repairs = self._count_repair("settings of the routing mesh device", count_repairs)
         if self._routes.sync(hosts):
             self._count_repair("routing mesh route to another host", count_repairs)
         self._load(hosts, self._without_conflicts(desired), desired.here, count_repairs=count_repairs)
@@ -189,11 +200,12 @@ class RoutingMeshReconciler:
                 hosts, self._ports, here, has_zones=self._has_zones
             )
             self._nft.run(rules.render_update(hosts, self._ports, ports, here) if has_same_hosts else text)
-            forward_chain.allow_forwarding(self._nft, rules.DEVICE)
+            keep_half_closed_connections()
             if text == self._loaded:
                 self._count_repair("routing mesh rules", count_repairs)
-            self._loaded, self._listing, self._ports = text, self._list(), ports
-            self._delete_stale_flows(ports, here)
+            before, self._loaded, self._listing, self._ports = self._ports, text, self._list(), ports
+            if any(one.protocol == "udp" for one in (*before, *ports)):
+                forget_flows(stale_flow_test(before, ports, hosts, here))
         self._generation = self._watcher.generation()
 
     def _list(self) -> str:
@@ -206,8 +218,8 @@ class RoutingMeshReconciler:
     def _clear(self) -> None:
         if self._nft is not None and (self._loaded or self._routes.has(rules.DEVICE)):
             self._nft.run(rules.drop_table())
-            forward_chain.revoke_forwarding(self._nft, rules.DEVICE)
             self._routes.clear()
+            sync_firewall()
             self._forwarding.sync()
         self._loaded = self._listing = ""
         self.conflicts = {}
@@ -232,21 +244,30 @@ class RoutingMeshReconciler:
         self.conflicts = conflicts
         return [one for one in desired.entrances if str(one) not in conflicts]
 
-    def _delete_stale_flows(self, ports: Sequence[MeshPort], here: str) -> None:
-        """Delete the UDP conntrack entries that point to hosts that no longer have a task for the port."""
-        hosts_by_port = {one.number: {share.host for share in one.shares} for one in ports if one.protocol == "udp"}
-        if not hosts_by_port:
-            return
-        others = set(self._desired.hosts) - {here}
-        try:
-            delete_flows(lambda flow: flow.port in hosts_by_port and flow.reply_source in others - hosts_by_port[flow.port])
-        except OSError as error:
-            log.info(
-                "failed to delete stale conntrack entries, UDP clients may keep sending to a stopped task: error=%s", error
-            )
-
     def _count_repair(self, what: str, count_repairs: bool) -> bool:
         if count_repairs:
             self.repairs += 1
             log.warning("repaired an external change to the network: what=%s", what)
         return False
+
+
+def stale_flow_test(
+    before: Sequence[MeshPort], after: Sequence[MeshPort], hosts: Collection[str], here: str
+) -> Callable[[UdpFlow], bool]:
+    """Return the test for UDP conntrack entries that lead to no task after the routing mesh's ports have changed.
+
+    Such an entry points to a host that has no task for the port any more. Or it ends at this host, which has none, because the
+    client began to send before the port was published.
+    """
+    serving: dict[int, set[str]] = {one.number: set() for one in before if one.protocol == "udp"}
+    serving |= {one.number: {share.host for share in one.shares} for one in after if one.protocol == "udp"}
+    others = {*hosts, *(share.host for one in before for share in one.shares)} - {here}
+
+    def is_stale(flow: UdpFlow) -> bool:
+        if flow.port not in serving:
+            return False
+        if flow.reply_source in others:
+            return flow.reply_source not in serving[flow.port]
+        return bool(serving[flow.port]) and here not in serving[flow.port] and flow.ends_at_host
+
+    return is_stale

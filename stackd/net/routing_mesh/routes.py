@@ -8,9 +8,10 @@ from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Interface
 from pathlib import Path
 
+from stackd.net.constants import VXLAN_PORT
 from stackd.net.kernel.netlink import Link
 from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
-from stackd.net.overlay.tunnel import PORT, hardware_address
+from stackd.net.overlay.tunnel import hardware_address
 from stackd.net.routing_mesh.rules import DEVICE, mark_of
 
 _VNI = 0
@@ -43,14 +44,32 @@ class MeshRoutes(VxlanNetlink):
         """
         namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         try:
-            self.add_tunnel(DEVICE, _VNI, PORT, namespace, mtu=mtu)
+            # udev replaces the random MAC address of a device that is created without one.
+            self.add_tunnel(DEVICE, _VNI, VXLAN_PORT, namespace, mtu=mtu, IFLA_ADDRESS=_hardware(here).hex(":"))
         finally:
             os.close(namespace)
         index = self.index(DEVICE)
         self.set_alias(index, alias)
-        self.set_hardware_address(index, _hardware(here))
         self.add_address(index, IPv4Interface(here))
         self.set_up(index)
+
+    def repair_device(self, here: str, mtu: int) -> bool:
+        """Restore the MAC address, IP address and state of the routing mesh's device, and return True if one was wrong. Also
+        give it the current `mtu`.
+        """
+        device = self.device()
+        if device is None:
+            return False
+        lacks_address = (device.index, IPv4Interface(here)) not in self.addresses()
+        if device.hardware_address != _hardware(here):
+            self.set_hardware_address(device.index, _hardware(here))
+        if lacks_address:
+            self.add_address(device.index, IPv4Interface(here))
+        if not device.is_up:
+            self.set_up(device.index)
+        if device.mtu != mtu:
+            self.set_mtu(device.index, mtu)
+        return device.hardware_address != _hardware(here) or lacks_address or not device.is_up
 
     def sync(self, hosts: Collection[str]) -> int:
         """Set up the routing mesh's VXLAN forwarding entries, routes and policy rules for exactly these other hosts. Return the

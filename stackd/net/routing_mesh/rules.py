@@ -12,11 +12,12 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from ipaddress import IPv4Address
 
+from stackd.net.constants import MESH_DEVICE
 from stackd.net.kernel.filter_table import Filter, render_changes
 from stackd.net.overlay.tunnel import hardware_address
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort
 
-DEVICE = "stackd-mesh"
+DEVICE = MESH_DEVICE
 
 TABLE = "ip stackd_mesh"
 

@@ -38,7 +38,7 @@ from stackd.agent.executor.network.listeners import (
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.records import Record, decoder, encode
-from stackd.net.kernel.conntrack import delete_flows
+from stackd.net.kernel.conntrack import forget_flows
 from stackd.net.kernel.nftables import NftFailed
 from stackd.net.ports.docker_dnat import DnatTarget, DockerDnat
 from stackd.net.ports.relay_client import PortUnusable, RelayManager
@@ -230,13 +230,7 @@ class SharedPorts:
         self.reload_rules()
         (self._records / task_id).unlink(missing_ok=True)
         if shared.address and any(port.protocol == "udp" for port in shared.ports):
-            try:
-                delete_flows(lambda flow: flow.reply_source == _host(shared.address))
-            except OSError as error:
-                log.info(
-                    "failed to delete conntrack entries, active UDP clients may still be sent to the stopped task: error=%s",
-                    error,
-                )
+            forget_flows(lambda flow: flow.reply_source == _host(shared.address))
 
     async def _change(self, task_id: TaskId, shared: SharedPortsRecord) -> None:
         before = self._shared[task_id]
@@ -269,19 +263,28 @@ class SharedPorts:
         except TaskFault as fault:
             log.warning("%s", fault.message)
 
+    def repair(self) -> list[str]:
+        """Restore the nftables rules for published ports if another program has changed them, and describe each repair."""
+        tables = {"DNAT rules of published ports": self._forwards, "redirects from Swarm's ports": self._redirects}
+        try:
+            return [what for what, table in tables.items() if table.repair()]
+        except NftFailed as error:
+            log.warning("failed to repair the rules of published ports: error=%s", error)
+            return []
+
     def _reload_rules(self) -> None:
         with self._lock:
             self._load()
 
     def _load(self) -> None:
         self._load_redirects()
-        if self.engine_network is None or not self.engine_network.forwards:
+        if self.engine_network is None:
             return
         self._forwards.load(
             [
                 DnatTarget(port.host_port, _host(shared.address), port.target, str(IPv4Interface(shared.address).network))
                 for shared in tuple(self._shared.values())
-                if shared.is_open
+                if shared.is_open and self.engine_network.forwards
                 for port in _published(shared)
                 if ":" not in port.host_ip
             ]
