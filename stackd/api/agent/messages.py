@@ -20,6 +20,7 @@ from stackd.engine.state.values import Attachment, NodeCertificate, NodeConditio
 from stackd.images.logins import RegistryLogin
 from stackd.ingress.desired_state import NodeIngress
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
+from stackd.net.probes.paths import ProbePeers
 from stackd.net.routing_mesh.desired_state import NodeMeshPorts
 from stackd.spec.stack import GenericResource, NetworkSpec, Port, TaskSpec
 
@@ -133,11 +134,13 @@ class NodeConfig(Record, tag="standing"):
 
     The node saves `managers` for its next start. `roots` is b"" if the cluster has no certificates. If `renew_within_ns` is
     set, the node calls `Renew` at a random time within that period, so that nodes don't all renew at once.
+    `probe_peers` are the nodes with which it exchanges probes.
     """
 
     managers: tuple[str, ...] = ()
     roots: bytes = b""
     renew_within_ns: Duration | None = None
+    probe_peers: ProbePeers = ProbePeers()
 
 
 class Welcome(Record, tag="welcome"):

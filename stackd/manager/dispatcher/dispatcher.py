@@ -12,7 +12,9 @@ import asyncio
 import logging
 from itertools import count
 
-from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Hello, Welcome
+import msgspec
+
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Hello, NodeConfig, Welcome
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
@@ -35,6 +37,7 @@ from stackd.manager.networks.acks import ConnectedAcks
 from stackd.manager.networks.draining import ConnectionDrainer
 from stackd.manager.networks.endpoints import is_down
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
+from stackd.manager.networks.probe_peers import ProbeRing
 from stackd.manager.networks.routing_mesh import MeshPorts
 
 log = logging.getLogger(__name__)
@@ -79,6 +82,7 @@ class Dispatcher:
         self._sessions: dict[NodeId, AgentSession] = {}
         self._directory = NetworkDirectory(view, faults)
         self._mesh_ports = MeshPorts(view, faults)
+        self._probe_ring = ProbeRing(view)
         self._routes = RouteTable(view, open_blob)
         self.drainer = ConnectionDrainer(view, self._acks, self._has_ingress_node, self._release_task)
         self._node_of = {task.id: task.node_id for task in view.tasks.values() if task.node_id}
@@ -211,12 +215,16 @@ class Dispatcher:
             everyone = former != self._managers
         else:
             everyone = False
-        if everyone or any(isinstance(row, CertificateAuthority) for row in rows):
+        if self._probe_ring.notice(changes) or everyone or any(isinstance(row, CertificateAuthority) for row in rows):
             concerned = set(self._sessions)
         else:
             concerned = {row.id for row in rows if not isinstance(row, CertificateAuthority)}
         for node_id in concerned & self._sessions.keys():
-            self._sessions[node_id].set_config(node_config(self._view, node_id, self._managers))
+            self._sessions[node_id].set_config(self._node_config(node_id))
+
+    def _node_config(self, node_id: NodeId) -> NodeConfig:
+        config = node_config(self._view, node_id, self._managers)
+        return msgspec.structs.replace(config, probe_peers=self._probe_ring.peers_of(node_id))
 
     def retain_images(self, names: tuple[str, ...]) -> None:
         """Tell all connected nodes which images they must not garbage-collect."""
@@ -300,7 +308,7 @@ class Dispatcher:
     def _welcome(self, node_id: NodeId) -> Welcome:
         cluster = self._view.cluster
         lease = cluster.lease_ns if cluster is not None else Duration(0)
-        config = node_config(self._view, node_id, self._managers)
+        config = self._node_config(node_id)
         return Welcome(session=str(next(self._numbers)), heartbeat_ns=self._heartbeat, lease_ns=lease, standing=config)
 
     async def _register(self, hello: Hello, address: str, node: Node | None) -> None:

@@ -1,0 +1,67 @@
+"""The nodes that exchange probes, and the paths between them on which none arrive. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from stackd.base.ids import NodeId
+from stackd.engine.state.status import NodeStatus
+from stackd.engine.state.store import Changes
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+from stackd.manager.networks.endpoints import host_of
+from stackd.net.probes.paths import PATH_NAMES, PROBES_FEATURE, ProbePeers, choose_peers
+
+
+class ProbeRing:
+    """Index of the addresses of the nodes that take part in probes."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._hosts = {status.id: host for status in view.node_statuses.values() if (host := _probing_host(status))}
+        self._sorted = sorted(set(self._hosts.values()))
+
+    def notice(self, changes: Changes) -> bool:
+        """Update the index from an applied Raft log entry. Return True if any node's peers may have changed."""
+        nodes = [row.id for row in changes.puts if isinstance(row, NodeStatus)]
+        nodes += [NodeId(key) for table, key in changes.deletes if table == "node_statuses"]
+        hosts = {node: _probing_host(self._view.node_statuses.get(node)) for node in nodes}
+        if all(self._hosts.get(node, "") == host for node, host in hosts.items()):
+            return False
+        self._hosts = {node: host for node, host in (self._hosts | hosts).items() if host}
+        self._sorted = sorted(set(self._hosts.values()))
+        return True
+
+    def peers_of(self, node: NodeId) -> ProbePeers:
+        """Return the nodes with which a node exchanges probes."""
+        return choose_peers(self._hosts.get(node, ""), self._sorted)
+
+
+@dataclass(frozen=True, slots=True)
+class BlockedPath:
+    """A path on which the probes of `senders` don't arrive at `receiver`."""
+
+    path: str
+    receiver: NodeStatus
+    senders: tuple[NodeStatus, ...]
+
+
+def blocked_paths(view: View) -> Iterator[BlockedPath]:
+    """Yield the paths on which a node misses the probes of others.
+
+    A sender counts only if it is ready and reports that it sends on the path. Otherwise its silence says nothing about the
+    network.
+    """
+    ready = [status for status in view.node_statuses.values() if status.state is NodeState.READY]
+    reports = [(one, report) for one in ready for report in one.description.paths if report.path in PATH_NAMES]
+    if not any(report.silent for _, report in reports):
+        return
+    sending = {(report.path, host_of(status)): status for status, report in reports}
+    for receiver, report in reports:
+        if senders := tuple(filter(None, (sending.get((report.path, host)) for host in report.silent if host))):
+            yield BlockedPath(report.path, receiver, senders)
+
+
+def _probing_host(status: NodeStatus | None) -> str:
+    return host_of(status) if status is not None and PROBES_FEATURE in status.description.features else ""

@@ -1,0 +1,37 @@
+"""The paths between nodes that are probed, and which nodes probe each other. No I/O."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+
+from stackd.base.records import Record
+
+OVERLAY, ENCRYPTED, MESH = "overlay", "encrypted", "mesh"
+
+PATH_NAMES = {OVERLAY: "overlay networks", ENCRYPTED: "encrypted networks", MESH: "the routing mesh"}
+
+PROBES_FEATURE = "probes-paths"
+"""Feature flag by which a node tells managers that it can send and receive probes."""
+
+MAX_PEERS = 32
+"""Maximum number of nodes that one node probes. In a cluster with more, the cost for each node stays the same."""
+
+
+class ProbePeers(Record):
+    """A node's own address (`here`), and the addresses of the nodes with which it exchanges probes."""
+
+    here: str = ""
+    hosts: tuple[str, ...] = ()
+
+
+def choose_peers(here: str, hosts: Sequence[str]) -> ProbePeers:
+    """Choose the nodes that exchange probes with the node at `here`, from the sorted addresses of all nodes that can.
+
+    They are its nearest neighbours on both sides, with the addresses forming a ring. So if A is B's peer, B is A's.
+    """
+    place = bisect_left(hosts, here)
+    if place == len(hosts) or hosts[place] != here:
+        return ProbePeers()
+    near = {hosts[(place + offset) % len(hosts)] for offset in range(-MAX_PEERS // 2, MAX_PEERS // 2 + 1)}
+    return ProbePeers(here=here, hosts=tuple(sorted(host for host in near - {here} if (":" in host) == (":" in here))))

@@ -1,0 +1,111 @@
+"""Runs the rounds of probes between this node and its peers."""
+
+from __future__ import annotations
+
+import logging
+import socket
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from stackd.engine.state.values import PathReport
+from stackd.net.constants import MESH_DEVICE
+from stackd.net.overlay.wireguard import tunnel_address
+from stackd.net.probes.channels import MeshChannel, TunnelChannel
+from stackd.net.probes.paths import ENCRYPTED, MESH, OVERLAY, PATH_NAMES, ProbePeers
+from stackd.net.probes.tracker import ROUND_SECONDS, PathTracker
+from stackd.util.reconciler import ReconcilerThread
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class _ProbedPath:
+    here: str
+    channel: MeshChannel | TunnelChannel
+    tracker: PathTracker
+
+
+class Prober:
+    """Probes the paths to this node's peers in a background thread, which calls `on_change` when `reports` have changed.
+
+    Overlay networks are always probed. Encrypted networks and the routing mesh are probed while the node has their devices.
+    """
+
+    def __init__(self, on_change: Callable[[], None], round_seconds: float = ROUND_SECONDS) -> None:
+        self.reports: tuple[PathReport, ...] = ()
+        self._on_change = on_change
+        self._round_seconds = round_seconds
+        self._peers = ProbePeers()
+        self._paths: dict[str, _ProbedPath] = {}
+        self._errors: dict[str, str] = {}
+        self._next_round_at = 0.0
+        self._thread = ReconcilerThread[ProbePeers]("probes", self._run_round, self._seconds_until_round)
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def set_peers(self, peers: ProbePeers) -> None:
+        """Set the nodes with which probes are exchanged from the next round on, without blocking."""
+        self._thread.submit(peers)
+
+    def close(self) -> None:
+        """Stop probing, and release the devices for probes."""
+        self._thread.close()
+        for path in list(self._paths):
+            self._stop(path)
+
+    def _seconds_until_round(self) -> float | None:
+        return max(0.0, self._next_round_at - time.monotonic()) if self._peers.hosts or self._paths else None
+
+    def _run_round(self, _is_requested: bool) -> None:
+        self._peers = [self._peers, *self._thread.drain()][-1]
+        if time.monotonic() < self._next_round_at:
+            return
+        self._next_round_at = time.monotonic() + self._round_seconds
+        for path in PATH_NAMES:
+            try:
+                self._probe(path)
+            except OSError as error:
+                self._stop(path)
+                if self._errors.get(path) != str(error):
+                    self._errors[path] = str(error)
+                    log.info("cannot probe the path to other nodes: path=%s error=%s", path, error)
+        reports = tuple(filter(None, (self._paths[path].tracker.report for path in sorted(self._paths))))
+        if reports != self.reports:
+            self.reports = reports
+            self._on_change()
+
+    def _probe(self, path: str) -> None:
+        here, hosts = self._peers.here, self._peers.hosts
+        is_used = bool(hosts) and _has_path(path, here)
+        if path in self._paths and not (is_used and self._paths[path].here == here):
+            self._stop(path)
+        if is_used:
+            if path not in self._paths:
+                self._paths[path] = _ProbedPath(here, _open_channel(path, here), PathTracker(path))
+            probed = self._paths[path]
+            probed.tracker.record_round(hosts, probed.channel.exchange(here, hosts))
+
+    def _stop(self, path: str) -> None:
+        if probed := self._paths.pop(path, None):
+            probed.channel.close()
+
+
+def _open_channel(path: str, here: str) -> MeshChannel | TunnelChannel:
+    if path == MESH:
+        return MeshChannel(path)
+    return TunnelChannel(path, here, tunnel_address if path == ENCRYPTED else str)
+
+
+def _has_path(path: str, here: str) -> bool:
+    """Return True if this host, whose address is `here`, has the device that a path needs."""
+    try:
+        if path == MESH:
+            socket.if_nametoindex(MESH_DEVICE)
+        elif path != OVERLAY:
+            with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as trial:
+                trial.bind((tunnel_address(here), 0))
+    except OSError:
+        return False
+    return True

@@ -1,0 +1,38 @@
+"""Tests of the choice of peers for probes, and of when a peer counts as silent."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackd.base.time import SECOND
+from stackd.manager.dispatcher.dispatcher import GRACE_HEARTBEATS, HEARTBEAT
+from stackd.net.probes.paths import MAX_PEERS, ProbePeers, choose_peers
+from stackd.net.probes.tracker import ROUND_SECONDS, SILENT_ROUNDS, PathTracker
+
+
+@pytest.mark.parametrize("size", [1, 2, 33, 34, 100])
+def test_peers_are_mutual_and_limited_in_number(size: int) -> None:
+    hosts = sorted(f"10.0.0.{number}" for number in range(size))
+    peers = {host: choose_peers(host, hosts).hosts for host in hosts}
+    assert {len(own) for own in peers.values()} == {min(size - 1, MAX_PEERS)}
+    assert all(host in peers[other] for host in hosts for other in peers[host])
+
+
+def test_node_outside_of_the_ring_has_no_peers() -> None:
+    assert choose_peers("", ["10.0.0.1"]) == choose_peers("10.0.0.2", ["10.0.0.1"]) == ProbePeers()
+
+
+def test_peer_is_silent_after_many_rounds_without_a_probe_and_until_the_next_one() -> None:
+    tracker = PathTracker("overlay")
+    for _ in range(SILENT_ROUNDS - 1):
+        tracker.record_round("ab", heard="a")
+        assert tracker.report is None
+    tracker.record_round("abc", heard="a")
+    assert tracker.report.silent == ("b",)
+    tracker.record_round("abc", heard="b")
+    assert tracker.report.silent == ()
+
+
+def test_crashed_node_is_down_before_it_counts_as_silent_and_a_block_is_found_within_30_seconds() -> None:
+    assert GRACE_HEARTBEATS * HEARTBEAT / SECOND < (SILENT_ROUNDS - 1) * ROUND_SECONDS
+    assert (SILENT_ROUNDS + 1) * ROUND_SECONDS < 30
