@@ -128,13 +128,16 @@ class UsedRanges:
     def overlapping(self, wanted: AddressRange) -> bool:
         return self._blocking(wanted) is not None
 
-    def first_free(self, pool: AddressRange, prefix: int) -> str | None:
-        """Return the first unused subnet of length `prefix` in `pool`, or None."""
+    def first_free(self, pool: AddressRange, prefix: int, avoided: UsedRanges | None = None) -> str | None:
+        """Return the first unused subnet of length `prefix` in `pool` that doesn't overlap `avoided`, or None."""
         bits = 32 if pool.version == 4 else 128
         size = 1 << (bits - prefix)
         start = -(-pool.first // size) * size
         while start + size - 1 <= pool.last:
-            blocking = self._blocking(AddressRange(pool.version, start, start + size - 1))
+            candidate = AddressRange(pool.version, start, start + size - 1)
+            blocking = self._blocking(candidate)
+            if blocking is None and avoided is not None:
+                blocking = avoided._blocking(candidate)
             if blocking is None:
                 return f"{_address(pool.version, start)}/{prefix}"
             start = -(-(blocking + 1) // size) * size

@@ -7,16 +7,20 @@ network keeps its subnet until its last address is freed, so no address is ever 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterator
 from functools import partial
+from ipaddress import IPv4Network
 
 import msgspec
 
+from stackd.base.ids import NodeId
 from stackd.base.numbers import whole_number
 from stackd.engine.allocate.ip_ranges import AddressRange, UsedRanges, address_number, address_space, subnet_range
 from stackd.engine.state.addresses import addresses_of, proxy_attachments
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.faults import allocate_contained
 from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Cluster, Network
+from stackd.engine.state.node_routes import reported_routes
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.view import View
 from stackd.spec.stack import NetworkSpec, Pool
@@ -28,6 +32,9 @@ PREDEFINED = frozenset({"bridge", "host", "none"})
 VXLAN_FIRST = 4096
 
 V6_PREFIX = 64
+
+SPARE_POOLS = ("172.16.0.0/12", "192.168.0.0/16")
+"""The other private ranges (RFC 1918). They are used if the nodes' routes leave no room in the default address pool."""
 
 PENDING = "allocate.pending"
 EXHAUSTED = "allocate.subnet.exhausted"
@@ -138,13 +145,40 @@ def _describe_overlap(view: View, subnet: str) -> str:
 
 
 def _free_v4(view: View, taken: UsedRanges) -> str:
-    cluster = view.cluster or Cluster(id="", created_at=view.now)
-    for text in cluster.address_pools:
-        pool = subnet_range(text)
-        if pool.version == 4 and (subnet := taken.first_free(pool, cluster.subnet_bits)) is not None:
-            return subnet
-    pools = ", ".join(cluster.address_pools)
-    raise _Unavailable(EXHAUSTED, f"no free /{cluster.subnet_bits} subnet in {pools}")
+    """Return an unused IPv4 subnet that overlaps no route of any node. If there is none, return one that does."""
+    default = Cluster(id="", created_at=view.now)
+    cluster = view.cluster or default
+    routes = UsedRanges(map(_range_of, _node_routes(view)))
+    spare = SPARE_POOLS if cluster.address_pools == default.address_pools else ()
+    for pools, avoided in ((cluster.address_pools + spare, routes), (cluster.address_pools, None)):
+        for pool in map(subnet_range, pools):
+            if pool.version == 4 and (subnet := taken.first_free(pool, cluster.subnet_bits, avoided)) is not None:
+                return subnet
+    raise _Unavailable(EXHAUSTED, f"no free /{cluster.subnet_bits} subnet in {', '.join(cluster.address_pools)}")
+
+
+def _node_routes(view: View) -> dict[IPv4Network, NodeId]:
+    """Return the routes of all nodes, each with one node that has it."""
+    return {route: status.id for status in view.node_statuses.values() for route in reported_routes(status.description)}
+
+
+def _range_of(route: IPv4Network) -> AddressRange:
+    return AddressRange(4, int(route.network_address), int(route.broadcast_address))
+
+
+def hidden_routes(view: View) -> Iterator[tuple[Network, str, NodeId, IPv4Network]]:
+    """Yield each network whose subnet stackd has chosen and that overlaps a node's route, with the subnet, node and route."""
+    routes = _node_routes(view)
+    routed = UsedRanges(map(_range_of, routes))
+    for status in view.network_statuses.values() if routes else ():
+        network = view.networks.get(status.name)
+        if network is None or network.id != status.id:
+            continue
+        for pool in status.pools:
+            subnet = address_space(pool).subnet
+            if routed.overlapping(subnet) and all(pool.subnet != given.subnet for given in network.spec.pools):
+                route = next(route for route in routes if _range_of(route).overlaps(subnet))
+                yield network, pool.subnet, routes[route], route
 
 
 def _free_v6(view: View, taken: UsedRanges) -> str:
