@@ -17,6 +17,7 @@ from typing import assert_never
 from stackd import __version__
 from stackd.agent.exec import ExecHandler
 from stackd.agent.executor.base import Executor
+from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.host_shutdown import HostShutdown
 from stackd.agent.ingress import IngressNode
 from stackd.agent.logs import LogStreams
@@ -56,7 +57,7 @@ from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import SECOND, Duration, SteadyClock
-from stackd.engine.state.values import NodeCertificate
+from stackd.engine.state.values import NodeCertificate, NodeDescription
 from stackd.ingress.desired_state import NodeIngress
 from stackd.net.desired_state import NodeNetworks
 from stackd.net.routing_mesh.desired_state import NodeMeshPorts
@@ -112,13 +113,14 @@ class Agent:
         files: MountedFiles | None = None,
         mesh: RoutingMeshNode | None = None,
         cache: Path | None = None,
+        monitor: HostMonitor | None = None,
     ) -> None:
         """Create an agent.
 
         `certificate` returns the node's current certificate. `on_config` receives the node's cluster configuration, and
         `on_goodbye` the message with which a manager ends a session. A single-node cluster needs none of these three. `files`
         provides the files that stacks from git mount. `cache` is restic's cache directory; without it the node can't make
-        backups.
+        backups. `monitor` watches the host's firewall and the paths to other nodes.
         """
         self._node_id = node_id
         self._executor = executor
@@ -132,6 +134,7 @@ class Agent:
         self._files = files
         self._mesh = mesh or RoutingMeshNode()
         self._cache = cache
+        self._monitor = monitor
         self._ingress = IngressNode(executor.networks)
         self._redirected = False
         self._sent_certificate: NodeCertificate | None = None
@@ -144,6 +147,7 @@ class Agent:
             self._ingress,
             fetches_files=files is not None,
             has_backup_cache=cache is not None,
+            monitor=monitor,
         )
         self._welcomed = False
         self._tasks: TaskSet | None = None
@@ -172,7 +176,13 @@ class Agent:
     @property
     def repair_count(self) -> int:
         """Return how many times network state on this host was repaired after another program changed it."""
-        return self._executor.networks.repair_count + self._mesh.repair_count
+        in_firewall = self._monitor.repair_count if self._monitor is not None else 0
+        return self._executor.networks.repair_count + self._mesh.repair_count + in_firewall
+
+    @property
+    def description(self) -> NodeDescription:
+        """Return the latest description of this node, with its warnings."""
+        return self._describer.description
 
     def ingress_latency_seconds(self, share: float) -> float:
         """Return the given quantile of the time that recent ingress route changes took to go live, in seconds."""
@@ -226,6 +236,8 @@ class Agent:
         migration = self._executor.migration
         await self._mesh.open(lambda service: migration is not None and migration.is_redirected(service))
         try:
+            if self._monitor is not None:
+                await self._monitor.start(self._describe_now)
             async with asyncio.TaskGroup() as group:
                 tasks = TaskSet(
                     self._node_id, self._executor, self._state, self._reporter.put, self._clock, group, files=self._files
@@ -246,6 +258,8 @@ class Agent:
                     group.create_task(collector.run(self._describer.disk_percent), name="image collector")
                 self._connection_task = group.create_task(self._stay_connected(tasks, lease), name="contact")
         finally:
+            if self._monitor is not None:
+                await self._monitor.close()
             await self._ingress.close()
             await self._mesh.close()
             await self._executor.close()
@@ -303,7 +317,7 @@ class Agent:
         match response:
             case Welcome():
                 lease.renew(number, response.lease_ns)
-                self._on_config(response.standing)
+                self._apply_config(response.standing)
                 return response
             case Goodbye():
                 raise self._handle_goodbye(response)
@@ -395,7 +409,7 @@ class Agent:
                     lease.renew(number)
                     self._shutdown.on_renewal(message)
                 case NodeConfig():
-                    self._on_config(message)
+                    self._apply_config(message)
                 case Goodbye():
                     raise self._handle_goodbye(message)
                 case Welcome():
@@ -408,8 +422,17 @@ class Agent:
         heartbeat, because other nodes are waiting for it.
         """
         await self._executor.networks.wait_applied()
+        self._describe_now()
+
+    def _describe_now(self) -> None:
+        """Collect the node's description again, and send any change in an immediate heartbeat."""
         self._describer.is_stale = True
         self._heartbeat_due.set()
+
+    def _apply_config(self, config: NodeConfig) -> None:
+        if self._monitor is not None:
+            self._monitor.set_peers(config.probe_peers)
+        self._on_config(config)
 
     def _handle_goodbye(self, goodbye: Goodbye) -> StreamClosed:
         """Handle a manager's Goodbye, and return the error that ends the session. A redirect to the leader resets the

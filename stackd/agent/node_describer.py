@@ -10,6 +10,7 @@ import msgspec
 
 from stackd.agent.disk_usage import is_worth_reporting, measure_disks
 from stackd.agent.executor.base import Executor
+from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.ingress import IngressNode
 from stackd.agent.node_health import NodeHealth
 from stackd.agent.routing_mesh import RoutingMeshNode
@@ -44,6 +45,7 @@ class NodeDescriber:
         *,
         fetches_files: bool,
         has_backup_cache: bool,
+        monitor: HostMonitor | None = None,
     ) -> None:
         self.description = NodeDescription(hostname=node_id)
         self.warning = ""
@@ -58,6 +60,7 @@ class NodeDescriber:
         self._ingress = ingress
         self._fetches_files = fetches_files
         self._has_backup_cache = has_backup_cache
+        self._monitor = monitor
         self._health = NodeHealth()
         self._disks: tuple[DiskUsage, ...] = ()
 
@@ -78,6 +81,7 @@ class NodeDescriber:
         self.warning = "; ".join(
             filter(None, (await self._executor.orphan_warning(), self._mesh.warning, self._ingress.warning))
         )
+        await self._mesh.retry()
         try:
             description = await self._executor.describe()
         except StackdError as error:
@@ -94,6 +98,8 @@ class NodeDescriber:
             features.append(COLLECTS_IMAGES_FEATURE)
         description = msgspec.structs.replace(description, features=tuple(features), disks=self._disks)
         description = self._ingress.add_features(self._mesh.add_features(description))
+        if self._monitor is not None:
+            description = self._monitor.add_results(description)
         if description == self.description:
             return None
         self.description = description

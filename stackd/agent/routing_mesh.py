@@ -25,7 +25,7 @@ from stackd.api.agent.messages import (
 )
 from stackd.api.rpc.stream import Stream
 from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
-from stackd.engine.state.values import NodeDescription
+from stackd.engine.state.values import NodeDescription, NodeWarning
 from stackd.net.routing_mesh.desired_state import NodeMeshPorts
 from stackd.net.routing_mesh.members import address_feature
 from stackd.net.routing_mesh.reconciler import RoutingMeshReconciler
@@ -49,6 +49,8 @@ class RoutingMeshNode:
     def __init__(self, owner: Path | None = None) -> None:
         self._owner = owner
         self._mesh: RoutingMeshReconciler | None = None
+        self._is_redirected: Callable[[str], bool] = lambda _service: False
+        self._obstacle = ""
 
     @property
     def repair_count(self) -> int:
@@ -67,14 +69,21 @@ class RoutingMeshNode:
         """Start this node's part of the routing mesh, if the host supports it. `is_redirected` returns True for a service that
         is migrating from Docker Swarm while Swarm may still have its ports bound.
         """
-        if self._owner is None:
+        self._is_redirected = is_redirected
+        await self.retry()
+
+    async def retry(self) -> None:
+        """Start this node's part of the routing mesh unless it is running. The host may have gained what it lacked."""
+        if self._owner is None or self._mesh is not None:
             return
-        mesh = RoutingMeshReconciler(self._owner, find_port_holders, is_redirected)
-        if reason := await asyncio.to_thread(mesh.open):
-            log.info("routing mesh is unavailable, published ports reach only this node's tasks: reason=%s", reason)
-            mesh.close()
+        mesh = RoutingMeshReconciler(self._owner, find_port_holders, self._is_redirected)
+        before, self._obstacle = self._obstacle, await asyncio.to_thread(mesh.open)
+        if not self._obstacle:
+            self._mesh = mesh
             return
-        self._mesh = mesh
+        mesh.close()
+        if self._obstacle != before:
+            log.info("routing mesh is unavailable, published ports reach only this node's tasks: reason=%s", self._obstacle)
 
     def add_features(self, description: NodeDescription) -> NodeDescription:
         """Add this host's IP addresses to the features in the node description, and the routing mesh feature if the node can
@@ -82,9 +91,23 @@ class RoutingMeshNode:
         """
         if self._mesh is not None or (self._owner is not None and OVERLAY_FEATURE in description.features):
             description = msgspec.structs.replace(description, features=(*description.features, address_feature()))
-        if self._mesh is None or SHARES_PORTS not in description.features or ON_ONE_ADDRESS in description.features:
-            return description
-        return msgspec.structs.replace(description, features=(*description.features, ROUTING_MESH_FEATURE))
+        if self._mesh is not None and SHARES_PORTS in description.features and ON_ONE_ADDRESS not in description.features:
+            return msgspec.structs.replace(description, features=(*description.features, ROUTING_MESH_FEATURE))
+        if self._owner is None or OVERLAY_FEATURE not in description.features:
+            return description  # the executor reports why its networks are limited
+        return msgspec.structs.replace(description, warnings=(*description.warnings, self._exclusion(description)))
+
+    def _exclusion(self, description: NodeDescription) -> NodeWarning:
+        """Return the warning for a node that has overlay networks, but is outside of the routing mesh."""
+        if self._obstacle:
+            cause, hint = self._obstacle, "remove the cause; the node then joins the routing mesh by itself"
+        elif ON_ONE_ADDRESS in description.features:
+            cause, hint = "Docker publishes ports on one address only", "remove `ip` from Docker's daemon.json and restart it"
+        else:
+            cause = "Docker itself publishes the ports of containers that were taken over, or started by an earlier version"
+            hint = "replace those containers with `stackd service update --force SERVICE`"
+        effect = "its published ports lead only to its own tasks, outside of the routing mesh"
+        return NodeWarning(code="net.mode.no_mesh", effect=effect, cause=cause, hint=hint)
 
     def apply(self, message: NodeMeshPorts) -> None:
         """Apply the manager's list of ports that the routing mesh publishes on every node."""

@@ -11,7 +11,7 @@ Importing this package loads docker-py, which costs about 12 MB and 0.3 s.
     images, volumes, secret_files, registry_logins, orphans
 """
 
-from stackd.agent.executor.docker.engine.client import engine_version, overlay_unsupported_reason, ping
+from stackd.agent.executor.docker.engine.client import engine_version, network_obstacle
 from stackd.agent.executor.docker.executor import DockerExecutor
 
-__all__ = ["DockerExecutor", "engine_version", "overlay_unsupported_reason", "ping"]
+__all__ = ["DockerExecutor", "engine_version", "network_obstacle"]

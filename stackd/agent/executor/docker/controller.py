@@ -200,6 +200,8 @@ class DockerController:
         """Add a running, healthy container to DNS and load balancing."""
         if self._host.ports.engine_network is not None:
             await self._host.container_networks.add_overlay(self._context, container)
+        else:
+            self._host.container_networks.postpone(self._context, container)
         await self._host.container_networks.announce(self._context.id)
 
     async def _reserve_and_start(self, container: ContainerInfo | None) -> ContainerInfo | None:

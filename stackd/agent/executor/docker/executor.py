@@ -26,7 +26,6 @@ from stackd.agent.executor.docker.engine.client import PING_SECONDS, DockerApiEr
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, PORTS_LABEL
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.events import ContainerWatch
-from stackd.agent.executor.docker.engine.host_network import explain_unsupported
 from stackd.agent.executor.docker.engine.records import ContainerEvent
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.images import DockerImages
@@ -35,6 +34,7 @@ from stackd.agent.executor.docker.network.bridges import BridgeNetworks
 from stackd.agent.executor.docker.network.overlay import ContainerNetworks
 from stackd.agent.executor.docker.network.shared_ports import SharedPorts
 from stackd.agent.executor.docker.network_backend import DockerNetworkBackend
+from stackd.agent.executor.docker.network_limits import NetworkLimits
 from stackd.agent.executor.docker.orphans import describe_orphans
 from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.agent.executor.docker.secret_files import ContainerFiles, memory_directory
@@ -95,13 +95,14 @@ class DockerExecutor:
             adoption=self.adoption,
             ports=ports,
             migration=SwarmMigration(foreign, watch, ports, state_dir / "moves.json", data_id),
-            container_networks=ContainerNetworks(self._state_dir),
+            container_networks=ContainerNetworks(self._state_dir, ports.repair),
             data_id=data_id,
             describe=self._describe,
             hidden=hidden or state_dir,
         )
         self.attached_containers = AttachedContainers(ForeignContainers(self._engine), self._host.container_networks)
         self.networks = DockerNetworkBackend(self._host.container_networks, self.attached_containers)
+        self._network_limits = NetworkLimits(self._host, self._state_dir)
         self.volumes = DockerVolumes(self._engine)
         self.images = self._host.images
         self.migration = self._host.migration
@@ -125,7 +126,8 @@ class DockerExecutor:
         """Return Docker's description of the host, or a locally gathered one until Docker has first responded."""
         if self._holds_ports is not False:
             self._holds_ports = await self._has_unshared_ports()
-        return self._describe()
+        await self._network_limits.recheck()
+        return msgspec.structs.replace(self._describe(), warnings=self._network_limits.warnings)
 
     async def _has_unshared_ports(self) -> bool | None:
         """Return True if Docker itself publishes the ports of some running task, so that other replicas can't share them.
@@ -147,8 +149,8 @@ class DockerExecutor:
         """Return the reason why standalone containers can't join cluster networks on this node, or "" if they can."""
         if not self._engine.available:
             return "the Docker Engine is not responding"
-        reason = explain_unsupported(self._engine.network)
-        return reason or ("" if self._host.container_networks.features else "nftables is missing")
+        obstacle = self._engine.network_obstacle or self._host.container_networks.obstacle
+        return obstacle.cause if obstacle else ""
 
     async def check_health(self) -> NodeCondition | None:
         now = asyncio.get_running_loop().time()

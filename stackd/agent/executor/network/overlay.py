@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence, Set
+from contextlib import suppress
 from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 
@@ -22,7 +23,7 @@ from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.engine.allocate.networks import has_managed_addresses
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.values import Attachment
+from stackd.engine.state.values import Attachment, NodeWarning
 from stackd.net.bridge.ipam import DEFAULT_POOLS, prefix_length
 from stackd.net.desired_state import DesiredNetworks, NetworkObservation, NodeNetworks
 from stackd.net.kernel.nftables import NftFailed
@@ -35,6 +36,8 @@ from stackd.net.overlay.reconciler import OverlayMember, OverlayReconciler
 from stackd.net.overlay.state_file import NetworkStateFile
 
 log = logging.getLogger(__name__)
+
+KERNEL_HINT = "reboot if the kernel was updated; otherwise use a kernel with nftables, bridge, veth and vxlan"
 
 
 class OverlayNetworks:
@@ -52,6 +55,8 @@ class OverlayNetworks:
         self._changed = changed
         self._repair_others = repair_others
         self._reconciler: OverlayReconciler | None = None
+        self.error = ""
+        """The reason why `open` has failed, or ""."""
         self._proxy = ProxyNamespace(state_dir)
         self._previous_ports = PreviousPorts(state_dir)
 
@@ -67,6 +72,23 @@ class OverlayNetworks:
         )
 
     @property
+    def warnings(self) -> tuple[NodeWarning, ...]:
+        """Return a warning if overlay networks are unavailable, or end at this node."""
+        if self.error:
+            effect = "its tasks share one bridge, without virtual IPs or networks between nodes"
+            return (NodeWarning(code="net.mode.no_overlay", effect=effect, cause=self.error, hint=KERNEL_HINT),)
+        if self._reconciler is not None and not self._reconciler.has_tunnels:
+            effect, cause = "its networks do not reach other nodes", "the kernel cannot create VXLAN devices"
+            return (NodeWarning(code="net.mode.no_vxlan", effect=effect, cause=cause, hint=KERNEL_HINT),)
+        return ()
+
+    async def retry_tunnels(self) -> None:
+        """Start using VXLAN and WireGuard if the host has gained them since `open`."""
+        if self._reconciler is not None and self._reconciler.may_gain_tunnels:
+            with suppress(RuntimeError):  # no thread could be started
+                await asyncio.to_thread(self._reconciler.retry_tunnels)
+
+    @property
     def repair_count(self) -> int:
         """Return how many times network state was repaired after another program changed it."""
         return self._reconciler.repairs if self._reconciler is not None else 0
@@ -80,10 +102,12 @@ class OverlayNetworks:
             members = [(_member(id, record, serves=serves), _namespace(record)) for id, record, serves in running]
             reconciler.open([*members, *self._proxy.members()])
         except (OSError, NftFailed) as error:
-            log.warning("overlay networks are unavailable, all tasks will share the node's bridge: error=%s", error)
+            if not self.error:
+                log.warning("overlay networks are unavailable, all tasks will share the node's bridge: error=%s", error)
+            self.error = f"cannot set up overlay networks: {error}"
             reconciler.close()
             return
-        self._reconciler = reconciler
+        self._reconciler, self.error = reconciler, ""
 
     def close(self) -> None:
         """Stop updating the overlay networks. Interfaces and rules stay in the kernel, so that tasks remain connected."""

@@ -74,6 +74,7 @@ class ProcessExecutor:
         await self._host.resume_dns()
 
     async def describe(self) -> NodeDescription:
+        await self._host.retry_networks()
         return self._host.describe()
 
     async def check_health(self) -> NodeCondition | None:

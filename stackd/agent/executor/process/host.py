@@ -97,7 +97,23 @@ class ProcessHost:
                 *_DRIVERS,
                 REMOVES_VOLUMES,
             ),
+            warnings=(*(self._network.publishing.warnings if self._network is not None else ()), *self.networks.warnings),
         )
+
+    async def retry_networks(self) -> None:
+        """Leave a reduced network mode if the host has gained what it lacked, such as nftables. New tasks then get the full
+        networks.
+        """
+        try:
+            if self._network is not None and not self.networks.features:
+                await asyncio.to_thread(self._open_networks, self._network)
+        except (OSError, StackdError, RuntimeError) as error:  # RuntimeError: no thread could be started
+            log.warning("failed to switch the task network to nftables: error=%s", error)
+        await self.networks.retry_tunnels()
+
+    def _open_networks(self, bridge: BridgeNetwork) -> None:
+        if bridge.use_nftables():
+            self.networks.open((id, record, self.directory(id).started()) for id, record in self._live_tasks())
 
     def _port_features(self) -> tuple[str, ...]:
         if not self.isolated:
@@ -263,6 +279,7 @@ class ProcessHost:
                 self._relays.reserve(name, record.address, _published(record, record.relayed))
             published = _published(record, record.ports)
             alone = self.network().reserve(name, published) if published else ()
+            alone = tuple(port for port in alone if not self._relays.holds(port))  # replicas from before nftables was there
             for port in alone:
                 check_port_free(_port(port))
         except PortUnusable as unusable:

@@ -26,10 +26,12 @@ from urllib3.exceptions import HTTPError
 
 from stackd.agent.executor.docker.engine.container_config import Body
 from stackd.agent.executor.docker.engine.host_network import (
+    NO_MOUNT,
+    NOT_LOCAL,
     EngineNetwork,
-    explain_unsupported,
+    Obstacle,
     parse_engine_network,
-    supports_start_gate,
+    start_gate_obstacle,
 )
 from stackd.agent.executor.docker.engine.log_frames import ChunkedDecoder
 from stackd.base.errors import Retry, StackdError, TaskFault
@@ -62,15 +64,6 @@ def engine_unavailable(reason: object) -> TaskFault:
     return TaskFault("agent.docker.engine_away", f"the Docker Engine is unavailable: {reason}", retry=Retry.LATER)
 
 
-def ping(base_url: str) -> bool:
-    """Return True if a Docker Engine at `base_url` responds within PING_SECONDS."""
-    try:
-        DockerApiClient(base_url, PING_SECONDS).close()
-    except CONNECTION_ERRORS:
-        return False
-    return True
-
-
 def engine_version(base_url: str) -> str:
     """Return the version of the Docker Engine at `base_url`. Raises TaskFault if it doesn't respond within PING_SECONDS."""
     try:
@@ -80,16 +73,14 @@ def engine_version(base_url: str) -> str:
         raise engine_unavailable(exc) from exc
 
 
-def overlay_unsupported_reason(base_url: str, data_dir: Path) -> str:
-    """Return the reason why containers would use Docker's networks instead of stackd's, or "" if they can use stackd's.
+def network_obstacle(base_url: str, data_dir: Path) -> Obstacle | None:
+    """Return the reason why containers would use Docker's networks instead of stackd's, or None if they can use stackd's.
 
     `data_dir` is the daemon's data directory. Raises TaskFault if the Docker Engine at `base_url` doesn't respond.
     """
     try:
         with contextlib.closing(DockerApiClient(base_url, PING_SECONDS)) as client:
-            return explain_unsupported(
-                detect_engine_network(client, client.info(), data_dir) if base_url.startswith("unix:") else None
-            )
+            return detect_engine_network(base_url, client, client.info(), data_dir)[1]
     except CONNECTION_ERRORS as exc:
         raise engine_unavailable(exc) from exc
 
@@ -258,15 +249,19 @@ def _read_available(raw: Any) -> Iterator[bytes]:
             yield content
 
 
-def detect_engine_network(client: DockerApiClient, info: Body, data_dir: Path) -> EngineNetwork | None:
-    """Return the Docker Engine's network settings if it shares this host's network namespace, else None.
+def detect_engine_network(
+    base_url: str, client: DockerApiClient, info: Body, data_dir: Path
+) -> tuple[EngineNetwork | None, Obstacle | None]:
+    """Return the Docker Engine's network settings if it shares this host's network namespace, and the reason why its containers
+    can't use stackd's networks, if there is one.
 
     `info` is its `GET /info` response, and `data_dir` is a directory that stackd owns.
     """
-    network = parse_engine_network(info, client.bridge())
-    if network is not None and supports_start_gate(info, data_dir) and client.can_mount(data_dir):
-        return replace(network, supports_start_gate=True)
-    return network
+    network = parse_engine_network(info, client.bridge()) if base_url.startswith("unix:") else NOT_LOCAL
+    if isinstance(network, Obstacle):
+        return None, network
+    obstacle = start_gate_obstacle(info, data_dir) or (None if client.can_mount(data_dir) else NO_MOUNT)
+    return replace(network, supports_start_gate=obstacle is None), obstacle
 
 
 def _close_stream(stream: Any) -> None:

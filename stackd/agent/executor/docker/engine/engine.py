@@ -31,7 +31,7 @@ from stackd.agent.executor.docker.engine.client import (
     pull_image,
 )
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, ApiVersion, Body
-from stackd.agent.executor.docker.engine.host_network import EngineNetwork
+from stackd.agent.executor.docker.engine.host_network import EngineNetwork, Obstacle
 from stackd.agent.executor.docker.engine.records import (
     WATCHED_ACTIONS,
     ContainerEvent,
@@ -116,6 +116,8 @@ class DockerEngine:
         """Docker's data root directory, or "" if Docker runs on another host."""
         self.network: EngineNetwork | None = None
         """Docker's network settings, or None if Docker doesn't share this host's network namespace."""
+        self.network_obstacle: Obstacle | None = None
+        """The reason why Docker's containers can't use stackd's networks, if there is one."""
         self._closing = threading.Event()
         self._pools = {lane: ThreadPoolExecutor(LANE_THREADS[lane], f"docker-{lane.value}") for lane in Lane}
         self._watcher: threading.Thread | None = None
@@ -159,6 +161,14 @@ class DockerEngine:
     def ping(self, *, thorough: bool = False) -> Future[None]:
         """Check that dockerd responds within PING_SECONDS. With `thorough`, also check containerd, at ten times the cost."""
         return self.submit(Lane.PING, DockerApiClient.check_components if thorough else DockerApiClient.check_alive)
+
+    def detect_network(self, data_dir: Path) -> Future[None]:
+        """Determine `network` and `network_obstacle` again."""
+
+        def detect(client: DockerApiClient) -> None:
+            self.network, self.network_obstacle = detect_engine_network(self._base_url, client, client.info(), data_dir)
+
+        return self.submit(Lane.CONTROL, detect)
 
     @property
     def data_root(self) -> str:
@@ -319,7 +329,7 @@ class DockerEngine:
                 events = client.events(since=_seconds(parse_timestamp(info["SystemTime"])), filters=self._filters, decode=True)
                 self.root_owner = remapped_root(info)
                 self._root = info.get("DockerRootDir", "") if self._base_url.startswith("unix:") else ""
-                self.network = detect_engine_network(client, info, data_dir) if self._base_url.startswith("unix:") else None
+                self.network, self.network_obstacle = detect_engine_network(self._base_url, client, info, data_dir)
                 self._client = client
                 backoff.reset()
                 notify(listener.connected, parse_description(info))

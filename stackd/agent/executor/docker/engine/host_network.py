@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import os
-import shutil
-import subprocess
 from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any
 
+from stackd.engine.state.values import NodeWarning
+from stackd.net.firewall.iptables import legacy_versions
 from stackd.net.kernel.conntrack import is_local
 from stackd.net.kernel.nftables import open_nft
+from stackd.net.kernel.programs import find_program, run_program
 from stackd.net.ports.rules import ANY_ADDRESS
 
 _BINDING = "com.docker.network.bridge.host_binding_ipv4"
+_MASQUERADE = "com.docker.network.bridge.enable_ip_masquerade"
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,33 +26,60 @@ class EngineNetwork:
 
     `default_ip` is its default address for published ports ("" for all). `forwards` is True if it forwards ports with kernel
     NAT rules. `supports_start_gate` is True if its containers can run stackd's entrypoint wrapper, which delays a program until
-    its networks are ready.
+    its networks are ready. `masquerades` is True if it is set to give containers outbound NAT.
     """
 
     default_ip: str = ""
     forwards: bool = False
     supports_start_gate: bool = False
+    masquerades: bool = False
 
 
-def parse_engine_network(info: Mapping[str, Any], bridge: object) -> EngineNetwork | None:
-    """Parse the responses of `GET /info` and `GET /networks/bridge`. Return None if Docker has to publish all ports itself.
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """A reason why containers must use Docker's networks instead of stackd's, with the instruction that removes it."""
+
+    cause: str
+    hint: str
+
+
+NOT_LOCAL = Obstacle(
+    "the Docker Engine is on another machine or in another network namespace", "run stackd on the same host as Docker"
+)
+NOT_ROOT = Obstacle("stackd does not run as root", "run stackd as root")
+NO_NFTABLES = Obstacle("neither libnftables nor the nft command is installed", "install nftables (`apt-get install nftables`)")
+NO_MOUNT = Obstacle("Docker cannot mount files from stackd's data directory", "choose a --data-dir that dockerd can see")
+
+
+def docker_networks_warning(obstacle: Obstacle) -> NodeWarning:
+    """Return the warning of a node whose containers use Docker's networks."""
+    effect = "its containers use Docker's networks, without virtual IPs or networks between nodes"
+    return NodeWarning(code="net.mode.docker_networks", effect=effect, cause=obstacle.cause, hint=obstacle.hint)
+
+
+def parse_engine_network(info: Mapping[str, Any], bridge: object) -> EngineNetwork | Obstacle:
+    """Parse the responses of `GET /info` and `GET /networks/bridge`. Return the obstacle if Docker has to publish all ports
+    itself.
 
     That is the case if container addresses are unreachable (Docker is remote, in another network namespace, or has no bridge),
     or if Docker preserves client addresses with NAT rules and stackd can't.
     """
-    if not isinstance(bridge, dict) or any("rootless" in option for option in info.get("SecurityOptions") or ()):
-        return None
+    if any("rootless" in option for option in info.get("SecurityOptions") or ()):
+        return Obstacle("Docker runs rootless", "use a Docker Engine that runs as root")
+    if not isinstance(bridge, dict):
+        return Obstacle("Docker has no default bridge", "remove `bridge: none` from Docker's settings and restart it")
     pools = (bridge.get("IPAM") or {}).get("Config") or ()
     gateways = [_gateway_of(pool) for pool in pools if ":" not in pool.get("Subnet", "")]
     if not any(gateway and is_local(gateway) for gateway in gateways):
-        return None
-    default_ip = (bridge.get("Options") or {}).get(_BINDING, "")
+        return NOT_LOCAL
     if os.geteuid() != 0:
-        return None
-    forwards = _has_rules()
+        return NOT_ROOT
+    forwards = bool(has_nat_rules())
     if forwards and open_nft() is None:
-        return None
-    return EngineNetwork(default_ip="" if default_ip in ANY_ADDRESS else default_ip, forwards=forwards)
+        return NO_NFTABLES
+    options = bridge.get("Options") or {}
+    default_ip = "" if options.get(_BINDING, "") in ANY_ADDRESS else options[_BINDING]
+    return EngineNetwork(default_ip=default_ip, forwards=forwards, masquerades=options.get(_MASQUERADE) == "true")
 
 
 def _gateway_of(pool: Mapping[str, str]) -> str:
@@ -66,31 +95,32 @@ def _gateway_of(pool: Mapping[str, str]) -> str:
     return str(max(subnet.network_address + 1, allocatable.network_address))
 
 
-def supports_start_gate(info: Mapping[str, Any], data_dir: Path) -> bool:
-    """Return True if containers may execute stackd's entrypoint wrapper from a bind mount of `data_dir`. This rules out Podman,
-    SELinux and a `noexec` file system. `info` is Docker's `GET /info` response.
+def start_gate_obstacle(info: Mapping[str, Any], data_dir: Path) -> Obstacle | None:
+    """Return the reason why containers may not execute stackd's entrypoint wrapper from a bind mount of `data_dir`, if there is
+    one. `info` is Docker's `GET /info` response.
     """
-    confined = any("selinux" in option for option in info.get("SecurityOptions") or ())
-    is_docker = info.get("OSType") == "linux" and "BuildahVersion" not in info  # Podman stores container files elsewhere
-    return is_docker and not confined and not os.statvfs(data_dir).f_flag & os.ST_NOEXEC
+    if info.get("OSType") != "linux" or "BuildahVersion" in info:  # Podman stores container files elsewhere
+        return Obstacle("the engine is Podman, or does not run Linux containers", "use Docker Engine for Linux")
+    if any("selinux" in option for option in info.get("SecurityOptions") or ()):
+        return Obstacle("SELinux keeps containers from running stackd's start gate", "turn off Docker's `selinux-enabled`")
+    if os.statvfs(data_dir).f_flag & os.ST_NOEXEC:
+        return Obstacle("stackd's data directory is mounted noexec", "mount it without noexec, or choose another --data-dir")
+    return None
 
 
-def explain_unsupported(network: EngineNetwork | None) -> str:
-    """Return a user-facing reason why containers must use Docker's networks, or "" if they can use stackd's."""
-    if os.geteuid() != 0:
-        return "stackd's own networks require root"
-    if network is None:
-        return "Docker is not in this host's network namespace, or nftables is missing"
-    if not network.supports_start_gate:
-        return "containers cannot run stackd's start gate (Podman, SELinux, or Docker cannot see the data directory)"
-    return ""
-
-
-def _has_rules() -> bool:
-    """Return True if Docker manages iptables or nftables rules for published ports."""
-    return _succeeds("iptables", "-w", "-t", "nat", "-S", "DOCKER") or _succeeds("nft", "list", "table", "ip", "docker-bridges")
+def has_nat_rules() -> bool | None:
+    """Return True if Docker has its iptables or nftables rules for NAT, or None if no installed program can tell."""
+    if find_program("iptables") is None and find_program("nft") is None:
+        return None
+    listings = [("iptables", "-w", "-t", "nat", "-S", "DOCKER"), ("nft", "list", "table", "ip", "docker-bridges")]
+    if legacy_versions():
+        listings.append(("iptables-legacy", *listings[0][1:]))
+    return any(_succeeds(*command) for command in (*listings, ("nft", "list", "chain", "ip", "nat", "DOCKER")))
 
 
 def _succeeds(program: str, *arguments: str) -> bool:
-    command = shutil.which(program) or shutil.which(program, path="/usr/sbin:/sbin")
-    return command is not None and subprocess.run([command, *arguments], capture_output=True, check=False).returncode == 0
+    try:
+        run_program(program, *arguments)
+    except OSError:
+        return False
+    return True

@@ -11,13 +11,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker import start_gate
 from stackd.agent.executor.docker.engine.container_config import FileMount
+from stackd.agent.executor.docker.engine.host_network import NO_NFTABLES, NOT_ROOT, Obstacle
 from stackd.agent.executor.docker.engine.records import ContainerInfo
 from stackd.agent.executor.docker.network.attachments import (
     attached_container_record,
@@ -32,7 +33,7 @@ from stackd.agent.executor.docker.network.shared_ports import wait_drained
 from stackd.agent.executor.monitor.identity import process_identity
 from stackd.agent.executor.network.dns import TaskResolver
 from stackd.agent.executor.network.listeners import awaited_ports, open_ports, wait_listening
-from stackd.agent.executor.network.overlay import OverlayNetworks, overlay_addresses
+from stackd.agent.executor.network.overlay import KERNEL_HINT, OverlayNetworks, overlay_addresses
 from stackd.agent.executor.task_dir import HOSTS_FILE, TaskDirectory, TaskRecord
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import NetworkId, TaskId
@@ -59,21 +60,46 @@ class ContainerNetworks:
     If the host doesn't support that, `features` is empty and containers use Docker's networks.
     """
 
-    def __init__(self, state_dir: Path) -> None:
+    def __init__(self, state_dir: Path, repair_others: Callable[[], Iterable[str]] = tuple) -> None:
         self._tasks = state_dir / "tasks"
         self._resolver = TaskResolver(state_dir / "names")
-        self.overlay = OverlayNetworks(state_dir, self._resolver.apply, tuple)
+        self.overlay = OverlayNetworks(state_dir, self._resolver.apply, repair_others)
         self._dns_keeper = DnsKeeperClient(state_dir / "keeper")
         self._without_addresses: dict[TaskId, tuple[TaskContext, ContainerInfo]] = {}
         """Running containers that are only on Docker networks and wait for overlay addresses, which a leader with an older
         stackd version doesn't assign.
         """
+        self._postponed: dict[TaskId, tuple[TaskContext, ContainerInfo]] = {}
+        """Running containers that are only on Docker networks, because stackd's were unavailable on this node."""
         self._connecting: set[asyncio.Task[None]] = set()
 
     @property
     def features(self) -> tuple[str, ...]:
         """Return the networking features that this node advertises."""
         return self.overlay.features
+
+    @property
+    def obstacle(self) -> Obstacle | None:
+        """Return the reason why this host can't give containers stackd's networks, if there is one."""
+        if self.features:
+            return None
+        if os.geteuid() != 0:
+            return NOT_ROOT
+        if start_gate.gate_binary() is None:
+            return Obstacle("stackd has no start gate for this processor", "use an x86-64 or ARM64 host")
+        return NO_NFTABLES if NO_NFTABLES.cause in self.overlay.error else Obstacle(self.overlay.error, KERNEL_HINT)
+
+    def postpone(self, context: TaskContext, container: ContainerInfo) -> None:
+        """Remember a running container, so that `retry` adds its overlay networks once they are available."""
+        self._postponed[context.id] = context, container
+
+    async def retry(self) -> None:
+        """Start using stackd's networks if the host has gained what it lacked, and connect the running containers to them."""
+        if self.overlay.error:
+            await self.open()
+        await self.overlay.retry_tunnels()
+        while self.features and self._postponed:
+            self._connect_later(*self._postponed.popitem()[1])
 
     async def open(self) -> None:
         """Restore overlay and DNS state for the containers that are still running from a previous daemon."""
@@ -100,9 +126,12 @@ class ContainerNetworks:
         for id, (context, container) in list(self._without_addresses.items()):
             if addressed := with_addresses(context, message):
                 del self._without_addresses[id]
-                connecting = asyncio.get_running_loop().create_task(self._connect_and_announce(addressed, container))
-                self._connecting.add(connecting)
-                connecting.add_done_callback(self._connecting.discard)
+                self._connect_later(addressed, container)
+
+    def _connect_later(self, context: TaskContext, container: ContainerInfo) -> None:
+        connecting = asyncio.get_running_loop().create_task(self._connect_and_announce(context, container))
+        self._connecting.add(connecting)
+        connecting.add_done_callback(self._connecting.discard)
 
     async def _connect_and_announce(self, context: TaskContext, container: ContainerInfo) -> None:
         await self.add_overlay(context, container)
@@ -253,7 +282,9 @@ class ContainerNetworks:
         if container.has_start_gate or not container.pid or directory.record() is not None:
             return
         if not self.uses_overlay(context):
-            if self.features and overlay_attachments(context):
+            if not self.features:
+                self.postpone(context, container)
+            elif overlay_attachments(context):
                 self._without_addresses[context.id] = context, container
             return
         try:
@@ -292,6 +323,7 @@ class ContainerNetworks:
 
     async def drain(self, task_id: TaskId, pid: int, timeout_seconds: float) -> None:
         """Remove a stopping task from DNS and load balancing, and wait a limited time for its connections to drain."""
+        self._postponed.pop(task_id, None)
         directory = self._directory(task_id)
         if (record := directory.record()) is not None:
             listening = open_ports(pid)
@@ -312,6 +344,7 @@ class ContainerNetworks:
         alive.
         """
         self._without_addresses.pop(task_id, None)
+        self._postponed.pop(task_id, None)
         directory = self._directory(task_id)
         if directory.exists():
             (directory.path / _SERVES).unlink(missing_ok=True)
@@ -392,5 +425,5 @@ def _is_same_process(pid: int, known: str) -> bool:
 
 
 def _fault(error: OSError | NftFailed) -> TaskFault:
-    reason = error.message if isinstance(error, NftFailed) else error.strerror
+    reason = error.message if isinstance(error, NftFailed) else error.strerror or str(error)
     return TaskFault("agent.docker.entrance", f"cannot connect the task to its networks: {reason}", retry=Retry.LATER)

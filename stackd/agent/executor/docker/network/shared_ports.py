@@ -265,9 +265,9 @@ class SharedPorts:
 
     def repair(self) -> list[str]:
         """Restore the nftables rules for published ports if another program has changed them, and describe each repair."""
-        tables = {"DNAT rules of published ports": self._forwards, "redirects from Swarm's ports": self._redirects}
+        tables = {"DNAT rules of published ports": self._forwards.repair, "redirects of Swarm's ports": self._redirects.repair}
         try:
-            return [what for what, table in tables.items() if table.repair()]
+            return [what for what, repair in tables.items() if repair()]
         except NftFailed as error:
             log.warning("failed to repair the rules of published ports: error=%s", error)
             return []

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.agent.executor.docker.engine.client import DockerApiError, ping
+from stackd.agent.executor.docker.engine.client import DockerApiError, engine_version
 from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.base.errors import TaskFault
 from stackd.images.logins import RegistryLogin
@@ -129,7 +129,7 @@ def test_broken_docker_credentials_only_fail_pulls_that_need_authentication(
     engine: FakeEngine, settings: Path, tmp_path: Path, text: str, cause: str
 ) -> None:
     settings.write_text(text)
-    assert ping(engine.url)
+    assert engine_version(engine.url)
     prepare_one_task(engine, tmp_path)
     engine.images.clear()
     engine.refuses = {"errorDetail": {"message": "pull access denied"}}

@@ -73,19 +73,16 @@ def bridge(gateway: str, **options: str) -> dict[str, object]:
 @pytest.fixture
 def as_root(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 0)
-    monkeypatch.setattr(host_network, "_has_rules", lambda: False)
+    monkeypatch.setattr(host_network, "has_nat_rules", lambda: False)
 
 
 @pytest.mark.usefixtures("as_root")
 def test_docker_network_is_local_only_if_its_bridge_address_is_on_this_host() -> None:
-    assert parse_engine_network({}, bridge("127.0.0.1")) is not None
-    assert parse_engine_network({}, bridge("192.0.2.1")) is None
-    assert parse_engine_network({}, None) is None
-    assert parse_engine_network({}, []) is None
-    assert (
-        parse_engine_network({"SecurityOptions": ["name=seccomp,profile=default", "name=rootless"]}, bridge("127.0.0.1"))
-        is None
-    )
+    assert parse_engine_network({}, bridge("127.0.0.1")) == EngineNetwork()
+    assert parse_engine_network({}, bridge("192.0.2.1")) == host_network.NOT_LOCAL
+    assert parse_engine_network({}, None).cause == parse_engine_network({}, []).cause == "Docker has no default bridge"
+    rootless = {"SecurityOptions": ["name=seccomp,profile=default", "name=rootless"]}
+    assert parse_engine_network(rootless, bridge("127.0.0.1")).cause == "Docker runs rootless"
 
 
 @pytest.mark.usefixtures("as_root")
@@ -107,25 +104,24 @@ def test_docker_bridge_without_a_reported_gateway_is_recognized_by_its_first_add
 ) -> None:
     """dockerd omits the gateway until it has been restarted once."""
     monkeypatch.setattr(host_network, "is_local", {"172.17.0.1", "172.20.8.0"}.__contains__)
-    assert (parse_engine_network({}, {"IPAM": {"Config": [pool]}}) is not None) is is_on_this_host
+    assert isinstance(parse_engine_network({}, {"IPAM": {"Config": [pool]}}), EngineNetwork) is is_on_this_host
 
 
 @pytest.mark.usefixtures("as_root")
 def test_docker_publishes_all_ports_if_stackd_lacks_nftables_or_root(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(host_network, "_has_rules", lambda: True)
+    monkeypatch.setattr(host_network, "has_nat_rules", lambda: True)
     monkeypatch.setattr(host_network, "open_nft", lambda: None)
-    assert parse_engine_network({}, bridge("127.0.0.1")) is None
+    assert parse_engine_network({}, bridge("127.0.0.1")) == host_network.NO_NFTABLES
     monkeypatch.setattr(host_network, "open_nft", object)
     assert parse_engine_network({}, bridge("127.0.0.1")) == EngineNetwork(forwards=True)
     monkeypatch.setattr("os.geteuid", lambda: 1000)
-    assert parse_engine_network({}, bridge("127.0.0.1")) is None
+    assert parse_engine_network({}, bridge("127.0.0.1")) == host_network.NOT_ROOT
 
 
 @pytest.mark.usefixtures("as_root")
 @pytest.mark.parametrize(("said", "expected"), [("0.0.0.0", ""), ("127.0.0.5", "127.0.0.5")])
 def test_ports_shared_by_replicas_bind_to_dockers_default_host_address(said: str, expected: str) -> None:
     found = parse_engine_network({}, bridge("127.0.0.1", **{"com.docker.network.bridge.host_binding_ipv4": said}))
-    assert found is not None
     assert found.default_ip == expected
 
 
@@ -144,11 +140,10 @@ def test_container_addresses_are_parsed_from_its_network_settings() -> None:
 
 
 def test_entrypoint_wrapper_is_unsupported_on_podman_and_with_selinux(tmp_path: Path) -> None:
-    assert host_network.supports_start_gate({"OSType": "linux"}, tmp_path)
-    assert not host_network.supports_start_gate({"OSType": "linux", "BuildahVersion": "1.28.2"}, tmp_path)
-    assert not host_network.supports_start_gate(
-        {"OSType": "linux", "SecurityOptions": ["name=seccomp", "name=selinux"]}, tmp_path
-    )
+    obstacle = host_network.start_gate_obstacle
+    assert obstacle({"OSType": "linux"}, tmp_path) is None
+    assert "Podman" in obstacle({"OSType": "linux", "BuildahVersion": "1.28.2"}, tmp_path).cause
+    assert "SELinux" in obstacle({"OSType": "linux", "SecurityOptions": ["name=seccomp", "name=selinux"]}, tmp_path).cause
 
 
 def test_connection_draining_waits_for_in_flight_connections_before_its_first_check(monkeypatch: pytest.MonkeyPatch) -> None:
