@@ -4,7 +4,9 @@ once.
 
 from __future__ import annotations
 
+import errno
 import os
+import socket
 import stat
 from importlib import import_module
 from pathlib import Path
@@ -13,6 +15,7 @@ from stackd.agent.executor.base import Executor
 from stackd.base.errors import Refused
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity
+from stackd.engine.state.values import NodeWarning
 
 DOCKER = "docker"
 PROCESS = "process"
@@ -59,15 +62,17 @@ def docker_address_of(options: UpOptions, identity: Identity | None) -> str:
 
 
 def _detect_executor(options: UpOptions) -> str:
-    """Decide how a new node runs its tasks: with Docker if its address was given explicitly or its socket is usable and
-    responds, and otherwise as host processes.
+    """Decide how a new node runs its tasks: with Docker if its address was given explicitly or something listens on its
+    socket, and otherwise as host processes.
+
+    Docker doesn't have to answer. If systemd starts it on demand, that can take any time, and this choice lasts.
     """
     if options.docker_host:
         return DOCKER
     host = docker_host(options)
     if not host.startswith("unix://"):
         return DOCKER
-    return DOCKER if _is_usable(host) and _responds(host) else PROCESS
+    return DOCKER if _is_usable(host) and _is_listening(host) else PROCESS
 
 
 def _is_usable(host: str) -> bool:
@@ -79,10 +84,32 @@ def _is_usable(host: str) -> bool:
         return False
 
 
-def _responds(host: str) -> bool:
-    from stackd.agent.executor.docker import ping
+def _is_listening(host: str) -> bool:
+    """Return True if a program accepts connections on the Unix socket `host`."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as client:
+        return client.connect_ex(host.removeprefix("unix://")) in (0, errno.EAGAIN)  # EAGAIN: its backlog is full
 
-    return ping(host)
+
+def executor_warnings(options: UpOptions, identity: Identity) -> tuple[NodeWarning, ...]:
+    """Return a warning if the node runs tasks as processes although Docker is installed, and nobody has asked for that.
+
+    The socket isn't connected to, because that would make systemd start a Docker that its administrator has stopped.
+    """
+    host = docker_host(options)
+    path = Path(host.removeprefix("unix://"))
+    if identity.executor != PROCESS or identity.is_executor_explicit or not os.path.exists(path) or not path.is_socket():
+        return ()
+    if _is_usable(host):
+        cause, first = "Docker was not running, or was slow to answer, when the node first started", "make sure that it runs"
+    else:
+        cause, first = f"this user has no permission to use {path}", "run `sudo usermod -aG docker $USER` and log in again"
+    hint = (
+        f"to use Docker, {first}; back up the node's volumes, which do not move; remove its tasks (`stackd node update "
+        f"--availability drain {socket.gethostname()}`, or `stackd down` on a single node); and restart the daemon with "
+        "`--executor docker`. To keep processes, restart it once with `--executor process`"
+    )
+    effect = "it runs tasks as processes although Docker is installed"
+    return (NodeWarning(code="daemon.executor.fallback", effect=effect, cause=cause, hint=hint),)
 
 
 def import_executor(options: UpOptions, identity: Identity | None) -> None:

@@ -18,6 +18,7 @@ import msgspec
 
 from stackd.agent.agent import Agent
 from stackd.agent.executor.base import Executor
+from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.api_socket import FilesWithApiSocket, TaskApiSocket
 from stackd.agent.tasks.mounted_files import FetchedFiles
@@ -29,7 +30,7 @@ from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.content.fetcher import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
-from stackd.daemon.executors import DOCKER, build_executor, choose_executor, docker_host, import_executor
+from stackd.daemon.executors import DOCKER, build_executor, choose_executor, docker_host, executor_warnings, import_executor
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.base import ALONE, IDLE, IS_LOCKED, LOCKED, NO_CLUSTER, NOT_A_MANAGER, Role, WaitingRole
 from stackd.daemon.roles.certificate_renewal import CertificateRenewer
@@ -41,7 +42,7 @@ from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.daemon.state.identity import Identity, new_identity
-from stackd.engine.state.values import NodeCertificate
+from stackd.engine.state.values import NodeCertificate, NodeDescription
 from stackd.engine.state.values import Role as NodeRole
 from stackd.manager.core.watermark import Watermark
 from stackd.security.keyring import NodeKeys
@@ -161,6 +162,11 @@ class Supervisor:
         """Return a description of what the node's agent is waiting for, or ""."""
         return self._agent.message if self._agent is not None else ""
 
+    @property
+    def description(self) -> NodeDescription | None:
+        """Return the agent's latest description of this node, or None if the node is in no cluster."""
+        return self._agent.description if self._agent is not None else None
+
     def with_executor(self, identity: Identity) -> Identity:
         """Return the node's settings, `identity`, with the way that it runs tasks (docker or process) and its Docker address
         filled in. Raises Refused("daemon.executor.changed").
@@ -168,7 +174,8 @@ class Supervisor:
         known = self.data_dir.saved_identity
         executor = choose_executor(self.options, known, tasks_known=bool(self._tasks.load()))
         host = docker_host(self.options, known) if executor == DOCKER else ""
-        return msgspec.structs.replace(identity, executor=executor, docker_host=host)
+        is_explicit = self.options.executor == executor or (known is not None and known.is_executor_explicit)
+        return msgspec.structs.replace(identity, executor=executor, docker_host=host, is_executor_explicit=is_explicit)
 
     def create_cluster(self) -> None:
         """Initialize the data directory as a single-node cluster. Propagates errors from creating the keys and the log."""
@@ -372,6 +379,9 @@ class Supervisor:
                 files=FilesWithApiSocket(FetchedFiles(self.data_dir.files, self.contents, self._is_manager), self.api_socket),
                 mesh=RoutingMeshNode(self.data_dir.path),
                 cache=self.data_dir.cache,
+                monitor=HostMonitor(
+                    uses_docker=identity.executor == DOCKER, more_warnings=lambda: executor_warnings(self.options, identity)
+                ),
             )
             self._background_tasks.append(group.create_task(self._agent.run(), name="agent"))
 

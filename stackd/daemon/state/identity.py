@@ -22,6 +22,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     - `managers`: the last known manager addresses.
     - `membership`: the Raft members when this node became a manager (`raft.membership`), or b"" if it created the cluster. It
       applies until the log records a newer membership.
+    - `is_executor_explicit`: `executor` was given as an option at some start, instead of being detected.
     """
 
     node_id: NodeId
@@ -32,6 +33,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     advertise: str = ""
     managers: tuple[str, ...] = ()
     membership: bytes = b""
+    is_executor_explicit: bool = False
 
 
 def load_identity(data_dir: Path) -> Identity | None:

@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from stackd.agent.executor.docker import DockerExecutor
@@ -15,7 +16,7 @@ from stackd.agent.executor.process import ProcessExecutor
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.daemon import executors
-from stackd.daemon.executors import build_executor, choose_executor, docker_address_of, docker_host
+from stackd.daemon.executors import build_executor, choose_executor, docker_address_of, docker_host, executor_warnings
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity
 from tests.support.fakes.docker_engine import fake_engine
@@ -69,11 +70,29 @@ def test_executor_autodetection_ignores_a_regular_file_at_the_docker_socket_path
     assert choose_executor(options(tmp_path), None, tasks_known=False) == "process"
 
 
-def test_executor_autodetection_selects_docker_only_if_it_responds(tmp_path: Path, usual_socket: Path) -> None:
+def test_executor_autodetection_selects_docker_only_if_it_listens(tmp_path: Path, usual_socket: Path) -> None:
     with fake_engine(usual_socket):
         assert choose_executor(options(tmp_path), None, tasks_known=False) == "docker"
     # the socket exists, but nothing is listening
     assert choose_executor(options(tmp_path), None, tasks_known=False) == "process"
+
+
+def test_executor_autodetection_selects_a_docker_that_has_yet_to_answer(tmp_path: Path, usual_socket: Path) -> None:
+    """systemd listens on the socket, and starts dockerd for the first client."""
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(os.fspath(usual_socket))
+        listener.listen(0)
+        assert {choose_executor(options(tmp_path), None, tasks_known=False) for _ in range(3)} == {"docker"}
+
+
+def test_node_that_fell_back_to_processes_keeps_them_and_names_the_steps_to_docker(tmp_path: Path, usual_socket: Path) -> None:
+    assert executor_warnings(options(tmp_path), identity("process")) == ()
+    with fake_engine(usual_socket):
+        assert choose_executor(options(tmp_path), identity("process"), tasks_known=False) == "process"
+        (warning,) = executor_warnings(options(tmp_path), identity("process"))
+        assert "--executor docker" in warning.hint
+        chosen = msgspec.structs.replace(identity("process"), is_executor_explicit=True)
+        assert executor_warnings(options(tmp_path), chosen) == executor_warnings(options(tmp_path), identity("docker")) == ()
 
 
 def test_executor_autodetection_selects_docker_for_an_explicit_address_even_if_it_is_down(
