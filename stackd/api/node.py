@@ -7,7 +7,7 @@ this node and are never forwarded.
 from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
-from stackd.api.views import AttachmentView
+from stackd.api.views import AttachmentView, ProblemView
 from stackd.spec.stack import StackSpec
 
 CHANGE_SECONDS = 300.0
@@ -61,7 +61,7 @@ class UnlockRequest(Message, frozen=True, kw_only=True):
 class LocalNodeView(Message, frozen=True, kw_only=True):
     """The local node's own state. `state` is idle (in no cluster) | locked | alone (a single-node cluster without listeners) |
     worker | manager. `managers` are the saved manager addresses, `message` says what the node is waiting for, and `doing` is
-    the progress of a running join or leave.
+    the progress of a running join or leave. `problems` are the network problems that the node knows of by itself.
     """
 
     node_id: str
@@ -73,6 +73,7 @@ class LocalNodeView(Message, frozen=True, kw_only=True):
     certificate_until: str | None = None
     message: str = ""
     doing: str = ""
+    problems: tuple[ProblemView, ...] = ()
 
 
 class InPlaceRequest(Message, frozen=True, kw_only=True):

@@ -45,6 +45,10 @@ class PortView(View, frozen=True, kw_only=True):
     mode: str
 
 
+NETWORK_PROBLEM = "network"
+"""The `kind` of a problem with a node's networks or executor, such as a blocked path or a reduced mode."""
+
+
 class ProblemView(View, frozen=True, kw_only=True):
     """A problem in the cluster. `what` and `why` together form a sentence.
 
@@ -215,6 +219,8 @@ class NodeView(View, frozen=True, kw_only=True):
     `manager_status` is leader | reachable | unreachable, or "" for a worker. `self` marks the manager that handled the call.
     `reserved_...` are the resources reserved by its tasks, and `version` is its stackd version. `unhealthy` means that
     the `state` is disconnected although the agent is connected, because the node can't run tasks.
+    `warnings` describe its reduced modes with their fixes. `probed` lists the paths to other nodes that it probes: overlay |
+    encrypted | mesh.
     """
 
     id: str
@@ -242,6 +248,8 @@ class NodeView(View, frozen=True, kw_only=True):
     reserved_memory_bytes: int = 0
     disks: tuple[DiskView, ...] = ()
     unhealthy: bool = False
+    warnings: tuple[str, ...] = ()
+    probed: tuple[str, ...] = ()
 
 
 class BackupView(View, frozen=True, kw_only=True):

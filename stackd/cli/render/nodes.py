@@ -19,7 +19,7 @@ def node_table(nodes: Sequence[NodeView], *, wide: bool) -> str:
     problems get a column if `wide` is set, and are otherwise listed below the table.
     """
     if not wide:
-        problems = [f"{one.hostname}: {one.message}" for one in nodes if one.message]
+        problems = [f"{one.hostname}: {text}" for one in nodes for text in (one.message, *one.warnings) if text]
         return "\n".join((table(_COLUMNS, map(_row, nodes)), *([""] if problems else []), *problems))
     return table((*_COLUMNS, *_MORE_COLUMNS), ((*_row(one), *_details(one)) for one in nodes))
 
@@ -47,7 +47,7 @@ def _details(one: NodeView) -> tuple[str, ...]:
         _platform(one),
         one.version,
         _labels(one),
-        one.message,
+        "; ".join(filter(None, (one.message, *one.warnings))),
     )
 
 
@@ -61,6 +61,8 @@ def format_node(one: NodeView, now: Instant) -> str:
             "Hostname": one.hostname,
             "Status": _state(one),
             "Message": one.message,
+            "Warnings": "; ".join(one.warnings),
+            "Probed paths": ", ".join(one.probed),
             "Availability": one.availability.capitalize(),
             "Role": changing if is_changing else one.role,
             "Manager status": one.manager_status.capitalize(),

@@ -6,13 +6,13 @@ Debian and its derivatives, and descriptions elsewhere.
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 
 from stackd.api.views import NetworkNodeView
 from stackd.base.errors import StackdError
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortMode
+from stackd.daemon.doctor.finding import Finding, Level
+from stackd.daemon.doctor.network_checks import check_firewall
 from stackd.gitops.git import check_version
 
 GIGABYTE = 1_000_000_000
@@ -33,25 +33,6 @@ descriptors.
 LOW_PROCESS_LIMIT = 1024
 
 
-class Level(enum.StrEnum):
-    OK = "ok"
-    WARNING = "warning"
-    PROBLEM = "problem"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Finding:
-    """One line of the `stackd doctor` report. `remedy` is a command or an instruction, or "" if no action is needed. A warning
-    with `matters` set is also shown when a node first starts.
-    """
-
-    name: str
-    level: Level
-    message: str
-    remedy: str = ""
-    matters: bool = False
-
-
 def run_checks(facts: HostFacts) -> tuple[Finding, ...]:
     """Run all `stackd doctor` checks on the collected host information, and return their findings in a fixed order."""
     return (
@@ -62,6 +43,7 @@ def run_checks(facts: HostFacts) -> tuple[Finding, ...]:
         _publishing(facts),
         *_ports(facts),
         *_networks(facts),
+        check_firewall(facts),
         _clock(facts),
         _disk(facts),
         _files(facts),
@@ -228,7 +210,8 @@ def _ports(facts: HostFacts) -> Iterator[Finding]:
 def _networks(facts: HostFacts) -> Iterator[Finding]:
     """Report which networks containers use, and whether the tasks' interfaces are configured correctly."""
     if facts.uses_docker and facts.engine_networks:
-        yield _ok("networks", f"using Docker's networks: {facts.engine_networks}")
+        text = f"containers use Docker's networks, without virtual IPs or networks between nodes: {facts.engine_networks}"
+        yield Finding(name="networks", level=Level.WARNING, message=text, remedy=facts.engine_networks_fix)
     elif facts.uses_docker and facts.engine is DockerState.ANSWERS and facts.has_nftables:
         yield _ok("containers", "use stackd's networks; a stackd entrypoint holds each container until its network is ready")
     if facts.interfaces and not facts.network_faults:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 
+from stackd.net.firewall.commands import Firewall
+
 
 class DockerState(enum.Enum):
     """The result of trying to reach the Docker Engine as the current user. It is UNASKED if the node is configured to run tasks
@@ -67,7 +69,8 @@ class HostFacts:
     - `open_files`, `processes`: the hard limits, or -1 for unlimited.
     - `ports_checked`: the number of ports checked.
     - `interfaces`: the number of network interfaces that tasks should have. `network_faults` lists their faults.
-    - `engine_networks`: why containers use Docker's networks, or "" if they use stackd's.
+    - `engine_networks`: why containers use Docker's networks, or "" if they use stackd's. `engine_networks_fix` is the remedy.
+    - `manager_port`: the first of the three TCP ports on which the node listens as a manager.
     """
 
     root: bool
@@ -101,6 +104,9 @@ class HostFacts:
     interfaces: int = 0
     network_faults: tuple[str, ...] = ()
     engine_networks: str = ""
+    engine_networks_fix: str = ""
+    firewall: Firewall | None = None
+    manager_port: int = 2377
     version: str = ""
     daemon_version: str = ""
 

@@ -31,8 +31,10 @@ from stackd.daemon.executors import docker_host
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity, load_identity
 from stackd.ingress.reconciler import find_haproxy
+from stackd.net.firewall.commands import Firewall
+from stackd.net.firewall.reconciler import read_ruleset
 from stackd.net.kernel.netlink import Netlink
-from stackd.net.kernel.nftables import open_nft
+from stackd.net.kernel.nftables import NftFailed, open_nft
 from stackd.spec.stack import Resources
 
 _ANY_LIMIT = Resources(nano_cpus=1, memory_bytes=1, pids=1)
@@ -74,6 +76,7 @@ def probe_host(
     executor = identity.executor if identity else ""
     uses_docker = executor == "docker" or (not executor and engine is DockerState.ANSWERS)
     interfaces, faults = check_networks(data_dir / ("docker" if uses_docker else "process")) if isolated else (0, [])
+    obstacle, fix = _engine_networks(address, directory) if engine is DockerState.ANSWERS else ("", "")
     return HostFacts(
         root=root,
         system=system,
@@ -107,7 +110,10 @@ def probe_host(
         ),
         interfaces=interfaces,
         network_faults=tuple(faults),
-        engine_networks=_engine_networks(address, directory) if engine is DockerState.ANSWERS else "",
+        engine_networks=obstacle,
+        engine_networks_fix=fix,
+        firewall=_firewall() if root else None,
+        manager_port=int(identity.listen.rpartition(":")[2]) if identity and identity.listen else DEFAULT_PORT,
         version=__version__,
         daemon_version=daemon_version,
     )
@@ -141,13 +147,23 @@ def _engine(address: str) -> tuple[DockerState, str, str]:
         return DockerState.SILENT, "", fault.message
 
 
-def _engine_networks(address: str, directory: Path) -> str:
-    from stackd.agent.executor.docker import overlay_unsupported_reason
+def _engine_networks(address: str, directory: Path) -> tuple[str, str]:
+    """Return the reason why containers would use Docker's networks and the remedy, or two empty strings."""
+    from stackd.agent.executor.docker import network_obstacle
+    from stackd.agent.executor.docker.engine.host_network import NO_NFTABLES
 
     try:
-        return overlay_unsupported_reason(address, directory)
-    except TaskFault as fault:
-        return fault.message
+        obstacle = network_obstacle(address, directory) or (NO_NFTABLES if open_nft() is None else None)
+    except TaskFault:
+        return "", ""  # a slow answer says nothing about the networks, and a running daemon reports their true state
+    return (obstacle.cause, obstacle.hint) if obstacle else ("", "")
+
+
+def _firewall() -> Firewall | None:
+    try:
+        return read_ruleset().firewall
+    except (OSError, NftFailed):
+        return None
 
 
 def _probe_isolation() -> str:

@@ -58,6 +58,7 @@ from stackd.engine.state.values import Principal, PrincipalKind, Role
 from stackd.manager.auth.issuer import check_root, new_authority
 from stackd.manager.cluster.role_manager import status_of
 from stackd.manager.core.reply import accepted
+from stackd.manager.views.network_problems import local_problems
 from stackd.security.identity import NodeKey
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import Purpose
@@ -107,6 +108,7 @@ class NodeHandlers:
             certificate_until=rfc3339(credentials.presented.not_after) if credentials else None,
             message=await self._waiting_for(role) if role is not None else "its role change to finish",
             doing=self._progress,
+            problems=tuple(local_problems(description)) if (description := self._supervisor.description) else (),
         )
 
     async def _waiting_for(self, role: base.Role) -> str:

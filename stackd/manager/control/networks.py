@@ -6,7 +6,9 @@ Each node inspects its own kernel. This module checks that every node routes to 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+import msgspec
 
 from stackd.api.control import service
 from stackd.api.rpc.method import Caller
@@ -19,8 +21,11 @@ from stackd.engine.state.values import NodeState
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.networks.endpoints import host_of, is_running
+from stackd.manager.networks.probe_peers import blocked_paths
 from stackd.net.desired_state import DesiredNetwork, NetworkObservation
 from stackd.net.overlay.load_balancer import LocalTaskStatus, vip_backends, with_local_status
+from stackd.net.probes.advice import PORTS
+from stackd.net.probes.paths import ENCRYPTED, OVERLAY
 
 MAX_ADDRESSES_SHOWN = 3
 
@@ -45,7 +50,9 @@ class NetworkHandlers:
             )
         nodes = [status.id for status in view.node_statuses.values() if status.state is NodeState.READY]
         found = await asyncio.gather(*(self._check_node(node, request.name) for node in nodes))
-        items = sorted((one for several in found for one in several), key=lambda one: (one.network, one.node))
+        items = sorted(
+            _with_blocked_paths(view, (one for several in found for one in several)), key=lambda one: (one.network, one.node)
+        )
         return service.NetworkNodes(items=tuple(items))
 
     async def _check_node(self, node: NodeId, name: str) -> list[NetworkNodeView]:
@@ -102,6 +109,18 @@ class NetworkHandlers:
             else (*observation.faults, *_routing_faults(found, observation))
         )
         return NetworkNodeView(network=network.name, node=node_name(view, node), tasks=len(own), faults=faults)
+
+
+def _with_blocked_paths(view: View, reports: Iterable[NetworkNodeView]) -> Iterator[NetworkNodeView]:
+    """Add to each node's report on a network the other nodes on that network whose probes it doesn't receive."""
+    by_place = {(one.network, one.node): one for one in reports}
+    silent = {(one.path, node_name(view, one.receiver.id)): one.senders for one in blocked_paths(view)}
+    for one in by_place.values():
+        network = view.networks.get(one.network)
+        path = ENCRYPTED if network is not None and network.spec.is_encrypted else OVERLAY
+        senders = (node_name(view, sender.id) for sender in silent.get((path, one.node), ()))
+        faults = (f"receives nothing from {name} on {PORTS[path]}/udp" for name in senders if (one.network, name) in by_place)
+        yield msgspec.structs.replace(one, faults=(*one.faults, *faults))
 
 
 def _routing_faults(network: DesiredNetwork, observation: NetworkObservation) -> Iterator[str]:

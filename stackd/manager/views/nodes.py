@@ -10,7 +10,7 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import AUDIT_LEVEL, Cluster, Node, User
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import is_terminal
-from stackd.engine.state.values import ManagerStatus, NodeState
+from stackd.engine.state.values import ManagerStatus, NodeState, NodeWarning
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.disks import disk_view
@@ -22,6 +22,10 @@ UNHEALTHY = "unhealthy"
 def node_state_word(status: NodeStatus) -> str:
     """Return a node's state for people. A connected node that can't run tasks is stored as disconnected."""
     return UNHEALTHY if status.is_unhealthy and status.state is NodeState.DISCONNECTED else status.state.value
+
+
+_BETWEEN_NODES = frozenset({"net.mode.no_mesh", "net.mode.no_vxlan"})
+"""Codes of the node warnings that have no effect in a cluster of one node."""
 
 
 def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
@@ -54,7 +58,15 @@ def node_view(view: View, node: Node, *, leader: NodeId) -> NodeView:
         reserved_memory_bytes=reserved.memory_bytes,
         unhealthy=status is not None and node_state_word(status) == UNHEALTHY,
         disks=tuple(map(disk_view, description.disks)) if description else (),
+        warnings=tuple(f"{one.effect}: {one.cause} (fix: {one.hint})" for one in node_warnings(view, status)) if status else (),
+        probed=tuple(one.path for one in status.description.paths) if status and status.state is NodeState.READY else (),
     )
+
+
+def node_warnings(view: View, status: NodeStatus) -> list[NodeWarning]:
+    """Return the warnings of a node that currently apply. Those of a node that is down are out of date."""
+    warnings = status.description.warnings if status.state is not NodeState.DOWN else ()
+    return [warning for warning in warnings if len(view.nodes) > 1 or warning.code not in _BETWEEN_NODES]
 
 
 def _manager_status(is_leader: bool, manager: ManagerStatus | None) -> str:

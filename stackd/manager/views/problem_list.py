@@ -20,6 +20,7 @@ from stackd.manager.views.certificates import certificate_problems
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.disks import disk_problems
 from stackd.manager.views.ingress import name_problems
+from stackd.manager.views.network_problems import network_problems
 from stackd.manager.views.problems import (
     Troubles,
     by_urgency,
@@ -42,6 +43,7 @@ class Finder(NamedTuple):
 FINDERS = (
     Finder("nodes", lambda view, _now: node_problems(view)),
     Finder("disks", disk_problems),
+    Finder("networks", lambda view, _now: network_problems(view)),
     Finder("host names", lambda view, _now: name_problems(view)),
     Finder("certificates", certificate_problems),
     Finder("backups", backup_problems),

@@ -83,6 +83,7 @@ class NetworkChecker:
             return False  # the command timed out
         found = [one for one in result.json()["items"] if one["name"] in _CHECKS]
         faults = [one["message"] for one in found if one["level"] != "ok"]
+        faults = [fault for fault in faults if "another network namespace" not in fault]  # true of the Docker node here
         faults = [fault for fault in faults if not (ignored_stack and fault.startswith(f"{ignored_stack}_"))]
         lacks_cluster_check = name in self._recorder.certain_managers() and not any(one["name"] == _CHECKS[1] for one in found)
         for fault in faults or (["the cluster-wide network check is missing"] if lacks_cluster_check else []):

@@ -43,7 +43,7 @@ def refused(node: ClusterNode, *arguments: str) -> str:
 
 def table(node: ClusterNode) -> dict[str, tuple[str, str, str]]:
     """Return the status, availability and manager status from `node ls`, by hostname."""
-    lines = run_cli(node, "node", "ls").splitlines()
+    lines = run_cli(node, "node", "ls").partition("\n\n")[0].splitlines()  # warnings follow the table
     columns = [lines[0].index(word) for word in ("HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS")]
     rows = [[line[start:].split("  ")[0].strip() for start in columns] for line in lines[1:]]
     return {name: (status, availability, manager) for name, status, availability, manager in rows}

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from stackd.api.control.service import NETWORK_NODES, SERVICES, VERSION, ListRequest, NameRequest
+from stackd.api.control.service import NETWORK_NODES, NODES, SERVICES, STATUS, VERSION, ListRequest, NameRequest
+from stackd.api.node import LOCAL_NODE
 from stackd.api.rpc.method import Empty
 from stackd.api.transport.paths import default_data_dir, socket_path
-from stackd.api.views import NetworkNodeView, ServiceView
+from stackd.api.views import NetworkNodeView, NodeView, ProblemView, ServiceView
 from stackd.base.errors import StackdError
 from stackd.cli.commands.host.daemon import DATA_DIR, DOCKER_HOST
 from stackd.cli.core.invocation import Invocation, pass_invocation
@@ -21,7 +23,7 @@ from stackd.cli.stack_files import read_stacks
 from stackd.daemon.doctor.facts import RequiredPort
 
 if TYPE_CHECKING:
-    from stackd.daemon.doctor.checks import Finding
+    from stackd.daemon.doctor.finding import Finding
 
 EXIT_PROBLEMS = 1
 """Exit code of `stackd doctor` if a problem prevents tasks from running on this host."""
@@ -42,7 +44,9 @@ def doctor(
     Works with or without a running daemon. With -f, also checks the ports that the given stacks publish. Exits with 1 if a
     problem prevents tasks from running; warnings don't affect the exit code.
     """
-    from stackd.daemon.doctor.checks import Level, check_cluster_networks, run_checks
+    from stackd.daemon.doctor.checks import check_cluster_networks, run_checks
+    from stackd.daemon.doctor.finding import Level
+    from stackd.daemon.doctor.network_checks import check_probes, check_problems
     from stackd.daemon.doctor.probes import probe_host
 
     directory = data_dir or default_data_dir(invocation.environment)
@@ -51,6 +55,8 @@ def doctor(
     wanted += _ports_of_idle_services(services)
     findings = run_checks(probe_host(directory, docker_address=docker_host, wanted=wanted, daemon_version=version))
     findings += check_cluster_networks(_query_networks(invocation) if version else ())
+    nodes, problems = _query_problems(invocation) if version else ((), ())
+    findings += (*check_problems(problems, [one.message for one in findings]), *check_probes(nodes, problems))
     click.echo(list_document("CheckList", map(_record, findings)) if invocation.as_json else _format_findings(findings))
     if any(one.level is Level.PROBLEM for one in findings):
         ctx.exit(EXIT_PROBLEMS)
@@ -77,6 +83,15 @@ def _query_networks(invocation: Invocation) -> tuple[NetworkNodeView, ...]:
             return daemon.call(NETWORK_NODES, NameRequest(name="")).items
     except StackdError:
         return ()
+
+
+def _query_problems(invocation: Invocation) -> tuple[Sequence[NodeView], Sequence[ProblemView]]:
+    """Return the cluster's nodes and problems. On a worker, or without a leader, return only the local node's own problems."""
+    with suppress(StackdError), invocation.daemon() as daemon:
+        with suppress(StackdError):
+            return daemon.call(NODES, Empty()).items, daemon.call(STATUS, Empty()).problems or ()
+        return (), daemon.call(LOCAL_NODE, Empty()).problems
+    return (), ()
 
 
 def _ports_of_idle_services(services: Sequence[ServiceView]) -> list[RequiredPort]:

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from stackd.daemon.doctor.checks import GIGABYTE, Finding, Level, format_finding, run_checks, startup_findings
+from stackd.daemon.doctor.checks import GIGABYTE, format_finding, run_checks, startup_findings
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortConflict, PortMode, RequiredPort
+from stackd.daemon.doctor.finding import Finding, Level
 
 SERVER = HostFacts(
     root=True,
@@ -69,8 +70,10 @@ def test_doctor_reports_network_faults_and_how_they_are_repaired() -> None:
 
 def test_doctor_reports_which_networks_containers_use() -> None:
     assert "entrypoint" in found(SERVER, "containers").message
-    podman = replace(SERVER, engine_networks="the engine is Podman")
-    assert found(podman, "networks").message == "using Docker's networks: the engine is Podman"
+    podman = replace(SERVER, engine_networks="the engine is Podman", engine_networks_fix="use Docker")
+    finding = found(podman, "networks")
+    assert (finding.level, finding.remedy) == (Level.WARNING, "use Docker")
+    assert finding.message.endswith("without virtual IPs or networks between nodes: the engine is Podman")
     assert "containers" not in {one.name for facts in (podman, BARE) for one in run_checks(facts)}
 
 

@@ -1,0 +1,107 @@
+"""Problems of the nodes' networks: blocked paths, reduced modes, and subnets that hide a route. Read-only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from stackd.api.views import NETWORK_PROBLEM, ProblemView
+from stackd.engine.allocate.networks import hidden_routes
+from stackd.engine.state.values import NodeDescription, NodeWarning
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+from stackd.manager.networks.endpoints import host_of
+from stackd.manager.networks.probe_peers import BlockedPath, blocked_paths
+from stackd.manager.views.nodes import node_warnings
+from stackd.manager.views.problems import ACT, KNOW
+from stackd.net.firewall.commands import Firewall
+from stackd.net.probes.advice import PORTS, how_to_open
+from stackd.net.probes.paths import ENCRYPTED, MESH, OVERLAY, PATH_NAMES
+
+MAX_SENDERS_SHOWN = 3
+"""Number of silent senders up to which each gets a problem of its own."""
+
+_EFFECTS = {
+    OVERLAY: "tasks on these nodes cannot reach each other, and published ports lose connections",
+    ENCRYPTED: "tasks on encrypted networks cannot reach each other between these nodes",
+    MESH: "published ports lose the connections that are forwarded between these nodes",
+}
+
+
+def network_problems(view: View) -> Iterator[ProblemView]:
+    """Yield the problems with the networks of all nodes."""
+    yield from path_problems(view)
+    for status in view.node_statuses.values():
+        yield from (_warning_problem(node_name(view, status.id), warning) for warning in node_warnings(view, status))
+    for network, subnet, node, route in hidden_routes(view):
+        yield ProblemView(
+            level=KNOW,
+            kind=NETWORK_PROBLEM,
+            code="net.subnet.hides_route",
+            subject=network.name,
+            stack=network.stack,
+            what=f"the subnet {subnet} of network {network.name} overlaps the route to {route} of {node_name(view, node)}",
+            why="its tasks cannot reach the machines that have addresses in that subnet",
+            next="create the network again, with a free subnet under `ipam` or after `stackd cluster update "
+            "--default-addr-pool RANGE`",
+        )
+
+
+def local_problems(description: NodeDescription) -> Iterator[ProblemView]:
+    """Yield the network problems that a node knows of without a manager. It can't tell a blocked path from a stopped peer."""
+    name, firewall = description.hostname, Firewall(description.firewall, description.firewall_chain)
+    yield from (_warning_problem(name, warning) for warning in description.warnings)
+    silent = (host for report in description.paths if report.path == OVERLAY for host in report.silent)
+    for host in islice(silent, MAX_SENDERS_SHOWN):
+        yield ProblemView(
+            level=KNOW,
+            kind=NETWORK_PROBLEM,
+            code="net.path.blocked",
+            subject=name,
+            what=f"{name} receives nothing from {host} on {PORTS[OVERLAY]}/udp",
+            why="the path is blocked, or that node is down",
+            next=f"if that node runs, {how_to_open(OVERLAY, firewall, host)}",
+        )
+
+
+def _warning_problem(node: str, warning: NodeWarning) -> ProblemView:
+    return ProblemView(
+        level=ACT if warning.is_outage else KNOW,
+        kind=NETWORK_PROBLEM,
+        code=warning.code,
+        subject=node,
+        what=f"node {node}: {warning.effect}",
+        why=warning.cause,
+        next=warning.hint,
+    )
+
+
+def path_problems(view: View) -> Iterator[ProblemView]:
+    """Yield a problem for each path between nodes on which probes don't arrive.
+
+    The routing mesh uses the same port as overlay networks, so it is mentioned only if they work.
+    """
+    blocked = list(blocked_paths(view))
+    closed = {(one.receiver.id, sender.id) for one in blocked if one.path == OVERLAY for sender in one.senders}
+    for one in blocked:
+        senders = tuple(sender for sender in one.senders if one.path != MESH or (one.receiver.id, sender.id) not in closed)
+        for group in [senders] if len(senders) > MAX_SENDERS_SHOWN else [(sender,) for sender in senders]:
+            yield _path_problem(view, BlockedPath(one.path, one.receiver, group))
+
+
+def _path_problem(view: View, blocked: BlockedPath) -> ProblemView:
+    receiver, description = node_name(view, blocked.receiver.id), blocked.receiver.description
+    first, others = blocked.senders[0], len(blocked.senders) - 1
+    senders = node_name(view, first.id) + (f" and {others} other nodes" if others else "")
+    where = "through the routing mesh" if blocked.path == MESH else f"on {PORTS[blocked.path]}/udp"
+    advice = how_to_open(blocked.path, Firewall(description.firewall, description.firewall_chain), host_of(first))
+    return ProblemView(
+        level=ACT,
+        kind=NETWORK_PROBLEM,
+        code="net.path.blocked",
+        subject=receiver,
+        what=f"{receiver} receives nothing from {senders} {where}",
+        why=f"the probes for {PATH_NAMES[blocked.path]} do not arrive",
+        next=f"on {receiver}, {advice}" + ("; repeat this for the other nodes" if others else ""),
+        effect=_EFFECTS[blocked.path],
+    )
