@@ -22,11 +22,11 @@ from typing import Any
 import msgspec
 
 from stackd.backup.repository import PASSWORD, Repository, parse_sftp_location
+from stackd.backup.restic_errors import EXIT_UNREADABLE_FILES, convert_error, failure, is_access_denied, retry_reason
 from stackd.backup.snapshots import Snapshot, short_id
-from stackd.base.errors import Retry, StackdError
+from stackd.base.errors import StackdError
 from stackd.base.records import Record
 from stackd.base.time import SECOND, Instant
-from stackd.base.truncation import truncate_middle
 from stackd.util.http import NETWORK_VARIABLES
 from stackd.util.syscalls import memfd_create
 
@@ -61,11 +61,6 @@ LOCK_RETRY_SECONDS = 1.0
 """
 
 _NO_LOCK_WAIT_COMMANDS = ("forget", "prune")
-
-_EXIT_UNREADABLE_FILES = 3
-"""restic's exit code when some files could not be read; the snapshot contains the rest. This is expected while a volume is in
-use, because files may be deleted during the backup.
-"""
 
 _UNKNOWN_PARENT_TEXT = "no matching ID"
 """Text in restic's error message when the earlier snapshot that an incremental backup builds on (`--parent`) has been
@@ -140,12 +135,25 @@ class Restic:
             await self._run_with_timeout("init")
 
     async def _run_with_timeout(self, *words: str) -> None:
-        """Run a quick restic command, and fail if the repository doesn't respond within `OPEN_SECONDS`."""
+        """Run a quick restic command, and fail if the repository doesn't respond within `OPEN_SECONDS`.
+
+        Current restic versions retry every failed request, even with a wrong key, so their reason is taken from stderr.
+        """
+        reason = ""
+
+        def note_retries(text: str) -> None:
+            nonlocal reason
+            reason = retry_reason(text) or reason
+            if is_access_denied(reason) and not timeout.expired():
+                timeout.reschedule(0)
+
         try:
-            async with asyncio.timeout(OPEN_SECONDS):
-                await self._run_with_lock_retry(*words)
+            async with asyncio.timeout(OPEN_SECONDS) as timeout:
+                await self._run_with_lock_retry(*words, on_stderr=note_retries)
         except TimeoutError:
-            raise _failure(f"{self._repository.location} did not respond within {OPEN_SECONDS:.0f} s") from None
+            location = self._repository.location
+            silent = f"{location} did not respond within {OPEN_SECONDS:.0f} s"
+            raise failure(f"cannot open {location}: {reason}" if reason else silent) from None
         self._is_reachable = True
 
     async def back_up(
@@ -181,7 +189,7 @@ class Restic:
             )
         summary = next((one for one in reversed(messages) if one.get("message_type") == "summary"), None)
         if summary is None:
-            raise _failure("no snapshot was created")
+            raise failure("no snapshot was created")
         return SnapshotResult(
             snapshot=short_id(summary["snapshot_id"]),
             size_bytes=summary["total_bytes_processed"],
@@ -206,7 +214,7 @@ class Restic:
             async with asyncio.timeout(STALLED_SECONDS) as stall_timeout:
                 return await self._run(*words, folder=folder, low_priority=low_priority, on_progress=track_progress)
         except TimeoutError:
-            raise _failure(
+            raise failure(
                 f"backup to {self._repository.location} made no progress for {STALLED_SECONDS / 60:.0f} minutes"
             ) from None
 
@@ -260,6 +268,7 @@ class Restic:
         folder: Path | None = None,
         low_priority: bool = False,
         on_progress: Callable[[float], None] = lambda _share: None,
+        on_stderr: Callable[[str], None] = lambda _text: None,
     ) -> list[dict[str, Any]]:
         """Run a restic command, and retry while the repository is locked.
 
@@ -269,7 +278,9 @@ class Restic:
         deadline = loop.time() + (0 if words[0] in _NO_LOCK_WAIT_COMMANDS else LOCK_TIMEOUT_SECONDS)
         for attempt in count():
             try:
-                return await self._run_once(*words, folder=folder, low_priority=low_priority, on_progress=on_progress)
+                return await self._run_once(
+                    *words, folder=folder, low_priority=low_priority, on_progress=on_progress, on_stderr=on_stderr
+                )
             except StackdError as error:
                 if error.code != "backup.repository.locked" or (attempt and loop.time() >= deadline):
                     raise
@@ -282,6 +293,7 @@ class Restic:
         folder: Path | None = None,
         low_priority: bool = False,
         on_progress: Callable[[float], None] = lambda _share: None,
+        on_stderr: Callable[[str], None] = lambda _text: None,
     ) -> list[dict[str, Any]]:
         if not is_installed():
             raise StackdError(
@@ -301,7 +313,7 @@ class Restic:
         )
         assert process.stdout is not None
         assert process.stderr is not None
-        errors = asyncio.create_task(_read_tail(process.stderr), name="restic's errors")
+        errors = asyncio.create_task(_read_tail(process.stderr, on_stderr), name="restic's errors")
         messages: list[dict[str, Any]] = []
         try:
             async for line in process.stdout:
@@ -314,8 +326,8 @@ class Restic:
         finally:
             errors.cancel()
             await _stop_process(process)
-        if code and not (low_priority and code == _EXIT_UNREADABLE_FILES):
-            raise _convert_error(code, text)
+        if code and not (low_priority and code == EXIT_UNREADABLE_FILES):
+            raise convert_error(code, text)
         return messages
 
     def _environment(self, *, low_priority: bool) -> dict[str, str]:
@@ -331,11 +343,12 @@ class Restic:
         }
 
 
-async def _read_tail(stream: asyncio.StreamReader) -> str:
-    """Read a stream to EOF and return its last `_STDERR_TAIL_BYTES` as text."""
+async def _read_tail(stream: asyncio.StreamReader, on_text: Callable[[str], None]) -> str:
+    """Read a stream to EOF and return its last `_STDERR_TAIL_BYTES` as text. `on_text` receives that text as it grows."""
     text = b""
     while data := await stream.read(_STDERR_TAIL_BYTES):
         text = (text + data)[-_STDERR_TAIL_BYTES:]
+        on_text(text.decode(errors="replace"))
     return text.decode(errors="replace")
 
 
@@ -363,51 +376,3 @@ def _parse_json_line(line: bytes) -> list[dict[str, Any]]:
 
 def _parse_time(text: str) -> Instant:
     return Instant(round(msgspec.convert(text, datetime).timestamp() * SECOND))
-
-
-_MISSING_REPOSITORY_TEXTS = ("no such file or directory", "does not exist", "file does not exist", "not exist")
-"""Error texts that mean the repository doesn't exist yet, as opposed to an unreachable server. S3 uses the same text for an
-unknown access key.
-"""
-
-_FULL_DISK_TEXTS = ("no space left on device", "disk quota exceeded")
-"""Error texts of a full disk. restic prints them for each file, and its fatal message only counts the errors."""
-
-_CAUSE_CHARACTERS = 300
-
-
-def _convert_error(code: int, text: str) -> StackdError:
-    """Convert restic's exit code and stderr to a StackdError. Before restic 0.17, every failure has exit code 1."""
-    words = _extract_fatal_message(text)
-    if code == 12 or "wrong password" in words:
-        return StackdError("backup.repository.password", "wrong password for the backup repository")
-    locked = next((line for line in text.splitlines() if "already locked" in line), "")
-    if code == 11 or locked:
-        return StackdError("backup.repository.locked", f"the backup repository is locked: {locked or words}", retry=Retry.LATER)
-    if code == 10 or (
-        "config file" in words and "Access Key" not in words and any(sign in words for sign in _MISSING_REPOSITORY_TEXTS)
-    ):
-        hint = "mount the repository's disk if it isn't mounted, or run `stackd backup target add` to create a repository"
-        return StackdError("backup.repository.missing", "no restic repository found", hint=hint)
-    if full := next((line for line in text.splitlines() if any(sign in line.lower() for sign in _FULL_DISK_TEXTS)), ""):
-        hint = "free space on that disk, and try again"
-        return _failure(f"the disk is full: {truncate_middle(full, _CAUSE_CHARACTERS)}", hint)
-    if code == _EXIT_UNREADABLE_FILES:
-        return _failure(f"some files could not be read: {words}")
-    return _failure(words or f"exited with code {code}")
-
-
-def _extract_fatal_message(text: str) -> str:
-    """Extract the fatal error message from restic's stderr, without the advice that follows it."""
-    lines = [line for line in text.splitlines() if line.strip()]
-    fatal = next((place for place, line in enumerate(lines) if line.startswith("Fatal:")), None)
-    if fatal is not None:
-        return lines[fatal].removeprefix("Fatal:").strip()
-    last = lines[-1] if lines else ""
-    if last.startswith("{"):
-        return str(msgspec.json.decode(last).get("message", last)).removeprefix("Fatal:").strip()
-    return last
-
-
-def _failure(words: str, hint: str | None = None) -> StackdError:
-    return StackdError("backup.repository.failed", f"restic: {words}", hint=hint, retry=Retry.LATER)
