@@ -51,11 +51,14 @@ LIST_COMMANDS = (
 )
 """Commands that list all network objects in a network namespace."""
 
+_EMPTY_RAW_TABLE = re.compile(r"table ip raw \{\s+chain PREROUTING \{\s+type filter [^\n]+\s+\}\s+\}\n")
+"""Matches the table that Docker 28 creates for its first container, and leaves empty."""
+
 
 def network_objects(engine: PrivateDockerd | None) -> list[str]:
     """List the namespace's network objects, except dockerd's bridge and veth interfaces, which a killed dockerd can leak."""
     outputs = [subprocess.run(command, check=True, capture_output=True, text=True).stdout for command in LIST_COMMANDS]
-    lines = [line for text in outputs for line in text.splitlines()]
+    lines = [line for text in outputs for line in _EMPTY_RAW_TABLE.sub("", text).splitlines()]
     return [line for line in lines if engine is None or not re.search(rf"{engine.group}|\bveth[0-9a-f]{{7}}\b", line)]
 
 

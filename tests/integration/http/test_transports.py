@@ -15,6 +15,7 @@ from stackd.base.errors import Refused
 from stackd.http.messages import Hijack, Request, Response
 from stackd.http.server import serve_tcp, serve_unix
 from stackd.http.stream import Stream
+from stackd.util.http import tls_context
 from tests.support.clients.raw_http import SECONDS, Client, connected, talk
 from tests.support.pki.certificates import Authority, contexts
 
@@ -109,7 +110,7 @@ def test_mtls_listener_requires_a_client_certificate_and_passes_it_to_the_handle
                 for _ in range(2):
                     await client.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
                     assert (await client.response())[2] == b"CN=ann at 127.0.0.1"
-            anonymous = ssl.create_default_context(cafile=str(authority.certificate))
+            anonymous = tls_context(authority.certificate.read_text())
             async with connected(port, ssl=anonymous, server_hostname="localhost") as client:
                 await client.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
                 with pytest.raises((ssl.SSLError, ConnectionError)):

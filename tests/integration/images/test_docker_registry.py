@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-import ssl
 import subprocess
 import time
 import urllib.error
@@ -19,6 +18,7 @@ from stackd.base.errors import StackdError
 from stackd.images import registry
 from stackd.images.model import Platform
 from stackd.images.store import ImageStore
+from stackd.util.http import tls_context
 from tests.support.hosts.node import free_port
 from tests.support.images.archives import Blobs, tar_of
 from tests.support.pki.certificates import Authority
@@ -62,7 +62,7 @@ def serving(folder: Path) -> Iterator[str]:
 
 def send_request(folder: Path, method: str, url: str, data: bytes = b"", kind: str = "application/octet-stream") -> str:
     """Send an authenticated request to the registry and return the response's Location header."""
-    trust = ssl.create_default_context(cafile=str(folder / "ca.crt"))
+    trust = tls_context((folder / "ca.crt").read_text())
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=trust))
     request = urllib.request.Request(url, data or None, {"Authorization": BASIC, "Content-Type": kind}, method=method)
     with opener.open(request, timeout=10) as answer:

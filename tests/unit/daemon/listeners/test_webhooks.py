@@ -17,6 +17,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.daemon.listeners import webhooks
 from stackd.daemon.listeners.webhooks import serve_hooks
 from stackd.daemon.roles.manager import ManagerRole
+from stackd.util.http import tls_context
 from tests.support.clients.raw_http import connected
 from tests.support.fakes.control_service import a_source, a_status
 from tests.support.pki.certificates import Authority
@@ -132,6 +133,5 @@ def test_public_webhook_listener_requires_a_certificate_and_reloads_it(tmp_path:
 
 
 def trusting(authority: Authority) -> Any:
-    import ssl
 
-    return ssl.create_default_context(cafile=str(authority.certificate))
+    return tls_context(authority.certificate.read_text())
