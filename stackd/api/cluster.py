@@ -174,6 +174,21 @@ class AttachContainerRequest(Message, frozen=True, kw_only=True):
     container: str
     name: str
     node: str
+    aliases: tuple[str, ...] = ()
+    addresses: tuple[str, ...] = ()
+
+
+class FindNetworkRequest(Message, frozen=True, kw_only=True):
+    """A node's request to look up a cluster network, by name, ID or ID prefix, for one of its containers."""
+
+    network: str
+
+
+class FoundNetwork(Message, frozen=True, kw_only=True):
+    id: str
+    name: str
+    attachable: bool
+    internal: bool
 
 
 class DetachContainerRequest(Message, frozen=True, kw_only=True):
@@ -212,6 +227,7 @@ RENEW = Unary("Cluster.Renew", RenewRequest, RenewResponse, nodes=Role.WORKER)
 BECOME_MANAGER = Unary("Cluster.BecomeManager", BecomeManagerRequest, BecomeManagerResponse, nodes=Role.MANAGER)
 MOVE_MANAGER = Unary("Cluster.MoveManager", MoveManagerRequest, Empty, nodes=Role.MANAGER)
 NAME_SOURCE = Unary("Cluster.NameSource", NameSourceRequest, Empty, nodes=Role.MANAGER)
+FIND_NETWORK = Unary("Cluster.FindNetwork", FindNetworkRequest, FoundNetwork, nodes=Role.WORKER)
 ATTACH_CONTAINER = Unary("Cluster.AttachContainer", AttachContainerRequest, AttachmentView, nodes=Role.WORKER)
 DETACH_CONTAINER = Unary("Cluster.DetachContainer", DetachContainerRequest, Empty, nodes=Role.WORKER)
 LEAVE = Unary("Cluster.Leave", LeaveRequest, Empty, nodes=Role.WORKER)

@@ -13,8 +13,9 @@ import json
 import re
 import socket
 import time
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator, Iterator, Mapping
 from typing import Any
+from urllib.parse import urlencode
 
 from stackd.base.errors import Unavailable
 from stackd.http.client import fetch, open_socket, read_head, send_request
@@ -26,6 +27,12 @@ VERSION_CACHE_SECONDS = 30.0
 
 RESPONSE_TIMEOUT_SECONDS = 30.0
 """Timeout for a Docker Engine response, such as `/info`, that stackd merges with its own data."""
+
+RELAY_TIMEOUT_SECONDS = 3600.0
+"""Timeout for the response to a client's request that stackd has to read. The client decides how long it waits."""
+
+STACKD_LABEL = "stackd.data"
+"""Label on the Docker networks that stackd itself has created."""
 
 OLDEST_API_VERSION = (1, 24)
 """The oldest Docker API version that clients still use, from 2016."""
@@ -66,6 +73,18 @@ class EngineProxy:
         with self._translate_errors():
             return await fetch(self.address, method, target, body, timeout_seconds=timeout_seconds)
 
+    async def relay(self, head: RequestHead, body: bytes, query: Mapping[str, str] | None) -> tuple[int, bytes]:
+        """Send a client's request, with another `query` if one is given, and return the response's status and body. Raises
+        Unavailable.
+        """
+        line = f"{head.method} {head.path}?{head.query if query is None else urlencode(query)}".encode()
+        target = _with_version(line, await self._oldest_version()).decode().partition(" ")[2]
+        return await self.request(head.method, target, body, RELAY_TIMEOUT_SECONDS)
+
+    async def _oldest_version(self) -> tuple[int, int]:
+        major, _, minor = ((await self.version()).get("MinAPIVersion") or "1.24").partition(".")
+        return int(major), int(minor)
+
     async def lines(self, target: str) -> AsyncGenerator[bytes, None]:
         """Yield the lines of a streaming response. Raises Unavailable."""
         with self._translate_errors():
@@ -82,9 +101,7 @@ class EngineProxy:
 
         `body` is the request's body, if it has already been read. Raises Unavailable.
         """
-        minimum = (await self.version()).get("MinAPIVersion") or "1.24"
-        major, _, minor = minimum.partition(".")
-        request = rewrite_request(head.raw, (int(major), int(minor)), body)
+        request = rewrite_request(head.raw, await self._oldest_version(), body)
         with self._translate_errors():
             engine = await open_socket(self.address)
 
@@ -125,13 +142,19 @@ async def _send(client: Stream, engine: socket.socket, request: bytes) -> None:
         engine.shutdown(socket.SHUT_WR)
 
 
+def _with_version(line: bytes, oldest: tuple[int, int]) -> bytes:
+    """Return a request line with its API version raised to at least `oldest`."""
+    if (found := _VERSION.match(line)) and (int(found[2]), int(found[3])) < oldest:
+        return b"%s/v%d.%d/%s" % (found[1], *oldest, line[found.end() :])
+    return line
+
+
 def rewrite_request(raw: bytes, oldest: tuple[int, int], body: bytes | None = None) -> bytes:
     """Rewrite a client's raw HTTP request head for the Docker Engine: raise its API version to at least `oldest`, and add
     `Connection: close` unless it upgrades. Append `body` if that has already been read.
     """
     line, *fields = raw.rstrip(b"\r\n").split(b"\r\n")
-    if (found := _VERSION.match(line)) and (int(found[2]), int(found[3])) < oldest:
-        line = b"%s/v%d.%d/%s" % (found[1], *oldest, line[found.end() :])
+    line = _with_version(line, oldest)
     if not any(field.lower().startswith(b"upgrade:") for field in fields):
         fields = [field for field in fields if not field.lower().startswith(b"connection:")] + [b"Connection: close"]
     if body is not None:

@@ -6,6 +6,8 @@
     spec_to_json      a service spec as JSON
     spec_from_json    a JSON spec as records
     spec_merge        merging of a client's changes into a spec that has more fields than the JSON
+    spec_format       the form in which Swarm returns a spec
+    spelling          the stored differences between a client's JSON and stackd's own
     errors            errors in Docker's format
 
 The other modules render one kind of object each. This package knows nothing about HTTP transport or authorization. JSON taken

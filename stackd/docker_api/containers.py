@@ -5,6 +5,8 @@ It is built from the cluster state, so no request to the node is needed. The lab
 
 from __future__ import annotations
 
+import hashlib
+
 from stackd.docker_api.fields import ZERO_TIME, format_time, with_stack
 from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.engine.state.model import Service, Task
@@ -63,7 +65,10 @@ def container_body(view: View, reference: str, request: DockerApiRequest) -> Bod
 
 
 def container_of(view: View, task: Task) -> str:
-    return view.status_of(task.id).container_id or task.id
+    """Return the ID of a task's container. A task without Docker gets a made-up one, which must differ from the task's own ID,
+    because `docker inspect` looks for a container before it looks for a task.
+    """
+    return view.status_of(task.id).container_id or hashlib.sha256(task.id.encode()).hexdigest()
 
 
 def task_name(view: View, task: Task) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import msgspec
 
 from stackd.base.errors import Forbidden, NotFound, Refused, StackdError, Unavailable
@@ -19,6 +21,7 @@ _STATUS = {
     "daemon.in_cluster": 503,
     "daemon.not_locked": 409,
     "security.key.wrong_unlock_key": 401,
+    "security.key.bad_unlock_key": 400,
     "security.token.bad": 400,
     "cluster.authority.missing": 503,
     "daemon.locked": 503,
@@ -36,10 +39,25 @@ _TEXTS = {
     "daemon.in_cluster": (
         'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.'
     ),
+    "daemon.locked": (
+        'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.'
+    ),
+    "daemon.not_locked": "swarm is not locked",
+    "security.key.wrong_unlock_key": "swarm could not be unlocked: invalid key provided",
 }
 """Docker's own error messages by stackd error code, because users and scripts rely on their wording."""
 
-_CONFLICT = "name conflicts with an existing object"
+_PREFIXES = {
+    "security.token.bad": "invalid join token",
+    "security.key.bad_unlock_key": "swarm could not be unlocked: invalid key provided",
+    "cluster.token.wrong": "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster",
+    "manager.no_leader": "rpc error: code = Unknown desc = The swarm does not have a leader",
+    "object.exists": "name conflicts with an existing object",
+    "service.exists": "name conflicts with an existing object",
+}
+"""Docker's own error messages by stackd error code, which stackd's explanation follows."""
+
+_RPC_PREFIX = re.compile(r"^rpc error: code = \w+ desc = ")
 
 OUT_OF_SEQUENCE = "rpc error: code = Unknown desc = update out of sequence"
 """The message that Docker clients look for to detect a concurrent update."""
@@ -53,11 +71,40 @@ def http_error(error: StackdError) -> HttpError:
         return HttpError(500, OUT_OF_SEQUENCE)
     if (known := _TEXTS.get(error.code)) is not None:
         return HttpError(_status_of(error), known)
-    if error.code in ("object.exists", "service.exists"):
-        return HttpError(_status_of(error), f"{_CONFLICT}: {error.message}")
+    if (prefix := _PREFIXES.get(error.code)) is not None:
+        return with_explanation(HttpError(_status_of(error), prefix), error)
+    return HttpError(_status_of(error), _explanation(error))
+
+
+def with_explanation(swarm_error: HttpError, error: StackdError) -> HttpError:
+    """Return Swarm's error with stackd's message and hint appended."""
+    return HttpError(swarm_error.status, f"{swarm_error.text}: {_explanation(error)}")
+
+
+def _explanation(error: StackdError) -> str:
     hint = (error.hint or "").partition(", or use --override")[0]  # the Docker CLI has no such option
-    text = f"{error.message}: {hint}" if hint else error.message
-    return HttpError(_status_of(error), text)
+    return f"{error.message}: {hint}" if hint else error.message
+
+
+def invalid_argument(text: str) -> HttpError:
+    return HttpError(400, f"rpc error: code = InvalidArgument desc = {text}")
+
+
+def failed_precondition(text: str) -> HttpError:
+    return HttpError(400, f"rpc error: code = FailedPrecondition desc = {text}")
+
+
+def already_exists(text: str) -> HttpError:
+    return HttpError(409, f"rpc error: code = AlreadyExists desc = {text}")
+
+
+def unimplemented(text: str) -> HttpError:
+    return HttpError(501, f"rpc error: code = Unimplemented desc = {text}")
+
+
+def without_rpc_prefix(error: HttpError) -> HttpError:
+    """Return an error without the gRPC status that Swarm puts before its messages."""
+    return HttpError(error.status, _RPC_PREFIX.sub("", error.text))
 
 
 def _status_of(error: StackdError) -> int:

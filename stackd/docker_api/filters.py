@@ -129,7 +129,7 @@ def _parse_until(text: str, now: Instant) -> Instant:
         seconds, _, fraction = text.partition(".")
         return Instant(int(seconds) * SECOND + int(fraction.ljust(9, "0")))
     try:
-        return Instant(now - shorthand.duration(text))
+        return Instant((now - shorthand.duration(text)) // SECOND * SECOND)  # Docker also rounds down
     except StackdError:
         pass
     try:

@@ -19,7 +19,7 @@ from stackd.spec.docker.body import Body
 from stackd.spec.stack import ExternalKind
 
 
-def read(view: View, request: DockerApiRequest, listed: ServiceListCache) -> Body | list[Body] | msgspec.Raw:
+def read(view: View, request: DockerApiRequest, listed: ServiceListCache) -> Body | list[msgspec.Raw] | msgspec.Raw:
     """Return the JSON response to a Docker API GET request about the cluster, built from the cluster state `view`. `listed`
     caches the service list. Raises HttpError.
     """

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
-from functools import lru_cache
+from functools import lru_cache, partial
+
+import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
@@ -11,6 +13,7 @@ from stackd.docker_api.fields import common_fields
 from stackd.docker_api.filters import Filters
 from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.docker_api.spec_to_json import resources_body
+from stackd.engine.schedule.scheduler import ENCRYPTED
 from stackd.engine.state.model import Node
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
@@ -24,6 +27,7 @@ LOOPBACK_ADDRESS = "127.0.0.1"
 MANAGER_PORT = 2377
 """Docker's default manager port, which is reported for the manager of a single-node cluster although it listens on no port."""
 
+_PLUGIN_KINDS = ("log", "network", "volume")
 _ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}
 
 
@@ -37,13 +41,14 @@ def node_named(view: View, reference: str) -> Node:
     return find_one(view.nodes.values(), reference, "node", lambda node: node.id, lambda node: hostname_of(view, node))
 
 
-def nodes(view: View, request: DockerApiRequest) -> list[Body]:
+def nodes(view: View, request: DockerApiRequest) -> list[msgspec.Raw]:
     filters = Filters(request, "id", "name", "label", "node.label", "role", "membership")
-    for role in filters.values("role"):
-        if role not in tuple(Role):
-            raise HttpError(400, f"invalid role filter: '{role}'")
+    for name, words in {"role": tuple(Role), "membership": ("accepted", "pending")}.items():
+        for word in filters.values(name):
+            if word not in words:
+                raise HttpError(400, f"invalid {name} filter: '{word}'")
     return [
-        node_body(view, node, request.leader)
+        request.list_item(node, partial(node_body, view, node, request.leader), partial(_placeholder, node))
         for node in sorted(view.nodes.values(), key=lambda node: node.id)
         if filters.matches("id", node.id.startswith)
         and filters.matches("name", hostname_of(view, node).startswith)
@@ -52,6 +57,16 @@ def nodes(view: View, request: DockerApiRequest) -> list[Body]:
         and filters.matches_swarm_labels(dict(node.labels), "node.label")
         and filters.matches_swarm_labels(_engine_labels(view, node))
     ]
+
+
+def _placeholder(node: Node, labels: dict[str, str]) -> Body:
+    return {"ID": node.id, "Spec": {"Labels": labels, "Role": str(node.role)}, "Status": {"State": "unknown"}}
+
+
+def _plugins(features: tuple[str, ...]) -> list[Body]:
+    """Return the log, network and volume drivers among a node's features, such as `volume:local`."""
+    parts = (feature.partition(":") for feature in sorted(set(features)))
+    return [{"Type": kind.capitalize(), "Name": name} for kind, _, name in parts if kind in _PLUGIN_KINDS and name != ENCRYPTED]
 
 
 def _engine_labels(view: View, node: Node) -> dict[str, str]:
@@ -78,6 +93,7 @@ def node_body(view: View, node: Node, leader: NodeId) -> Body:
         "Engine": omit_empty(
             EngineVersion=described.engine_version or f"stackd {status.version}".strip(),
             Labels=dict(described.engine_labels) or None,
+            Plugins=_plugins(described.features),
         ),
         "TLSInfo": tls_info(view),
     }

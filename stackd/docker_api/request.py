@@ -7,10 +7,14 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
 
+import msgspec
+
 from stackd.base.ids import NodeId
 from stackd.base.numbers import UINT64_MAX, whole_number
 from stackd.base.time import SECOND, Instant
+from stackd.engine.state.model import Row
 from stackd.http.messages import HttpError
+from stackd.spec.docker.body import Body
 
 T = TypeVar("T")
 
@@ -20,10 +24,24 @@ _FRACTION = 9
 _NO = ("", "0", "no", "false", "none")
 
 
+Contain = Callable[[Row, Callable[[], bytes], Callable[[str], bytes]], bytes]
+"""Function that returns the JSON that its second argument encodes for a record. If that raises, it records the error and
+returns the placeholder that the third argument builds from the error's description.
+"""
+
+ERROR_LABEL = "stackd.error"
+"""Label that describes why a list shows only a placeholder for an object."""
+
+
+def _uncontained(row: Row, encode: Callable[[], bytes], instead: Callable[[str], bytes]) -> bytes:
+    return encode()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DockerApiRequest:
     """A Docker API request about the cluster. `path` is like ("services", "web"). `node` is the node that received it, and
-    `leader` is the current leader. Without `sees_values`, values that often contain passwords are hidden.
+    `leader` is the current leader. Without `sees_values`, values that often contain passwords are hidden. `contain` keeps an
+    internal error in one item from failing a whole list.
     """
 
     path: tuple[str, ...]
@@ -31,6 +49,17 @@ class DockerApiRequest:
     node: NodeId = NodeId("")
     leader: NodeId = NodeId("")
     sees_values: bool = True
+    contain: Contain = _uncontained
+
+    @property
+    def is_from_docker_client(self) -> bool:
+        """Return False for a request of `stackd service update`, which no node has relayed. It works with stackd's own JSON."""
+        return bool(self.node)
+
+    def list_item(self, row: Row, build: Callable[[], Body], placeholder: Callable[[dict[str, str]], Body]) -> msgspec.Raw:
+        """Return the encoded JSON of one item of a list, or else its `placeholder`, which gets a label with the error."""
+        encode = msgspec.json.encode
+        return msgspec.Raw(self.contain(row, lambda: encode(build()), lambda error: encode(placeholder({ERROR_LABEL: error}))))
 
     def is_true(self, name: str) -> bool:
         """Return True if a boolean query parameter is set, parsing it as leniently as Docker Engine does."""
@@ -48,6 +77,13 @@ class DockerApiRequest:
         text = self.query.get(name, "")
         if (number := whole_number(text, most=UINT64_MAX)) is None:
             raise HttpError(400, f'invalid {name} "{text}": must be a number')
+        return number
+
+    def version(self, kind: str) -> int:
+        """Return the version of the object that the client has read. Raises HttpError(400)."""
+        text = self.query.get("version", "")
+        if (number := whole_number(text, most=UINT64_MAX)) is None:
+            raise HttpError(400, f"invalid {kind} version '{text}': must be a number")
         return number
 
     def timestamp(self, name: str) -> Instant:

@@ -6,11 +6,13 @@ A client that waits for a service requests the list several times a second.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 
 import msgspec
 
-from stackd.docker_api.request import DockerApiRequest
-from stackd.docker_api.services import matching_services, service_status, static_body
+from stackd.docker_api.ingress_network import INGRESS
+from stackd.docker_api.request import ERROR_LABEL, DockerApiRequest
+from stackd.docker_api.services import matching_services, service_placeholder, service_status, static_body
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 
@@ -41,7 +43,7 @@ class ServiceListCache:
         """Return the encoded list of services that match the request. Raises HttpError."""
         if view.version != self._version or len(self._responses) > _QUERIES_LIMIT:
             self._version, self._responses = view.version, {}
-        query = (*sorted(request.query.items()), request.sees_values)
+        query = (*sorted(request.query.items()), request.sees_values, request.is_from_docker_client)
         if (known := self._responses.get(query)) is None:
             known = self._responses[query] = msgspec.Raw(msgspec.json.encode(self._chosen(view, request)))
         return known
@@ -49,24 +51,35 @@ class ServiceListCache:
     def _chosen(self, view: View, request: DockerApiRequest) -> list[msgspec.Raw]:
         if len(self._bodies) > 2 * len(view.services) + _SPARE:
             self._bodies.clear()
-        switches, has_status = (request.is_true("insertDefaults"), request.sees_values), request.is_true("status")
-        return [self._one(view, service, request, switches, has_status) for service in matching_services(view, request)]
+        switches = (request.is_true("insertDefaults"), request.sees_values, request.is_from_docker_client)
+        has_status = request.is_true("status")
+        encode = msgspec.json.encode
+        return [
+            msgspec.Raw(
+                request.contain(
+                    service,
+                    partial(self._one, view, service, request, switches, has_status),
+                    lambda error, service=service: encode(service_placeholder(service, {ERROR_LABEL: error})),  # type: ignore[misc]
+                )
+            )
+            for service in matching_services(view, request)
+        ]
 
-    def _one(self, view: View, service: Service, request: DockerApiRequest, switches: Parts, has_status: bool) -> msgspec.Raw:
-        parts = (*switches, service, *_dependencies(view, service))
+    def _one(self, view: View, service: Service, request: DockerApiRequest, switches: Parts, has_status: bool) -> bytes:
+        parts = (*switches, service, *_dependencies(view, service, request))
         known = self._bodies.get(service.id)
         if known is None or not _are_same(known[0], parts):
             known = self._bodies[service.id] = parts, msgspec.json.encode(static_body(view, service, request))
         if not has_status:
-            return msgspec.Raw(known[1])
-        return msgspec.Raw(b'%s,"ServiceStatus":%s}' % (known[1][:-1], msgspec.json.encode(service_status(view, service))))
+            return known[1]
+        return b'%s,"ServiceStatus":%s}' % (known[1][:-1], msgspec.json.encode(service_status(view, service)))
 
 
 def _are_same(one: Parts, other: Parts) -> bool:
     return len(one) == len(other) and all(mine is theirs for mine, theirs in zip(one, other, strict=True))
 
 
-def _dependencies(view: View, service: Service) -> Iterator[object]:
+def _dependencies(view: View, service: Service, request: DockerApiRequest) -> Iterator[object]:
     """Yield the other cluster records that a service's cached JSON depends on."""
     yield view.endpoints.get(service.id)
     yield view.rollouts.get(service.id)
@@ -76,6 +89,8 @@ def _dependencies(view: View, service: Service) -> Iterator[object]:
         row = view.specs.get(digest)
         yield row
         if row is not None:
+            if row.spec.ports:
+                yield from (view.node_statuses.get(request.leader), view.networks.get(INGRESS))
             yield from (view.networks.get(one.network) for one in row.spec.networks)
             yield from (view.secrets.get(ref.source) for ref in row.spec.container.secrets)
             yield from (view.configs.get(ref.source) for ref in row.spec.container.configs)

@@ -2,24 +2,33 @@
 
 from __future__ import annotations
 
+from functools import partial
+
+import msgspec
+
+from stackd.base.records import pairs
 from stackd.base.time import Instant
+from stackd.docker_api.containers import container_of
 from stackd.docker_api.fields import common_fields, format_time, with_stack
 from stackd.docker_api.filters import Filters
+from stackd.docker_api.ingress_network import ingress_address, ingress_network, uses_ingress
 from stackd.docker_api.nodes import node_named
 from stackd.docker_api.objects import network_object
-from stackd.docker_api.request import DockerApiRequest, find_one
-from stackd.docker_api.spec_to_json import endpoint_spec, port_body, service_spec, task_spec
+from stackd.docker_api.request import ERROR_LABEL, DockerApiRequest, find_one
+from stackd.docker_api.spec_format import with_defaults
+from stackd.docker_api.spec_to_json import endpoint_spec, port_body, resources_body, service_spec, task_spec
+from stackd.docker_api.spelling import respell
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Network, Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import RolloutState
+from stackd.engine.state.values import PreviousSpec, RolloutState
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body, omit_empty
 from stackd.spec.redact import redact_values
-from stackd.spec.stack import PublishMode, ServiceMode, TaskSpec
+from stackd.spec.stack import Port, PublishMode, Resources, ServiceMode, TaskSpec
 
 
 def service_named(view: View, reference: str) -> Service:
@@ -60,17 +69,20 @@ def service_body(view: View, service: Service, request: DockerApiRequest) -> Bod
 
 def static_body(view: View, service: Service, request: DockerApiRequest) -> Body:
     """Return the part of a service's JSON that doesn't depend on its tasks."""
-    spec, defaults = _spec(view, service.spec, request), request.is_true("insertDefaults")
-    present = service.submitted
+    spec, present, previous = _spec(view, service.spec, request), service.submitted, service.previous
     body = common_fields(service.id, service.version, service.created_at, service.updated_at)
     if spec is None:
         return {**body, "Spec": {"Name": service.name, "Labels": {}}, "Endpoint": {"Spec": {}}}
-    submitted_spec = _spec(view, present.spec, request) or spec
-    body["Spec"] = service_spec(view, service.name, service.stack, submitted_spec, present.settings, defaults=defaults)
-    previous = service.previous
+
+    def spelled(task: TaskSpec, version: Service | PreviousSpec) -> Body:
+        own = service_spec(view, service.name, service.stack, task, version.settings)
+        return respell(own, version.docker_spelling) if request.is_from_docker_client else own
+
+    shown = spelled(_spec(view, present.spec, request) or spec, present)
+    body["Spec"] = with_defaults(shown) if request.is_true("insertDefaults") else shown
     if previous is not None and (before := _spec(view, previous.spec, request)) is not None:
-        body["PreviousSpec"] = service_spec(view, service.name, service.stack, before, previous.settings, defaults=defaults)
-    body["Endpoint"] = _endpoint(view, service, spec)
+        body["PreviousSpec"] = spelled(before, previous)
+    body["Endpoint"] = _endpoint(view, service, spec, shown.get("EndpointSpec"), request)
     if (update := _update_status(view.rollouts.get(service.id), service)) is not None:
         body["UpdateStatus"] = update
     if service.iteration:
@@ -85,15 +97,24 @@ def _spec(view: View, digest: str, request: DockerApiRequest) -> TaskSpec | None
     return row.spec if request.sees_values else redact_values(row.spec)
 
 
-def _endpoint(view: View, service: Service, spec: TaskSpec) -> Body:
+def service_placeholder(service: Service, labels: dict[str, str]) -> Body:
+    spec = {"Name": service.name, "Labels": with_stack(pairs(labels), service.stack), "TaskTemplate": {"ContainerSpec": {}}}
+    return {"ID": service.id, "Spec": spec, "Endpoint": {"Spec": {}}}
+
+
+def _endpoint(view: View, service: Service, spec: TaskSpec, shown: Body | None, request: DockerApiRequest) -> Body:
+    """Return a service's `Endpoint` JSON. `shown` is the `EndpointSpec` of its spec."""
     endpoint = view.endpoints.get(service.id)
-    body: Body = {"Spec": endpoint_spec(spec, service.settings)}
-    given = list(endpoint.ports) if endpoint is not None else []
-    given += [port for port in spec.ports if port.mode is PublishMode.HOST and port not in given]
-    virtual = [
-        {"NetworkID": one.network, "Addr": one.v4 or one.v6} for one in (endpoint.virtual if endpoint is not None else ())
-    ]
-    return {**body, **omit_empty(Ports=[port_body(port) for port in given], VirtualIPs=virtual)}
+    ports, addresses = (list(endpoint.ports), endpoint.virtual) if endpoint is not None else ([], ())
+    ports += [port for port in spec.ports if port.mode is PublishMode.HOST and port not in ports]
+    virtual = [{"NetworkID": one.network, "Addr": one.v4 or one.v6} for one in addresses]
+    if uses_ingress(spec.ports) and (ingress := ingress_network(view)) is not None:
+        virtual.insert(0, {"NetworkID": ingress.id, "Addr": ingress_address(view, addresses, request.leader)})
+    names = {
+        (one["Protocol"], one["TargetPort"], one["PublishMode"]): one.get("Name") for one in (shown or {}).get("Ports", ())
+    }
+    named = [{**omit_empty(Name=names.get((port.protocol, port.target, port.mode))), **port_body(port)} for port in ports]
+    return {"Spec": shown or endpoint_spec(spec, service.settings), **omit_empty(Ports=named, VirtualIPs=virtual)}
 
 
 def _update_status(rollout: Rollout | None, service: Service) -> Body | None:
@@ -138,6 +159,11 @@ def _iteration(number: int) -> Body:
     return omit_empty(Index=number - 1)
 
 
+def _task_placeholder(task: Task, labels: dict[str, str]) -> Body:
+    place = {"ServiceID": task.service_id, "Slot": task.slot, "NodeID": task.node_id, "DesiredState": task.desired.word}
+    return {"ID": task.id, "Labels": labels, "Spec": {"ContainerSpec": {}}, **place, "Status": {"Err": labels[ERROR_LABEL]}}
+
+
 class TaskRenderer:
     """Renders tasks as JSON for one Docker API response, reusing the JSON of a spec that several tasks share."""
 
@@ -145,14 +171,15 @@ class TaskRenderer:
         self._view = view
         self._request = request
         self._networks: dict[str, Network] = {network.id: network for network in view.networks.values()}
-        self._specs: dict[str, Body] = {}
+        self._ingress = ingress_network(view)
+        self._specs: dict[tuple[str, bytes], Body] = {}
 
-    def all(self) -> list[Body]:
+    def all(self) -> list[msgspec.Raw]:
         filters = Filters(self._request, "id", "name", "label", "service", "node", "desired-state", "runtime", "_up-to-date")
         states = {state.word for state in TaskState}
         for state in filters.values("desired-state"):
             if state not in states:
-                raise HttpError(400, f"invalid task state '{state}'")
+                raise HttpError(400, f"invalid desired-state filter: '{state}'")
         tasks = [
             task
             for task in self._candidates(filters)
@@ -162,7 +189,8 @@ class TaskRenderer:
             and self._fits(filters, task)
         ]
         return [
-            self.body(task) for task in sorted(tasks, key=lambda task: (task.service_id, task.slot, -task.version, task.id))
+            self._request.list_item(task, partial(self.body, task), partial(_task_placeholder, task))
+            for task in sorted(tasks, key=lambda task: (task.service_id, task.slot, -task.version, task.id))
         ]
 
     def one(self, reference: str) -> Body:
@@ -194,29 +222,37 @@ class TaskRenderer:
         return f"{name}.{task.slot or task.node_id}.{task.id}"
 
     def _spec(self, task: Task) -> Body:
-        if task.spec not in self._specs:
+        service = self._view.services.get(task.service_id)
+        version = service.previous if service is not None and service.spec != task.spec else service
+        spelling = version.docker_spelling if version is not None else b""
+        if (key := (task.spec, spelling)) not in self._specs:
             spec = _spec(self._view, task.spec, self._request)
-            self._specs[task.spec] = task_spec(self._view, spec) if spec is not None else {}
-        return self._specs[task.spec]
+            own = {"TaskTemplate": task_spec(self._view, spec) if spec is not None else {}}
+            self._specs[key] = respell(own, spelling)["TaskTemplate"]
+        return self._specs[key]
 
     def body(self, task: Task) -> Body:
         status = self._view.status_of(task.id)
         happened = max(status.at, task.created_at)
         said_status = omit_empty(State=status.state.word, Message=status.message or status.state.word, Err=status.error)
-        if status.container_id:
+        if status.container_id or status.running_at:
             said_status["ContainerStatus"] = {
-                "ContainerID": status.container_id,
+                "ContainerID": container_of(self._view, task),
                 "PID": status.pid if status.state is TaskState.RUNNING else 0,
                 "ExitCode": status.exit_code or 0,
             }
-        ports = [port for port in status.ports if port.mode is PublishMode.HOST]
+        row = self._view.specs.get(task.spec)
+        wanted = row.spec.ports if row is not None else ()
+        fixed = [port for port in wanted if port.published and status.state is TaskState.RUNNING]
+        ports = [port for port in dict.fromkeys((*fixed, *status.ports)) if port.mode is PublishMode.HOST]
         slot = task.slot - 1 if task.iteration and task.slot else task.slot  # Swarm numbers job slots from 0
         return {
             **common_fields(task.id, task.version, task.created_at, Instant(happened)),
             "Labels": {},
             "Spec": self._spec(task),
             "ServiceID": task.service_id,
-            **omit_empty(Slot=slot, NodeID=task.node_id, NetworksAttachments=self._attachments(task)),
+            **omit_empty(Slot=slot, NodeID=task.node_id, NetworksAttachments=self._attachments(task, wanted)),
+            **resources_body(Resources(generic=task.generic)),
             "Status": {
                 "Timestamp": format_time(Instant(happened)),
                 **said_status,
@@ -227,8 +263,11 @@ class TaskRenderer:
             "Volumes": None,
         }
 
-    def _attachments(self, task: Task) -> list[Body]:
+    def _attachments(self, task: Task, ports: tuple[Port, ...]) -> list[Body]:
         found: list[Body] = []
+        if self._ingress is not None and uses_ingress(ports) and (task.attachments or task.node_id):
+            address = ingress_address(self._view, task.attachments, task.node_id)
+            found.append({"Network": network_object(self._view, self._ingress, self._request), "Addresses": [address]})
         for one in task.attachments:
             if (network := self._networks.get(one.network)) is not None:
                 addresses = [address for address in (one.v4, one.v6) if address]

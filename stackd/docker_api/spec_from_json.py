@@ -15,11 +15,15 @@ from typing import Any, TypeVar, get_args
 
 import msgspec
 
+from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.numbers import INT64_MAX, UINT64_MAX
 from stackd.base.records import pairs
 from stackd.base.time import Duration
+from stackd.docker_api.errors import already_exists, invalid_argument
+from stackd.docker_api.ingress_network import ingress_network
 from stackd.docker_api.privileges import options_of
+from stackd.docker_api.refusals import network_exists
 from stackd.docker_api.request import find_one
 from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.view import View
@@ -143,12 +147,14 @@ def parse_service_spec(view: View, data: dict[str, Any]) -> ParsedService:
     """Parse Docker's JSON service spec. Raises HttpError, or StackdError for an invalid value such as a constraint."""
     given = convert_json({"Name": "", **data}, swarm_types.ServiceSpec)
     task, labels = given.task_template, dict(given.labels)
-    if task.container_spec is None or task.runtime not in ("", "container"):
+    if task.runtime not in ("", "container"):
         raise bad_request("only container services are supported, not plugins")
-    if given.name and (not _NAME.fullmatch(given.name) or len(given.name) > NAME_LENGTH):
-        raise bad_request(
-            f'invalid service name "{given.name}": use at most {NAME_LENGTH} letters and digits, with - or _ between them'
-        )
+    if task.container_spec is None:
+        raise bad_request("mismatched Runtime and *Spec fields: a service needs a ContainerSpec")
+    if len(given.name) > NAME_LENGTH:
+        raise invalid_argument(f"name must be {NAME_LENGTH} characters or fewer")
+    if given.name and not _NAME.fullmatch(given.name):
+        raise invalid_argument("name must be valid as a DNS name component: use letters and digits, with - or _ between them")
     stack = labels.pop(NAMESPACE_LABEL, "")
     spec = TaskSpec(
         container=_container(view, task.container_spec, _platform(task.placement.platforms)),
@@ -183,7 +189,7 @@ def _settings(given: swarm_types.ServiceSpec, labels: dict[str, str]) -> Service
         update=_update(given.update_config),
         rollback=_update(given.rollback_config),
         labels=pairs(labels),
-        endpoint_mode=_parse_enum(EndpointMode, given.endpoint_spec.mode, EndpointMode.VIP, "endpoint mode"),
+        endpoint_mode=_parse_enum(EndpointMode, given.endpoint_spec.mode, EndpointMode.VIP, 'invalid resolution mode: "{}"'),
         max_concurrent=0 if at_once >= replicas else at_once,
     )
 
@@ -197,37 +203,44 @@ def _mode(mode: swarm_types.Mode) -> tuple[ServiceMode, int, int]:
     if mode.global_job is not None:
         return ServiceMode.GLOBAL_JOB, 0, 0
     if (job := mode.replicated_job) is not None:
-        return ServiceMode.REPLICATED_JOB, job.total_completions, job.max_concurrent or 1
+        at_once = job.max_concurrent or 1
+        return ServiceMode.REPLICATED_JOB, at_once if job.total_completions is None else job.total_completions, at_once
     return ServiceMode.REPLICATED, mode.replicated.replicas if mode.replicated is not None else 1, 0
 
 
-def _parse_enum(kind: type[W], text: str, default: W, what: str) -> W:
+def _parse_enum(kind: type[W], text: str, default: W, message: str) -> W:
+    """Parse an enum value. `message` is the error for an unknown one, with `{}` in its place."""
     try:
         return kind(text) if text else default
     except ValueError:
-        raise bad_request(f'invalid {what} "{text}": must be one of {", ".join(kind)}') from None
+        raise bad_request(f"{message.format(text)}: must be one of {', '.join(kind)}") from None
 
 
 def _update(update: swarm_types.Update | None) -> UpdateConfig:
     default = UpdateConfig()
     if update is None:
         return default
-    if min(update.parallelism, update.delay, update.monitor) < 0 or not 0 <= update.max_failure_ratio <= 1:
-        raise bad_request("update settings cannot be negative, and the failure ratio must be between 0 and 1")
+    for name, value in {"parallelism": update.parallelism, "delay": update.delay, "monitor": update.monitor}.items():
+        if value < 0:
+            raise invalid_argument(f"TaskSpec: update-{name} cannot be negative")
+    if not 0 <= update.max_failure_ratio <= 1:
+        raise invalid_argument("TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1")
     return UpdateConfig(
         parallelism=update.parallelism,
         delay_ns=Duration(update.delay),
-        failure_action=_parse_enum(FailureAction, update.failure_action, default.failure_action, "failure action"),
+        failure_action=_parse_enum(
+            FailureAction, update.failure_action, default.failure_action, "unrecognized update failure action {}"
+        ),
         monitor_ns=Duration(update.monitor or default.monitor_ns),
         max_failure_ratio=update.max_failure_ratio,
-        order=_parse_enum(UpdateOrder, update.order, default.order, "update order"),
+        order=_parse_enum(UpdateOrder, update.order, default.order, "unrecognized update order {}"),
     )
 
 
 def _restart(policy: swarm_types.Restart) -> RestartPolicy:
     default = RestartPolicy()
     return RestartPolicy(
-        condition=_parse_enum(RestartCondition, policy.condition, default.condition, "restart condition"),
+        condition=_parse_enum(RestartCondition, policy.condition, default.condition, 'invalid RestartCondition: "{}"'),
         delay_ns=default.delay_ns if policy.delay is None else Duration(policy.delay),
         max_attempts=policy.max_attempts,
         window_ns=Duration(policy.window),
@@ -256,10 +269,16 @@ def _platform(platforms: Sequence[swarm_types.Platform]) -> str:
 def _resources(amounts: swarm_types.Amounts) -> Resources:
     if min(amounts.nano_cpus, amounts.memory_bytes, amounts.pids) < 0:
         raise bad_request("resources cannot be negative")
-    counted = [one.discrete_resource_spec for one in amounts.generic_resources]
-    generic = tuple(GenericResource(kind=one.kind, amount=one.value) for one in counted if one is not None)
-    if len(generic) < len(amounts.generic_resources):
-        raise bad_request("a service can only request a count of a generic resource, not named instances")
+    counted = [one.discrete_resource_spec for one in amounts.generic_resources if one.discrete_resource_spec is not None]
+    named = [one.named_resource_spec for one in amounts.generic_resources if one.named_resource_spec is not None]
+    generic = tuple(
+        GenericResource(
+            kind=kind,
+            amount=sum(one.value for one in counted if one.kind == kind),
+            names=tuple(dict.fromkeys(one.value for one in named if one.kind == kind)),
+        )
+        for kind in dict.fromkeys([*(one.kind for one in counted), *(one.kind for one in named)])
+    )
     return Resources(nano_cpus=amounts.nano_cpus, memory_bytes=amounts.memory_bytes, pids=amounts.pids, generic=generic)
 
 
@@ -268,19 +287,25 @@ def _port(port: swarm_types.Port) -> Port:
         raise bad_request(f"ports must be between 1 and {PORT_MAX}")
     if port.protocol not in ("tcp", "udp", "sctp"):
         raise bad_request(f'invalid protocol "{port.protocol}": must be one of tcp, udp, sctp')
-    mode = _parse_enum(PublishMode, port.publish_mode, PublishMode.INGRESS, "publish mode")
+    mode = _parse_enum(PublishMode, port.publish_mode, PublishMode.INGRESS, 'invalid publish mode "{}"')
     return Port(target=port.target_port, published=port.published_port, protocol=port.protocol, mode=mode)
 
 
 def _attachment(view: View, data: swarm_types.Attachment) -> NetworkAttachment:
     name = data.target
+    if (ingress := ingress_network(view)) is not None and name in (ingress.name, ingress.id):
+        raise invalid_argument(f'Service cannot be explicitly attached to the ingress network "{ingress.name}"')
     if name not in PREDEFINED:
         name = find_one(view.networks.values(), data.target, "network", lambda row: row.id, lambda row: row.name).name
     return NetworkAttachment(network=name, aliases=data.aliases, driver_options=pairs(data.driver_opts))
 
 
 def _container(view: View, data: swarm_types.Container, platform: str) -> ContainerSpec:
-    shorthand.image(data.image)
+    try:
+        shorthand.image(data.image)
+    except StackdError as error:
+        reason = f'"{data.image}" is not a valid repository/tag' if data.image else "image reference must be provided"
+        raise invalid_argument(f"ContainerSpec: {reason}: {error.hint}") from error
     default = ContainerSpec(image=data.image)
     credentials = data.privileges.credential_spec
     return ContainerSpec(
@@ -335,7 +360,7 @@ def _healthcheck(data: swarm_types.Healthcheck | None) -> Healthcheck | None:
 
 
 def _mount(data: swarm_types.Mount) -> Mount:
-    kind = _parse_enum(MountType, data.type, MountType.BIND, "mount type")
+    kind = _parse_enum(MountType, data.type, MountType.BIND, 'invalid MountType: "{}"')
     if not posixpath.isabs(data.target):
         raise bad_request(f'invalid mount target "{data.target}": must be an absolute path')
     if kind is MountType.BIND and not posixpath.isabs(data.source):
@@ -373,7 +398,7 @@ def _files(
         try:
             row = find_one(present, item or name, str(kind), lambda row: row.id, lambda row: row.name)
         except HttpError as error:
-            raise bad_request(error.text) from None  # 400 rather than 404: the service spec is invalid
+            raise invalid_argument(f"{kind} not found: {name or item}" if error.status == 404 else error.text) from None
         target = posixpath.join(folder, file.name or row.name)
         digest = BlobDigest(row.digest)
         found.append(
@@ -390,8 +415,12 @@ def parse_network_spec(data: dict[str, Any]) -> tuple[NetworkSpec, str]:
     config_from = data.get("ConfigFrom") or {}
     if not isinstance(config_from, dict):
         raise bad_request("invalid request: ConfigFrom must be a JSON object")
-    if data.get("Ingress") or data.get("ConfigOnly") or config_from.get("Network"):
-        raise bad_request("ingress and config-only networks are not supported: every node already serves published ports")
+    if data.get("Ingress"):
+        raise already_exists("ingress network is already present: every node serves published ports without further setup")
+    if data.get("ConfigOnly") or config_from.get("Network"):
+        raise bad_request("cluster networks cannot take their configuration from a config-only network")
+    if given.name in PREDEFINED:
+        raise network_exists(given.name)
     labels = dict(given.labels)
     spec = NetworkSpec(
         name=given.name,
@@ -401,6 +430,7 @@ def parse_network_spec(data: dict[str, Any]) -> tuple[NetworkSpec, str]:
         attachable=given.attachable,
         ipv6=given.enable_ipv6,
         ipam_driver="" if given.ipam.driver == "default" else given.ipam.driver,
+        ipam_options=pairs(given.ipam.options),
         pools=tuple(Pool(subnet=one.subnet, gateway=one.gateway, ip_range=one.ip_range) for one in given.ipam.config),
         labels=pairs({key: value for key, value in labels.items() if key != NAMESPACE_LABEL}),
     )

@@ -34,19 +34,17 @@ from stackd.spec.stack import (
 _DEFAULT_STOP_GRACE = ContainerSpec(image="").stop_grace_ns
 
 
-def service_spec(
-    view: View, name: str, stack: str, spec: TaskSpec, settings: ServiceSettings, *, defaults: bool = False
-) -> Body:
-    """Return a service's `Spec` JSON. With `defaults`, include the settings that have their default value."""
+def service_spec(view: View, name: str, stack: str, spec: TaskSpec, settings: ServiceSettings) -> Body:
+    """Return stackd's own JSON for a service's `Spec`."""
     updates = {"UpdateConfig": settings.update, "RollbackConfig": settings.rollback}
-    task = task_spec(view, spec, defaults=defaults)
+    task = task_spec(view, spec)
     return {
         "Name": name,
         "Labels": with_stack(settings.labels, stack),
         "TaskTemplate": {**task, "Runtime": "container"},
         **omit_empty(Networks=task.get("Networks")),  # for clients that use the top-level field, as was usual before API 1.44
         "Mode": _mode(settings),
-        **{key: _update(update) for key, update in updates.items() if defaults or update != UpdateConfig()},
+        **{key: _update(update) for key, update in updates.items() if update != UpdateConfig()},
         "EndpointSpec": endpoint_spec(spec, settings),
     }
 
@@ -59,11 +57,11 @@ def port_body(port: Port) -> Body:
     return omit_empty(Protocol=port.protocol, TargetPort=port.target, PublishedPort=port.published, PublishMode=str(port.mode))
 
 
-def task_spec(view: View, spec: TaskSpec, *, defaults: bool = False) -> Body:
+def task_spec(view: View, spec: TaskSpec) -> Body:
     placement = spec.placement
-    usual = spec.restart == RestartPolicy() and not defaults
+    usual = spec.restart == RestartPolicy()
     return {
-        "ContainerSpec": _container(view, spec.container, by_docker=spec.executor == CONTAINER, defaults=defaults),
+        "ContainerSpec": _container(view, spec.container, by_docker=spec.executor == CONTAINER),
         "Resources": {"Limits": resources_body(spec.limits), "Reservations": resources_body(spec.reservations)},
         **({} if usual else {"RestartPolicy": _restart(spec.restart)}),
         "Placement": omit_empty(
@@ -96,9 +94,9 @@ def resources_body(resources: Resources) -> Body:
 
 
 def _generic(resource: GenericResource) -> list[Body]:
-    if resource.names:
-        return [{"NamedResourceSpec": {"Kind": resource.kind, "Value": name}} for name in resource.names]
-    return [{"DiscreteResourceSpec": {"Kind": resource.kind, "Value": resource.amount}}]
+    named = [{"NamedResourceSpec": {"Kind": resource.kind, "Value": name}} for name in resource.names]
+    counted = {"DiscreteResourceSpec": {"Kind": resource.kind, "Value": resource.amount}}
+    return [counted, *named] if resource.amount or not named else named
 
 
 def _mode(settings: ServiceSettings) -> Body:
@@ -140,7 +138,7 @@ def _network(view: View, attachment: NetworkAttachment) -> Body:
     return omit_empty(Target=target, Aliases=list(attachment.aliases), DriverOpts=dict(attachment.driver_options) or None)
 
 
-def _container(view: View, container: ContainerSpec, *, by_docker: bool, defaults: bool) -> Body:
+def _container(view: View, container: ContainerSpec, *, by_docker: bool) -> Body:
     """Return the `ContainerSpec` JSON. `by_docker` means that a Docker client created the service; such clients always set
     `Init`.
     """
@@ -175,7 +173,7 @@ def _container(view: View, container: ContainerSpec, *, by_docker: bool, default
     body["Isolation"] = container.isolation or "default"
     if by_docker or container.init is not None:
         body["Init"] = bool(container.init)
-    if defaults or container.stop_grace_ns != _DEFAULT_STOP_GRACE:
+    if container.stop_grace_ns != _DEFAULT_STOP_GRACE:
         body["StopGracePeriod"] = container.stop_grace_ns
     return {**body, **omit_empty(Privileges=privileges_body(container))}
 

@@ -4,22 +4,27 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterator
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, replace
 from typing import Any
 
 import msgspec
 
 from stackd.base.numbers import UINT64_MAX, whole_number
-from stackd.base.time import DAY, SECOND
-from stackd.docker_api.errors import OUT_OF_SEQUENCE
+from stackd.base.records import pairs
+from stackd.base.time import DAY, HOUR, SECOND
+from stackd.docker_api.errors import OUT_OF_SEQUENCE, invalid_argument
 from stackd.docker_api.fields import common_fields
 from stackd.docker_api.nodes import LOOPBACK_ADDRESS, MANAGER_PORT, tls_info
 from stackd.docker_api.request import DockerApiRequest
-from stackd.engine.state.model import Cluster
+from stackd.docker_api.spec_from_json import convert_json
+from stackd.engine.admit.cluster import HISTORY_MAX
+from stackd.engine.state.model import DOCKER_API_LEVEL, Cluster
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
-from stackd.spec.docker.body import Body
+from stackd.spec.docker.body import Body, omit_empty
+from stackd.spec.stack import LogDriver
+from stackd.takeover import swarm_types
 
 NETWORKS_PORT = 2377
 """The UDP port for overlay traffic between nodes."""
@@ -53,10 +58,12 @@ _IGNORED_SECTIONS = ("Raft", "Dispatcher")
 itself.
 """
 
-_STORED_SECTIONS = ("Labels", *_IGNORED_SECTIONS)
+_STORED_SECTIONS = ("Labels", "TaskDefaults", *_IGNORED_SECTIONS)
 """Sections of the swarm spec that are stored exactly as Docker clients sent them."""
 
-_MAY_BE_EMPTY = ("Labels", "Raft.KeepOldSnapshots")
+_HISTORY = "TaskHistoryRetentionLimit"
+
+_MAY_BE_EMPTY = ("Labels", "Raft.KeepOldSnapshots", f"Orchestration.{_HISTORY}")
 """Swarm settings for which an empty or zero value in an update is a real value, and doesn't mean "unchanged"."""
 
 
@@ -68,11 +75,12 @@ def cluster_body(view: View) -> Body:
     if cluster is None:
         raise HttpError(503, "the cluster is still starting; try again in a moment")
     spec = _spec(view, cluster)
-    settings = msgspec.json.encode(
-        (spec, cluster.address_pools, cluster.subnet_bits, authority.version if authority is not None else 0)
-    )
+    version = max(cluster.version, authority.version if authority is not None else 1)
+    if cluster.feature_level < DOCKER_API_LEVEL:  # the cluster's version isn't stored yet
+        settings = (spec, cluster.address_pools, cluster.subnet_bits, version, cluster.sealed_unlock_key)
+        version = zlib.crc32(msgspec.json.encode(settings))
     return {
-        **common_fields(cluster.id, zlib.crc32(settings + cluster.sealed_unlock_key), cluster.created_at, cluster.created_at),
+        **common_fields(cluster.id, version, cluster.created_at, cluster.created_at),
         "Spec": spec,
         "TLSInfo": tls_info(view),
         "RootRotationInProgress": authority is not None and authority.rotation is not None,
@@ -82,15 +90,32 @@ def cluster_body(view: View) -> Body:
     }
 
 
+def _stored(cluster: Cluster) -> Body:
+    return msgspec.json.decode(cluster.docker_settings, type=Body) if cluster.docker_settings else {}
+
+
 def _spec(view: View, cluster: Cluster) -> Body:
-    authority = view.authority
+    authority, stored = view.authority, _stored(cluster)
+    expiry = DEFAULT_SPEC["CAConfig"] if authority is None else {"NodeCertExpiry": authority.certificate_life_ns}
+    history = stored.get("Orchestration", {}).get(_HISTORY, cluster.history_limit)
     return {
         **DEFAULT_SPEC,
-        **(msgspec.json.decode(cluster.docker_settings) if cluster.docker_settings else {}),
-        "Orchestration": {"TaskHistoryRetentionLimit": cluster.history_limit},
-        "CAConfig": DEFAULT_SPEC["CAConfig"] if authority is None else {"NodeCertExpiry": authority.certificate_life_ns},
+        **stored,
+        "Orchestration": {_HISTORY: history if _history_limit(history) == cluster.history_limit else cluster.history_limit},
+        "CAConfig": {**stored.get("CAConfig", {}), **expiry},
         "EncryptionConfig": {"AutoLockManagers": bool(cluster.sealed_unlock_key)},
     }
+
+
+def _history_limit(wanted: int) -> int:
+    """Return the nearest task history that stackd can keep. For Docker, 0 means none and a negative number means all."""
+    return HISTORY_MAX if wanted < 0 else max(wanted, 1)
+
+
+def default_log_driver(view: View) -> LogDriver | None:
+    """Return the log driver that the swarm's `TaskDefaults` give to services from Docker clients, or None."""
+    driver = _stored(view.cluster).get("TaskDefaults", {}).get("LogDriver") if view.cluster is not None else None
+    return LogDriver(name=driver["Name"], options=pairs(driver.get("Options", {}))) if driver else None
 
 
 def swarm_info(view: View, request: DockerApiRequest) -> Body:
@@ -121,9 +146,8 @@ def swarm_info(view: View, request: DockerApiRequest) -> Body:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwarmChange:
-    """The changes that `docker swarm init` or `docker swarm update` requests; None or "" means unchanged. `new_root` rotates
-    the root CA, to `root` and `key` (PEM) if given. `kept` is the JSON of the settings that stackd only stores, to show them to
-    Docker clients again.
+    """The changes that `docker swarm init` or `docker swarm update` requests; None or "" means unchanged. A `new_root` number
+    or a `root` and `key` (PEM) rotate the root CA. `kept` is the JSON of the settings that are stored for Docker clients.
     """
 
     history: int | None = None
@@ -135,20 +159,15 @@ class SwarmChange:
     kept: str | None = None
 
 
-_SETTINGS = dict(
-    zip(
-        (
-            "Orchestration.TaskHistoryRetentionLimit",
-            "CAConfig.NodeCertExpiry",
-            "EncryptionConfig.AutoLockManagers",
-            "CAConfig.ForceRotate",
-            "CAConfig.SigningCACert",
-            "CAConfig.SigningCAKey",
-        ),
-        (field.name for field in fields(SwarmChange)),
-        strict=False,
-    )
-)
+_SETTINGS = {
+    f"Orchestration.{_HISTORY}": "history",
+    "CAConfig.NodeCertExpiry": "certificate_life_ns",
+    "EncryptionConfig.AutoLockManagers": "autolock",
+    "CAConfig.ForceRotate": "new_root",
+    "CAConfig.SigningCACert": "root",
+    "CAConfig.SigningCAKey": "key",
+}
+"""The fields of `SwarmChange` by their path in the swarm spec."""
 
 
 def swarm_change(shown: Body, sent: Any) -> SwarmChange:
@@ -158,31 +177,56 @@ def swarm_change(shown: Body, sent: Any) -> SwarmChange:
     if not isinstance(sent or {}, dict):
         raise HttpError(400, "the swarm spec must be a JSON object")
     changes: dict[str, Any] = {}
-    kept = {name: shown[name] for name in _STORED_SECTIONS}
+    before = {name: shown[name] for name in _STORED_SECTIONS}
+    before |= {
+        "Orchestration": shown["Orchestration"],
+        "CAConfig": omit_empty(ForceRotate=shown["CAConfig"].get("ForceRotate")),
+    }
+    kept = dict(before)
     for name, value in _differences(shown, sent or {}):
         section, _, field = name.partition(".")
         if name == "Name":
             raise HttpError(400, f'swarm spec must be named "{NAME}"')
-        if section in _STORED_SECTIONS:
-            if not field and section != "Labels":
-                raise HttpError(400, f"{name} must be a JSON object")
-            kept = {**kept, section: {**kept[section], field: _amount(name, value)} if field else _labels(value)}
-            changes["kept"] = msgspec.json.encode(kept).decode()
-            continue
-        if name not in _SETTINGS:
-            what = _OPTIONS.get(name, name)
-            raise HttpError(400, f"stackd does not support the swarm setting {what}")
-        changes[_SETTINGS[name]] = value
+        if name == "Labels":
+            kept[name] = _labels(value)
+        elif name == "TaskDefaults":
+            kept[name] = _task_defaults(value) or shown[name]
+        elif name in _IGNORED_SECTIONS:
+            raise HttpError(400, f"{name} must be a JSON object")
+        elif section in _IGNORED_SECTIONS:
+            kept[section] = {**kept[section], field: _amount(name, value)}
+        elif name in _SETTINGS:
+            changes[_SETTINGS[name]] = value
+        else:
+            raise HttpError(400, f"stackd does not support the swarm setting {_OPTIONS.get(name, name)}")
     try:
         change: SwarmChange = msgspec.convert(changes, SwarmChange)
     except msgspec.ValidationError as error:
         raise HttpError(400, f"invalid swarm spec: {error}") from error
-    return change
+    if change.certificate_life_ns is not None and change.certificate_life_ns < HOUR:
+        raise invalid_argument("minimum certificate expiry time is: 1h0m0s")
+    if change.new_root is not None:
+        kept["CAConfig"] = {"ForceRotate": _amount("CAConfig.ForceRotate", change.new_root)}
+    if change.history is not None and _history_limit(change.history) != change.history:
+        kept["Orchestration"], change = {_HISTORY: change.history}, replace(change, history=_history_limit(change.history))
+    elif change.history is not None and _history_limit(kept["Orchestration"][_HISTORY]) == change.history:
+        kept["Orchestration"] = {_HISTORY: change.history}
+    return change if kept == before else replace(change, kept=msgspec.json.encode(kept).decode())
+
+
+def _task_defaults(value: Any) -> Body:
+    driver = convert_json(value if isinstance(value, dict) else {"LogDriver": value}, _TaskDefaults).log_driver
+    return {"LogDriver": omit_empty(Name=driver.name, Options=driver.options or None)} if driver.name else {}
+
+
+class _TaskDefaults(swarm_types.ApiObject, frozen=True):
+    log_driver: swarm_types.Driver = swarm_types.Driver()
 
 
 def _amount(name: str, value: Any) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or value < 0:
-        raise HttpError(400, f"{name} must be a non-negative number")
+        text = f"{name} must be a non-negative number"
+        raise invalid_argument(f"heartbeat time period cannot be a negative duration: {text}" if "Period" in name else text)
     return value
 
 
@@ -208,7 +252,7 @@ def ignored_settings_warnings(shown: Body) -> list[str]:
 def _differences(shown: Body, sent: Body, above: str = "") -> Iterator[tuple[str, Any]]:
     for name, value in sent.items():
         present = shown.get(name)
-        if isinstance(value, dict) and not (above == "" and name == "Labels"):
+        if isinstance(value, dict) and not (above == "" and name in ("Labels", "TaskDefaults")):
             yield from _differences(present if isinstance(present, dict) else {}, value, f"{above}{name}.")
         elif value is None or value == present:
             continue

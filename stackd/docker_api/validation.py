@@ -26,9 +26,9 @@ def validation_errors(spec: TaskSpec) -> tuple[str, ...]:
 
 def _validation_errors(spec: TaskSpec) -> Iterator[str]:
     for port, protocol in _duplicates((port.published, port.protocol) for port in spec.ports if port.published):
-        yield f"duplicate published ports provided: {port}/{protocol}"
+        yield f"EndpointSpec: duplicate published ports provided: {port}/{protocol}"
     for target in _duplicates(mount.target for mount in spec.container.mounts):
-        yield f"duplicate mount point: {target}"
+        yield f"ContainerSpec: duplicate mount point: {target}"
     for amounts in (spec.limits, spec.reservations):
         if 0 < amounts.nano_cpus < _MIN_NANO_CPUS:
             yield f"invalid cpu value {amounts.nano_cpus / 1e9:g}: Must be at least 0.001"
@@ -47,9 +47,9 @@ def _healthcheck_errors(check: Healthcheck) -> Iterator[str]:
     }
     for name, value in times.items():
         if value and value < MILLISECOND:
-            yield f"{name} in HealthConfig cannot be less than 1ms"
+            yield f"ContainerSpec: {name} in HealthConfig cannot be less than 1ms"
     if check.retries and check.retries < 0:
-        yield "Retries in HealthConfig cannot be negative"
+        yield "ContainerSpec: Retries in HealthConfig cannot be negative"
 
 
 def _duplicates(items: Iterable[T]) -> Iterator[T]:

@@ -540,6 +540,7 @@ class NetworkSpec(Record):
     ipam_driver: str = ""
     pools: tuple[Pool, ...] = ()
     labels: Pairs = ()
+    ipam_options: Annotated[Pairs, since(6)] = ()
 
     @property
     def is_encrypted(self) -> bool:

@@ -205,7 +205,10 @@ def _mode(mode: Mode) -> Body:
     if mode.global_job is not None:
         return {"mode": str(ServiceMode.GLOBAL_JOB)}
     if mode.replicated_job is not None:
-        return {"mode": str(ServiceMode.REPLICATED_JOB), "replicas": mode.replicated_job.total_completions}
+        return {
+            "mode": str(ServiceMode.REPLICATED_JOB),
+            "replicas": 1 if (total := mode.replicated_job.total_completions) is None else total,
+        }
     replicas = 1 if mode.replicated is None else mode.replicated.replicas
     return {} if replicas == 1 else {"replicas": replicas}
 

@@ -161,8 +161,14 @@ class Discrete(ApiObject, frozen=True):
     value: int
 
 
+class Named(ApiObject, frozen=True):
+    kind: str
+    value: str
+
+
 class Generic(ApiObject, frozen=True):
     discrete_resource_spec: Discrete | None = None
+    named_resource_spec: Named | None = None
 
 
 class Amounts(ApiObject, frozen=True):
@@ -230,7 +236,7 @@ class Replicated(ApiObject, frozen=True):
 
 
 class Job(ApiObject, frozen=True):
-    total_completions: int = 1
+    total_completions: int | None = None
     max_concurrent: int = 0
 
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote_plus
 
 from stackd.api.control.service import LogsRequest
 from stackd.api.views import LogLineView
@@ -39,12 +39,15 @@ class LogFormat:
     details: bool
     has_terminal: bool
     service: str
+    attributes: tuple[tuple[str, str], ...] = ()
+    """The labels and environment variables that the service's log options add to the details."""
 
     def frame(self, line: LogLineView) -> bytes:
-        text = f"{line.line}\n"
+        text = f"{line.line}\r\n" if self.has_terminal else f"{line.line}\n"
         if self.details:  # the client resolves these IDs to the names that it prints
             origin = {"node.id": line.node, "service.id": self.service, "task.id": line.task}
-            attributes = ",".join(f"com.docker.swarm.{key}={quote(value)}" for key, value in origin.items())
+            details = {**dict(self.attributes), **{f"com.docker.swarm.{key}": value for key, value in origin.items()}}
+            attributes = ",".join(f"{quote_plus(key)}={quote_plus(value)}" for key, value in sorted(details.items()))
             text = f"{attributes} {text}"
         if self.timestamps:
             moment, _, rest = (line.at or "").rstrip("Z").partition(".")
@@ -61,6 +64,8 @@ def encode_frame(stream: str, data: bytes) -> bytes:
 def logs_request(name: str, request: DockerApiRequest) -> LogsRequest:
     """Build a `LogsRequest` from Docker's query parameters. Raises HttpError."""
     tail = request.query.get("tail") or "all"
+    if tail.startswith("-"):
+        raise HttpError(400, "negative tail values not supported")
     if tail != "all" and whole_number(tail) is None:
         raise HttpError(400, f'invalid tail "{tail}": must be a number or "all"')
     lines = -1 if tail == "all" else int(tail)
@@ -81,6 +86,19 @@ def parse_log_format(request: DockerApiRequest, inspected: Mapping[str, Any]) ->
         details=request.is_true("details"),
         has_terminal=bool(task.get("ContainerSpec", {}).get("TTY")),
         service=inspected.get("ServiceID") or inspected["ID"],
+        attributes=_attributes(task),
+    )
+
+
+def _attributes(task: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
+    """Return the container labels and environment variables that the log options `labels` and `env` of a task spec name."""
+    options, container = task.get("LogDriver", {}).get("Options", {}), task.get("ContainerSpec", {})
+    sources = {"labels": container.get("Labels", {}), "env": dict(one.partition("=")[::2] for one in container.get("Env", ()))}
+    return tuple(
+        (name, values[name])
+        for option, values in sources.items()
+        for name in options.get(option, "").split(",")
+        if name in values
     )
 
 

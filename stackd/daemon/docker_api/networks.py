@@ -5,40 +5,42 @@ The cluster handles overlay networks. The Docker Engine handles all other networ
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import quote, urlencode
 
 import msgspec
 
 from stackd.api.control.docker_api import DockerResponse
-from stackd.api.node import ATTACH, DETACH, AttachRequest
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import RpcRouter
-from stackd.base.errors import StackdError, Unavailable
+from stackd.base.errors import Unavailable
 from stackd.base.time import SECOND, Instant
 from stackd.daemon.docker_api.responses import BODY_BYTES, json_response, response_of
-from stackd.daemon.engine_proxy import EngineProxy
+from stackd.daemon.engine_proxy import STACKD_LABEL, EngineProxy
 from stackd.docker_api.filters import PruneFilters, decode_filters, parse_time
+from stackd.docker_api.node_networks import filter_networks, node_network_body
 from stackd.docker_api.objects import SWARM
+from stackd.docker_api.refusals import network_exists
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import decode_json_object
+from stackd.engine.allocate.networks import PREDEFINED
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.spec.redact import HIDDEN
+
+if TYPE_CHECKING:
+    from stackd.agent.executor.docker.attached_containers import AttachedContainers
 
 HandlerResult = Response | Hijack
 
 Prune = Callable[[EngineProxy], Awaitable[list[str]]]
 """Function that removes networks from a Docker Engine and returns their names."""
 
-_STACKD_LABEL = "stackd.data"
-"""Label on the Docker networks that stackd itself has created."""
-
-_LOCAL = ("default", "bridge", "host", "none")
-"""Network modes built into every Docker Engine."""
+LEADER_SECONDS = 2.0
+"""Time that the creation of a local network waits for the names of the cluster's networks."""
 
 _MISSING = re.compile(r"network (\S+) not found")
 
@@ -52,7 +54,7 @@ class SendToLeader(Protocol):
 
 
 class NetworkHandlers:
-    """Handlers of Docker's network endpoints. `own` makes RPC calls to this daemon, and is None for remote clients. `engine`
+    """Handlers of Docker's network endpoints. `engine`
     returns the proxy to the local Docker Engine, or None if there is none. `ask` sends a request to the leader. `pass_on`
     forwards one to the Docker Engine, along with its body if that was already read. `prune_engine` prunes the Docker Engine's
     networks, if the caller may.
@@ -60,13 +62,11 @@ class NetworkHandlers:
 
     def __init__(
         self,
-        own: RpcRouter | None,
         engine: Callable[[], EngineProxy | None],
         ask: SendToLeader,
         pass_on: Callable[[Request, bytes | None], Awaitable[Hijack]],
         prune_engine: Callable[[Request, Prune], Awaitable[list[str]]],
     ) -> None:
-        self._local_router = own
         self._engine = engine
         self._send_to_leader = ask
         self._proxy = pass_on
@@ -82,24 +82,22 @@ class NetworkHandlers:
             case "GET" | "HEAD" | "DELETE", ("networks", _):
                 return await self._inspect_or_remove(request, path)
             case "POST", ("networks", "create"):
-                body = await request.body(BODY_BYTES)
-                data = decode_json_object(body)
-                if data.get("Driver") == "overlay" or data.get("Scope") == SWARM or self._engine() is None:
-                    return response_of(await self._send_to_leader(request, path, body))
-                return await self._proxy(request, body)
+                return await self._create(request, path)
             case "POST", ("networks", "prune"):
                 return await self._prune(request, path)
-            case "POST", ("networks", reference, "connect" | "disconnect" as action):
-                return await self._connect(request, reference, action, caller)
             case _:
                 return await self._proxy(request, None)
 
     async def _list(self, request: Request, path: tuple[str, ...], caller: Caller) -> Response:
         ours: list[Any] = msgspec.json.decode((await self._send_to_leader(request, path)).body)
+        local = await self._local_networks(request)
+        return json_response([*ours, *(local if caller.sees_values else map(_redact_options, local))])
+
+    async def _local_networks(self, request: Request) -> list[Any]:
+        """Return the Docker Engine's networks that match the request's filters, without those that stackd has created."""
         engine = self._engine()
         data = await engine.get(f"/networks?{request.head.query}") if engine is not None else []
-        local = [one for one in data if _STACKD_LABEL not in (one["Labels"] or {})]
-        return json_response([*ours, *(local if caller.sees_values else map(_redact_options, local))])
+        return [one for one in data if STACKD_LABEL not in (one["Labels"] or {})]
 
     async def _inspect_or_remove(self, request: Request, path: tuple[str, ...]) -> HandlerResult:
         try:
@@ -120,72 +118,79 @@ class NetworkHandlers:
         removed += await self._prune_engine(request, lambda engine: _prune_local_networks(engine, filters))
         return json_response({"NetworksDeleted": removed or None})
 
-    async def _connect(self, request: Request, reference: str, action: str, caller: Caller) -> HandlerResult:
-        """Connect a local Docker container to a cluster network, or disconnect it."""
+    async def _create(self, request: Request, path: tuple[str, ...]) -> HandlerResult:
+        """Create a network in the cluster or in the Docker Engine, unless the other has one of that name."""
         body = await request.body(BODY_BYTES)
-        try:
-            network = msgspec.json.decode((await self._send_to_leader(request, ("networks", reference), method="GET")).body)
-        except HttpError as error:
-            if error.status != 404:
-                raise
-            return await self._proxy(request, body)
-        if self._local_router is None:
-            raise HttpError(
-                403, "to connect a container to a cluster network, use stackd's docker.sock on the container's node"
-            )
-        data = decode_json_object(body)
-        endpoint_config = data.get("EndpointConfig") or {}
-        if (
-            any((endpoint_config.get("IPAMConfig") or {}).values())
-            or endpoint_config.get("Aliases")
-            or endpoint_config.get("Links")
-        ):
-            raise HttpError(400, "custom IP addresses, aliases and links are not supported on cluster networks")
-        call = AttachRequest(network=network["Name"], container=str(data.get("Container") or ""))
-        if action == "connect":
-            await self._local_router.call(ATTACH, call, caller)
-        else:
-            await self._local_router.call(DETACH, call, caller)
-        return Response(200)
-
-    async def create_container(self, request: Request) -> Hijack:
-        """Forward a container create request to the Docker Engine. Raises HttpError if it names a cluster network, which Docker
-        doesn't know and would only reject when the container starts.
-        """
-        body = await request.body(BODY_BYTES)
-        data = decode_json_object(body)
-        mode = str((data.get("HostConfig") or {}).get("NetworkMode") or "default")
-        for name in dict.fromkeys((mode, *((data.get("NetworkingConfig") or {}).get("EndpointsConfig") or {}))):
-            is_plain = name in _LOCAL or name.startswith("container:") or await self._is_local_network(name)
-            if not is_plain and await self._is_cluster_network(request, name):
-                text = f"{name} is a cluster network: start the container without it"
-                raise HttpError(400, f"{text}, then run `docker network connect {name} CONTAINER`")
+        data = {name.lower(): value for name, value in decode_json_object(body).items()}
+        name = str(data.get("name") or "")
+        if data.get("driver") == "overlay" or data.get("scope") == SWARM or self._engine() is None:
+            local = await self._local_network(name)
+            if local.get("Name") == name and local.get("Scope") != SWARM and STACKD_LABEL not in (local.get("Labels") or ()):
+                raise network_exists(name)
+            return response_of(await self._send_to_leader(request, path, body))
+        if name in await self._cluster_network_names(request):
+            raise network_exists(name)
         return await self._proxy(request, body)
 
-    async def _is_local_network(self, name: str) -> bool:
-        """Return True if the local Docker Engine has the network."""
+    async def _cluster_network_names(self, request: Request) -> list[str]:
+        """Return the names of the cluster's networks, or none without a leader, so that the Docker Engine stays usable."""
+        try:
+            async with asyncio.timeout(LEADER_SECONDS):
+                response = await self._send_to_leader(request, ("networks",), method="GET", query={})
+        except (TimeoutError, Unavailable):
+            return []
+        return [network["Name"] for network in msgspec.json.decode(response.body) if not network.get("Ingress")]
+
+    async def _local_network(self, word: str) -> dict[str, Any]:
+        """Return the JSON of the Docker Engine's network with this name or ID, or {}."""
         engine = self._engine()
         try:
-            return engine is not None and bool(await engine.get(f"/networks/{quote(name, safe='')}"))
+            return await engine.get(f"/networks/{quote(word, safe='')}") if engine is not None and word else {}
         except Unavailable:
-            return False
+            return {}
 
-    async def _is_cluster_network(self, request: Request, name: str) -> bool:
-        try:
-            return bool(await self._send_to_leader(request, ("networks", name), method="GET", query={}))
-        except (HttpError, StackdError):
-            return False
-
-    async def explain_missing_network(self, error: HttpError) -> HttpError:
-        """Return a clearer error if a service's "network not found" refers to a node-local network, and otherwise `error`
-        itself.
+    async def write_service(self, request: Request, path: tuple[str, ...], body: bytes) -> DockerResponse:
+        """Send a request that creates or updates a service to the leader. The networks `host` and `bridge` may be given by the
+        IDs that they have on this node. Raises StackdError or HttpError.
         """
-        missing = _MISSING.fullmatch(error.text)
-        if missing is None or not await self._is_local_network(missing[1]):
-            return error
-        return HttpError(
-            403, f"network {missing[1]} is local to this node: services can only use networks with the overlay driver"
-        )
+        try:
+            return await self._send_to_leader(request, path, body)
+        except HttpError as error:
+            missing = _MISSING.fullmatch(error.text)
+            if missing is None or not (local := await self._local_network(missing[1])):
+                raise
+        if local["Name"] not in PREDEFINED:
+            text = "Only networks scoped to the swarm can be used, such as those created with the overlay driver."
+            raise HttpError(403, f"The network {local['Name']} cannot be used with services. {text}")
+        renamed = _with_target(decode_json_object(body), missing[1], local["Name"])
+        return await self._send_to_leader(request, path, msgspec.json.encode(renamed))
+
+    async def handle_on_worker(self, request: Request, path: tuple[str, ...], containers: AttachedContainers) -> HandlerResult:
+        """Handle a network request on a worker, which knows the cluster networks that its containers use."""
+        known = [
+            node_network_body(network, attachable=containers.is_attachable(id)) for id, network in containers.networks.items()
+        ]
+        match request.head.method, path:
+            case "GET", ("networks",):
+                ours = filter_networks(known, DockerApiRequest(path=path, query=request.head.parameters))
+                return json_response([*ours, *await self._local_networks(request)])
+            case "GET", ("networks", word) if request.head.parameters.get("scope") in (None, "", SWARM):
+                found = [one for one in known if word in (one["Name"], one["Id"])]
+                if not found and word and not await self._local_network(word):
+                    found = [one for one in known if one["Id"].startswith(word)]
+                if len(found) == 1:
+                    return json_response(found[0])
+        return await self._proxy(request, None)
+
+
+def _with_target(value: Any, target: str, name: str) -> Any:
+    """Return a service spec's JSON with `name` in place of the network `target`."""
+    if isinstance(value, dict):
+        return {
+            key: name if key.lower() == "target" and item == target else _with_target(item, target, name)
+            for key, item in value.items()
+        }
+    return [_with_target(item, target, name) for item in value] if isinstance(value, list) else value
 
 
 def _redact_options(network: dict[str, Any]) -> dict[str, Any]:
@@ -207,7 +212,7 @@ async def _prune_local_networks(engine: EngineProxy, filters: PruneFilters) -> l
     removed = []
     for network in await engine.get(f"/networks?{urlencode({'filters': json.dumps({'dangling': ['true']})})}"):
         labels = network["Labels"] or {}
-        is_spared = _STACKD_LABEL in labels or network.get("ConfigOnly") or network["Scope"] == SWARM
+        is_spared = STACKD_LABEL in labels or network.get("ConfigOnly") or network["Scope"] == SWARM
         if not is_spared and filters.selects(labels, parse_time(network["Created"])):
             status, _ = await engine.request("DELETE", f"/networks/{network['Id']}")
             removed += [network["Name"]] if status == 204 else []  # Docker refuses if a container has just joined

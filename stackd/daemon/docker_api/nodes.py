@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import enum
+from collections.abc import Callable
 from typing import Any, TypeVar
 
 import msgspec
 
-from stackd.api.cluster import UpdateNodeRequest
+from stackd.api.cluster import REMOVE_NODE, RemoveNodeRequest, UpdateNodeRequest
+from stackd.api.rpc.method import Caller
+from stackd.api.rpc.router import RpcRouter
+from stackd.base.errors import Refused
+from stackd.daemon.docker_api.leader_retry import ELECTION_SECONDS, call_leader
 from stackd.docker_api.errors import OUT_OF_SEQUENCE
 from stackd.engine.state.values import Availability, Role
 from stackd.http.messages import HttpError
 
 W = TypeVar("W", bound=enum.StrEnum)
+
+_DEMOTION_POLL_SECONDS = 0.2
 
 
 class NodeSpec(msgspec.Struct, frozen=True, rename="pascal"):
@@ -41,6 +49,22 @@ def node_change(current: Any, version: str, body: bytes) -> UpdateNodeRequest:
     )
 
 
+async def remove_node(calls: Callable[[], RpcRouter], current: Any, caller: Caller, *, force: bool) -> None:
+    """Remove the node with the inspect JSON `current`. If it has just been demoted, first wait until it has left the managers.
+    Raises StackdError.
+    """
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + (ELECTION_SECONDS if current["Spec"]["Role"] == Role.WORKER else 0)
+    while True:
+        try:
+            await call_leader(calls, REMOVE_NODE, RemoveNodeRequest(name=current["ID"], force=force), caller)
+            return
+        except Refused as error:
+            if error.code != "node.remove.manager" or loop.time() >= deadline:
+                raise
+        await asyncio.sleep(_DEMOTION_POLL_SECONDS)
+
+
 def _changed(kind: type[W], current: str, desired: str) -> W | None:
     """Parse the requested enum value, or return None if it equals the current one."""
     if desired == current:
@@ -48,4 +72,4 @@ def _changed(kind: type[W], current: str, desired: str) -> W | None:
     try:
         return kind(desired)
     except ValueError:
-        raise HttpError(400, f'invalid {kind.__name__} "{desired}": must be one of {", ".join(kind)}') from None
+        raise HttpError(400, f'invalid {kind.__name__}: "{desired}": must be one of {", ".join(kind)}') from None

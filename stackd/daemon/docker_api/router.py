@@ -7,7 +7,6 @@ are rejected.
 
 from __future__ import annotations
 
-import os
 import re
 import time
 from collections.abc import AsyncGenerator, Callable
@@ -17,9 +16,8 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
-from stackd import __version__
 from stackd.api.agent.task_request import TaskRequest, is_task_request
-from stackd.api.cluster import REMOVE_NODE, UPDATE_NODE, RemoveNodeRequest
+from stackd.api.cluster import UPDATE_NODE
 from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerRequest, DockerResponse
 from stackd.api.control.service import LOGS
 from stackd.api.rpc.method import Caller
@@ -32,17 +30,20 @@ from stackd.daemon.docker_api.containers import forward_to_task
 from stackd.daemon.docker_api.events import merge_streams
 from stackd.daemon.docker_api.exec import ExecInstances
 from stackd.daemon.docker_api.leader_retry import call_leader
+from stackd.daemon.docker_api.local_containers import LocalContainerHandlers
 from stackd.daemon.docker_api.logs import FRAMES, RAW, log_frames, logs_request, parse_log_format
 from stackd.daemon.docker_api.networks import NetworkHandlers, Prune
-from stackd.daemon.docker_api.nodes import node_change
+from stackd.daemon.docker_api.nodes import node_change, remove_node
 from stackd.daemon.docker_api.responses import BODY_BYTES, error_response, json_response, response_of
 from stackd.daemon.docker_api.swarm import SwarmHandlers
-from stackd.daemon.engine_proxy import OLDEST_API_VERSION, EngineProxy
+from stackd.daemon.docker_api.system import SystemHandlers
+from stackd.daemon.engine_proxy import EngineProxy
+from stackd.daemon.roles.attached_containers import NodeAttachments
 from stackd.daemon.roles.base import IDLE, LOCKED, WORKER, Role
 from stackd.docker_api.containers import TASK_LABEL
 from stackd.docker_api.errors import http_error
-from stackd.docker_api.events import FILTERS
-from stackd.docker_api.filters import Filters
+from stackd.docker_api.events import EventQuery
+from stackd.docker_api.refusals import node_wording, worded
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.swarm import ignored_settings_warnings
 from stackd.http.messages import Hijack, HttpError, Request, Response
@@ -51,11 +52,6 @@ from stackd.manager.auth.authorization import Authorizer
 
 HandlerResult = Response | Hijack
 
-MAX_API_VERSION = "1.47"
-"""Docker API version that stackd reports on a node without a Docker Engine. Other nodes report their Docker Engine's
-version.
-"""
-
 _PATH = re.compile(r"^(?:/v(\d{1,9})\.(\d{1,9}))?/(.*)$")
 _CLUSTER_ENDPOINTS = ("swarm", "nodes", "services", "tasks", "configs", "secrets")
 _CONTAINER_ENDPOINTS = ("json", "exec", "logs")
@@ -63,8 +59,8 @@ _CONTAINER_ENDPOINTS = ("json", "exec", "logs")
 task's node (`api.agent.task_request`).
 """
 
-MANAGER_STATE = "active/manager"
-_STATES = {IDLE: "inactive", LOCKED: "locked", WORKER: "active/worker"}
+MANAGER_STATE, WORKER_STATE = "active/manager", "active/worker"
+_STATES = {IDLE: "inactive", LOCKED: "locked", WORKER: WORKER_STATE}
 
 _BROWSER_HEADERS = frozenset({"origin", "sec-fetch-mode", "sec-fetch-site"})
 """Headers that identify a request as coming from a browser."""
@@ -96,11 +92,13 @@ class DockerApi:
         authorizer: Callable[[], Authorizer] | None = None,
         own: RpcRouter | None = None,
         *,
+        attachments: NodeAttachments | None = None,
         allows_browsers: bool = False,
     ) -> None:
         """Create the Docker API handler. `caller` authenticates a request or raises Refused. `authorizer` is None if every
         caller is an admin. `own` makes RPC calls that act on this daemon, such as joining a cluster, and is None if clients may
-        not make them. `allows_browsers` is for the tasks' socket, where programs such as Portainer relay a browser's headers.
+        not make them. `attachments` puts local containers on cluster networks.
+        `allows_browsers` is for the tasks' socket, where programs such as Portainer relay a browser's headers.
         """
         self._access = DockerAccess(authorizer)
         self._audit = EngineAudit(lambda: self._role().calls, node_id)
@@ -110,10 +108,12 @@ class DockerApi:
         self._engine_address = engine_address
         self._caller = caller
         self._engine_proxy: EngineProxy | None = None
+        self._system = SystemHandlers(self._engine_if_any)
+        self._attachments = attachments
         self._execs = ExecInstances()
         self._swarm_handlers = SwarmHandlers(own, lambda: self._role().calls)
         self._network_handlers = NetworkHandlers(
-            own, self._engine_if_any, self._send_to_leader, self._proxy, self._prune_engine_networks
+            self._engine_if_any, self._send_to_leader, self._proxy, self._prune_engine_networks
         )
 
     async def handle(self, request: Request) -> HandlerResult:
@@ -126,12 +126,7 @@ class DockerApi:
             answered = error_response(error)
         if isinstance(answered, Hijack):
             return answered
-        return await self._with_common_headers(answered)
-
-    async def _with_common_headers(self, response: Response) -> Response:
-        common = {"Api-Version": await self._api_version(), "Docker-Experimental": "false", "Ostype": "linux"}
-        headers = {**common, "Server": f"stackd/{__version__} (linux)", **response.headers}
-        return Response(response.status, response.body, headers)
+        return await self._system.with_common_headers(answered)
 
     async def _route(self, request: Request) -> HandlerResult:
         if not (self._allows_browsers or _BROWSER_HEADERS.isdisjoint(request.head.headers)):
@@ -140,15 +135,15 @@ class DockerApi:
         if found is None:
             raise HttpError(404, "page not found")
         if found[1]:
-            await self._check_version(int(found[1]), int(found[2]))
+            await self._system.check_version(int(found[1]), int(found[2]))
         path, method = _segments(request), request.head.method
         if path != ("_ping",):  # clients negotiate the version with it, and report only the error of their next request
             self._access.check_user(self._caller(request))
         match path:
             case ("_ping",):
-                return await self._ping()
+                return self._system.ping(self._state())
             case ("version",):
-                return json_response(await self._version())
+                return json_response(await self._system.version())
             case ("info",):
                 return json_response(await self._info(request))
             case ("events",) if self._state() == MANAGER_STATE:
@@ -157,16 +152,24 @@ class DockerApi:
                 return await self._logs(request, path)
             case ("distribution", *_, "json") if self._state() == MANAGER_STATE and not _has_login(request):
                 return response_of(await self._send_to_leader(request, path))
-            case ("containers", "create") if self._state() == MANAGER_STATE and self._has_engine(self._caller(request)):
-                return await self._network_handlers.create_container(request)
+            case ("containers", "json") if method == "GET" and (local := self._local_containers(request)):
+                return await local.list(request)
+            case ("containers", "create") if method == "POST" and (local := self._local_containers(request)):
+                return await local.create(request, self._caller(request))
+            case ("containers", word, "start" | "restart") if method == "POST" and (local := self._local_containers(request)):
+                return await local.start(request, word)
+            case ("containers", word, "rename") if method == "POST" and (local := self._local_containers(request)):
+                return await local.rename(request, word, self._caller(request))
+            case ("networks", word, "connect" | "disconnect" as action) if method == "POST" and (
+                local := self._local_containers(request)
+            ):
+                return await local.connect(request, word, action, self._caller(request))
             case ("containers", word, step) if step in _CONTAINER_ENDPOINTS or is_task_request(method, step):
                 return await self._container(request, path, word)
             case ("exec", exec_id, step) if exec_id in self._execs:
                 return await self._exec(request, exec_id, step)
             case ("networks", *_):
-                if self._state() != MANAGER_STATE:
-                    return await self._proxy(request)
-                return await self._network_handlers.handle(request, path, self._caller(request))
+                return await self._networks(request, path)
             case ("swarm", *_):
                 return await self._handle_swarm(request, path)
             case (first, *_) if first in _CLUSTER_ENDPOINTS:
@@ -191,9 +194,34 @@ class DockerApi:
         """Proxy a request to the Docker Engine. Raises Refused for non-admins."""
         caller = self._caller(request)
         async with self._access.while_admin(caller):
+            if not self._engine_address() and request.head.method == "GET" and (kind := _inspected_kind(_segments(request))):
+                raise HttpError(404, f"No such {kind}: this node runs its tasks without a Docker Engine")
             engine = self._engine()
             await self._record(request, caller)
             return self._access.guard_connection(caller, await engine.forward(request.head, body))
+
+    async def _ask_engine(self, request: Request, body: bytes = b"", query: dict[str, str] | None = None) -> tuple[int, bytes]:
+        """Send a request to the Docker Engine, and return the response's status and body. Raises Refused for non-admins."""
+        caller = self._caller(request)
+        async with self._access.while_admin(caller):
+            await self._record(request, caller)
+            return await self._engine().relay(request.head, body, query)
+
+    def _local_containers(self, request: Request) -> LocalContainerHandlers | None:
+        """Return the handlers for containers on cluster networks, or None if the node or the caller has no such containers."""
+        containers = self._attachments.containers if self._attachments is not None else None
+        if self._attachments is None or containers is None or not self._has_engine(self._caller(request)):
+            return None
+        return LocalContainerHandlers(self._attachments, containers, self._engine(), self._ask_engine, self._proxy)
+
+    async def _networks(self, request: Request, path: tuple[str, ...]) -> HandlerResult:
+        caller, state = self._caller(request), self._state()
+        if state == MANAGER_STATE:
+            return await self._network_handlers.handle(request, path, caller)
+        if state == WORKER_STATE and self._attachments and (containers := self._attachments.containers):
+            self._access.check_admin(caller)
+            return await self._network_handlers.handle_on_worker(request, path, containers)
+        return await self._proxy(request)
 
     async def _prune_engine_networks(self, request: Request, prune: Prune) -> list[str]:
         """Remove the Docker Engine's unused networks if the caller may access it, and return their names."""
@@ -212,35 +240,8 @@ class DockerApi:
         if self._state() == MANAGER_STATE and is_audited(request.head, path):
             await self._audit.record(caller, request.head.method, quote("/".join(("", *path)), safe="/:@"))
 
-    async def _engine_version(self) -> dict[str, Any]:
-        """Return the Docker Engine's version info, or {} if it is unavailable, so that cluster requests still work."""
-        try:
-            return await self._engine().version()
-        except Unavailable:
-            return {}
-
     def _engine_if_any(self) -> EngineProxy | None:
         return self._engine() if self._engine_address() else None
-
-    async def _check_version(self, *asked: int) -> None:
-        """Raise HttpError if the Docker API version that the client asked for, as (major, minor), is unsupported. The maximum
-        isn't enforced while the Docker Engine is unreachable.
-        """
-        word, oldest = ".".join(map(str, asked)), ".".join(map(str, OLDEST_API_VERSION))
-        if asked < OLDEST_API_VERSION:
-            text = f"client version {word} is too old. Minimum supported API version is {oldest}"
-            raise HttpError(400, f"{text}, please upgrade your client to a newer version")
-        newest = MAX_API_VERSION if self._engine_if_any() is None else (await self._engine_version()).get("ApiVersion")
-        if newest and asked > tuple(map(int, newest.split("."))):
-            raise HttpError(400, f"client version {word} is too new. Maximum supported API version is {newest}")
-
-    async def _api_version(self) -> str:
-        return str((await self._engine_version()).get("ApiVersion") or MAX_API_VERSION)
-
-    async def _ping(self) -> Response:
-        headers = {"Content-Type": "text/plain; charset=utf-8", "Builder-Version": "2", "Swarm": self._state()}
-        no_cache = {"Cache-Control": "no-cache, no-store, must-revalidate", "Pragma": "no-cache"}
-        return Response(200, b"OK", {**headers, **no_cache})
 
     def _state(self) -> str:
         try:
@@ -248,34 +249,29 @@ class DockerApi:
         except Unavailable:
             return "pending"
 
-    async def _version(self) -> dict[str, Any]:
-        data = await self._engine_version()
-        machine = os.uname()
-        own = {"Name": "stackd", "Version": __version__, "Details": {}}
-        if not data:
-            data = {"Version": __version__, "ApiVersion": MAX_API_VERSION, "Os": "linux", "Arch": machine.machine}
-            data |= {"KernelVersion": machine.release, "Platform": {"Name": "stackd"}}
-        return {
-            **data,
-            "MinAPIVersion": ".".join(map(str, OLDEST_API_VERSION)),
-            "Components": [*(data.get("Components") or ()), own],
-        }
-
     async def _info(self, request: Request) -> dict[str, Any]:
         """Return the Docker Engine's `/info`, with the Swarm section describing the stackd cluster."""
-        data = await self._engine().get("/info") if self._engine_address() else _host_info()
+        data = await self._system.host_info()
         swarm = await self._swarm(request)
         idle = ignored_settings_warnings(swarm["Cluster"]["Spec"]) if "Cluster" in swarm else []
         return {**data, "Swarm": swarm, "Warnings": [*(data.get("Warnings") or ()), *idle] or None}
 
     async def _swarm(self, request: Request) -> Any:
         state = self._state()
+        problem = ""
         if state == MANAGER_STATE:
-            response = await self._send_to_leader(request, ("info",))
-            return msgspec.json.decode(response.body)
-        word = "active" if state == "active/worker" else state
-        fields = {"NodeID": self._node_id() if word == "active" else "", "LocalNodeState": word, "ControlAvailable": False}
-        return {**fields, **await self._swarm_handlers.local_node_info(self._caller(request)), "Error": ""}
+            try:
+                return msgspec.json.decode((await self._send_to_leader(request, ("info",))).body)
+            except StackdError as error:  # there is no leader, or this node is being demoted
+                state = self._state()
+                problem = http_error(error).text if state == MANAGER_STATE else ""
+        word = state.partition("/")[0]
+        fields = {
+            "NodeID": self._node_id() if word == "active" else "",
+            "LocalNodeState": word,
+            "ControlAvailable": bool(problem),
+        }
+        return {**fields, **await self._swarm_handlers.local_node_info(self._caller(request)), "Error": problem}
 
     async def _handle_swarm(self, request: Request, path: tuple[str, ...]) -> Response:
         caller = self._caller(request)
@@ -325,10 +321,8 @@ class DockerApi:
 
     def _events(self, request: Request, path: tuple[str, ...]) -> Response:
         """Stream the events of the cluster and of the local Docker Engine."""
-        asked = DockerApiRequest(path=path, query=request.head.parameters)
-        Filters(asked, *FILTERS)
-        _, until = asked.timestamp("since"), asked.timestamp("until")
-        seconds = max(0.0, until / SECOND - time.time()) if until else None
+        until = EventQuery(DockerApiRequest(path=path, query=request.head.parameters)).until
+        seconds = None if until is None else max(0.0, until / SECOND - time.time())
         rpc_request = DockerRequest(method="GET", path=path, query=request.head.parameters, seconds=seconds)
         calls, caller = self._role().calls, self._caller(request)
 
@@ -346,8 +340,10 @@ class DockerApi:
         refers to a task on another node or a task run without Docker, which stackd serves itself.
         """
         data = await self._find_remote_task(request, word)
-        if data is None:
-            return await self._proxy(request)
+        # A task's ID is no container's: only after a 404 does `docker inspect TASK_ID` ask for the task.
+        if data is None or (path[2] == "json" and word == data["Config"]["Labels"][TASK_LABEL]):
+            local = self._local_containers(request) if (request.head.method, path[2]) == ("GET", "json") else None
+            return await (local.inspect(request) if local else self._proxy(request))
         match path[2]:
             case "json":
                 return json_response(data)
@@ -410,10 +406,8 @@ class DockerApi:
         body = await request.body(BODY_BYTES)
         if path[0] == "nodes":
             return await self._change_node(request, path, body)
-        try:
-            return response_of(await self._send_to_leader(request, path, body))
-        except HttpError as error:
-            raise await self._network_handlers.explain_missing_network(error) from None
+        send = self._network_handlers.write_service if path[0] == "services" else self._send_to_leader
+        return response_of(await send(request, path, body))
 
     async def _change_node(self, request: Request, path: tuple[str, ...], body: bytes) -> Response:
         caller, query = self._caller(request), request.head.parameters
@@ -421,12 +415,13 @@ class DockerApi:
             case "POST", ("nodes", word, "update"):
                 current = msgspec.json.decode((await self._send_to_leader(request, ("nodes", word), method="GET")).body)
                 change = node_change(current, query.get("version", ""), body)
-                await call_leader(lambda: self._role().calls, UPDATE_NODE, change, caller)
+                with worded(node_wording(current["ID"])):
+                    await call_leader(lambda: self._role().calls, UPDATE_NODE, change, caller)
             case "DELETE", ("nodes", word):
                 current = msgspec.json.decode((await self._send_to_leader(request, ("nodes", word), method="GET")).body)
                 force = DockerApiRequest(path=path, query=query).is_true("force")
-                removal = RemoveNodeRequest(name=current["ID"], force=force)
-                await call_leader(lambda: self._role().calls, REMOVE_NODE, removal, caller)
+                with worded(node_wording(current["ID"])):
+                    await remove_node(lambda: self._role().calls, current, caller, force=force)
             case _:
                 raise HttpError(404, "page not found")
         return Response(200)
@@ -438,25 +433,15 @@ def _segments(request: Request) -> tuple[str, ...]:
     return tuple(unquote(part) for part in found[3].rstrip("/").split("/")) if found else ()
 
 
+def _inspected_kind(path: tuple[str, ...]) -> str:
+    """Return the kind of Docker Engine object that a GET request inspects, or "". `docker inspect` tries one after another."""
+    match path:
+        case ("containers" | "images" | "plugins" as kind, _, *_, "json") | ("volumes" as kind, _):
+            return kind[:-1]
+        case _:
+            return ""
+
+
 def _has_login(request: Request) -> bool:
     """Return True if the client sent its own registry credentials."""
     return request.head.headers.get("x-registry-auth", "") not in _NO_LOGINS
-
-
-def _host_info() -> dict[str, Any]:
-    """Return the `/info` fields of a node without a Docker Engine."""
-    machine = os.uname()
-    return {
-        "ID": "",
-        "Name": machine.nodename,
-        "ServerVersion": __version__,
-        "OperatingSystem": machine.sysname,
-        "OSType": "linux",
-        "Architecture": machine.machine,
-        "KernelVersion": machine.release,
-        "NCPU": os.cpu_count() or 1,
-        "MemTotal": os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
-        "Driver": "stackd",
-        "Containers": 0,
-        "Images": 0,
-    }

@@ -44,7 +44,7 @@ from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
 from stackd.daemon.docker_api.leader_retry import call_leader
-from stackd.daemon.roles.base import LOCKED, MANAGER, WORKER
+from stackd.daemon.roles.base import IDLE, LOCKED, MANAGER, NO_CLUSTER, WORKER
 from stackd.docker_api import swarm
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import decode_json_object
@@ -67,6 +67,12 @@ LEAVE_SECONDS = 20.0
 """Time that `docker swarm leave --force` spends trying to leave gracefully. After that, the node leaves without the managers'
 consent.
 """
+
+_LAST_MANAGER = (
+    "You are attempting to leave the swarm on a node that is participating as a manager. Removing the last manager erases all "
+    "current state of the swarm. Use `--force` to ignore this message."
+)
+_LEAVE_LOCKED = "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message."
 
 
 class SwarmHandlers:
@@ -117,7 +123,7 @@ class SwarmHandlers:
                 await self._leave(caller, force=api_request.is_true("force"))
             case ("unlock",):
                 key = _decode_body(body, swarm.UnlockRequest).unlock_key
-                await self._require_local("unlock").call(UNLOCK, UnlockRequest(key=key), caller)
+                await self._unlock(key, caller)
             case ("update",):
                 await self._update(api_request, body, caller, read)
             case _:
@@ -140,7 +146,12 @@ class SwarmHandlers:
             raise HttpError(400, f"{text} while the manager's daemon is stopped")
         swarm.check_data_path(options)
         change = swarm.swarm_change(swarm.DEFAULT_SPEC, options.spec)
-        request = InitRequest(listen=_listen(options.listen_addr), advertise=options.advertise_addr)
+        request = InitRequest(
+            listen=_listen(options.listen_addr),
+            advertise=options.advertise_addr,
+            root=change.root.encode(),
+            key=change.key.encode(),
+        )
         node = (await own.call(INIT_CLUSTER, request, caller)).node_id
         networks = ClusterRequest(
             address_pools=options.default_addr_pool or None,
@@ -188,7 +199,10 @@ class SwarmHandlers:
     async def _leave(self, caller: Caller, *, force: bool) -> None:
         """Leave the cluster. Docker requires --force for managers, so a forced leave first tries to leave cleanly."""
         own = self._require_local("leave")
-        if force and (await own.call(LOCAL_NODE, Empty(), caller)).state not in ("alone", "idle"):
+        state = (await own.call(LOCAL_NODE, Empty(), caller)).state
+        if state == LOCKED and not force:
+            raise HttpError(503, _LEAVE_LOCKED)
+        if force and state not in ("alone", "idle"):
             with contextlib.suppress(StackdError, TimeoutError):
                 async with asyncio.timeout(LEAVE_SECONDS):
                     await own.call(LEAVE_CLUSTER, LeaveClusterRequest(), caller)
@@ -200,8 +214,13 @@ class SwarmHandlers:
                 raise HttpError(503, "This node is not part of a swarm") from error
             if error.code != "node.demote.last":
                 raise
-            text = f"{error.message}: removing the last manager erases all current state of the swarm"
-            raise HttpError(503, f"{text}. Use `--force` to do that") from error
+            raise HttpError(503, _LAST_MANAGER) from error
+
+    async def _unlock(self, key: str, caller: Caller) -> None:
+        own = self._require_local("unlock")
+        if (await own.call(LOCAL_NODE, Empty(), caller)).state == IDLE:
+            raise NO_CLUSTER
+        await own.call(UNLOCK, UnlockRequest(key=key), caller)
 
     async def _update(self, api_request: DockerApiRequest, body: bytes, caller: Caller, read: Read) -> None:
         current = await read("swarm")
@@ -216,6 +235,12 @@ class SwarmHandlers:
             raise HttpError(
                 400, "autolock is off, so there is no unlock key: enable it with `docker swarm update --autolock=true`"
             )
+        if change.new_root is not None or change.root.strip() not in (
+            "",
+            current.get("TLSInfo", {}).get("TrustRoot", "").strip(),
+        ):
+            rotation = RotateRootRequest(root=change.root.encode(), key=change.key.encode())
+            await call_leader(self._cluster, ROTATE_ROOT, rotation, caller)  # first, so that a refused one can be sent again
         await self._apply_change(change, caller)
         for role in roles:
             await call_leader(self._cluster, ROTATE_TOKEN, JoinTokenRequest(role=role), caller)
@@ -231,10 +256,6 @@ class SwarmHandlers:
             await call_leader(self._cluster, CHANGE_CERTIFICATES, life, caller)
         if change.autolock is not None:
             await call_leader(self._cluster, SET_AUTOLOCK, AutolockRequest(on=change.autolock), caller)
-        if change.new_root is not None:
-            await call_leader(
-                self._cluster, ROTATE_ROOT, RotateRootRequest(root=change.root.encode(), key=change.key.encode()), caller
-            )
 
 
 def _decode_body(body: bytes, form: type[T]) -> T:

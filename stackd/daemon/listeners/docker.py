@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
+from functools import partial
 
 from stackd.agent.tasks.api_socket import TaskApiSocket
 from stackd.api.rpc.method import Caller
@@ -17,6 +18,7 @@ from stackd.daemon.docker_api.router import LIMITS, DockerApi
 from stackd.daemon.executors import docker_address_of
 from stackd.daemon.listeners.docker_tls import PORT, DockerPort
 from stackd.daemon.options import UpOptions
+from stackd.daemon.roles.attached_containers import NodeAttachments
 from stackd.daemon.roles.base import NOT_A_MANAGER
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
@@ -47,9 +49,10 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
             raise NOT_A_MANAGER
         return role.manager
 
-    local_api = DockerApi(lambda: supervisor.role, node_id, engine_address, lambda _: owner, own=own)
+    new_api = partial(DockerApi, lambda: supervisor.role, node_id, engine_address, attachments=NodeAttachments(supervisor))
+    local_api = new_api(lambda _: owner, own=own)
     task = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name=f"task@{socket.gethostname()}"))
-    task_api = DockerApi(lambda: supervisor.role, node_id, engine_address, lambda _: task, own=own, allows_browsers=True)
+    task_api = new_api(lambda _: task, own=own, allows_browsers=True)
     local = serve_unix(docker_socket_path(options.data_dir), local_api.handle, limits=LIMITS)
     async with _serving_tasks(supervisor.api_socket, task_api), local:
         if not (address := options.docker_address):
@@ -64,7 +67,7 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
             return tuple(dict.fromkeys(name for name in names if name not in _WILDCARD_HOSTS))
 
         port = DockerPort(lambda: manager().issuer, lambda: manager().access, node_id, host_names, supervisor.clock)
-        remote_api = DockerApi(lambda: supervisor.role, node_id, engine_address, port.caller, lambda: manager().access)
+        remote_api = new_api(port.caller, lambda: manager().access)
         async with serve_tcp(listen_address.host, listen_address.port, remote_api.handle, tls=port.context, limits=LIMITS):
             yield
 

@@ -45,8 +45,8 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.local_api.adoption import plan_adoption, release
-from stackd.daemon.local_api.attached_containers import attach, detach
 from stackd.daemon.roles import base
+from stackd.daemon.roles.attached_containers import attach, detach
 from stackd.daemon.roles.listen_addresses import Addresses, check_free, resolve_addresses
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor

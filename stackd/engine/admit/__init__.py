@@ -18,8 +18,8 @@ from stackd.engine.admit.cluster import add_file_key, put_user, raise_level, rem
 from stackd.engine.admit.content_updates import update_file
 from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.deploy import deploy_revision, stage_content
+from stackd.engine.admit.docker_spelling import record_spelling
 from stackd.engine.admit.effects import with_checked_effects
-from stackd.engine.admit.engine_requests import record_engine_request
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
     AddFileKey,
@@ -45,8 +45,8 @@ from stackd.engine.admit.inputs import (
     PutUser,
     RaiseLevel,
     RecordAction,
-    RecordEngineRequest,
     RecordRestore,
+    RecordSpelling,
     RecordTaskAction,
     RegisterNode,
     Rejected,
@@ -232,8 +232,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return set_images(draft, given)
         case PutCertificates():
             return put_certificates(draft, given)
-        case RecordEngineRequest():
-            return record_engine_request(draft, given)
+        case RecordSpelling():
+            return record_spelling(draft, given)
         case PutUser():
             return put_user(draft, given)
         case RemoveUser():

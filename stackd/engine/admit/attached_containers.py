@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from ipaddress import ip_address, ip_network
+
 import msgspec
 
 from stackd.base.ids import NetworkId, NodeId
@@ -17,29 +19,57 @@ from stackd.engine.state.status import NetworkStatus, TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 
+ALIASES_MAX, ALIAS_LENGTH_MAX = 64, 253
+
 PREFIX_LENGTH = 4
 """Minimum length of a container ID prefix that may be used instead of the full ID."""
 
 
 def attach_container(draft: Draft, dirty: Dirty, given: AttachContainer) -> Applied:
-    """Allocate an address on a network to a standalone container. Do nothing if the container is already attached."""
+    """Allocate an address on a network to a standalone container. If it is already attached, only update its name."""
     network, status = _attachable_network(draft, given.network, given.node_id)
     container = draft.guests.get(given.container) or AttachedContainer(
         id=given.container, name=given.name, node_id=given.node_id, created_at=draft.now
     )
     if any(one.network == network.id for one in container.attachments):
-        return Applied(changed=False)
+        draft.put(msgspec.structs.replace(container, name=given.name))
+        return Applied(changed=container.name != given.name)
+    _check_endpoint(given, status)
     allocator = AddressAllocator(draft)
     try:
-        attachments = (*container.attachments, *allocator.attach([status]))
+        attachments = (*container.attachments, *allocator.attach([status], {status.name: given.addresses}))
     except AllocationError as error:
-        raise Refusal(error.code, error.message, "create a network with a larger subnet under a new name") from error
-    draft.put(msgspec.structs.replace(container, name=given.name, node_id=given.node_id, attachments=attachments, runs=True))
+        hint = "choose another address" if given.addresses else "create a network with a larger subnet under a new name"
+        raise Refusal(error.code, error.message, hint) from error
+    aliases = (
+        *((holder, alias) for holder, alias in container.aliases if holder != network.id),
+        *((network.id, alias) for alias in dict.fromkeys(given.aliases)),
+    )
+    draft.put(
+        msgspec.structs.replace(
+            container, name=given.name, node_id=given.node_id, attachments=attachments, runs=True, aliases=aliases
+        )
+    )
     allocator.finish()
     draft.event(
         "network.attached", network.name, f"container {given.name} attached", stack=network.stack, principal=given.principal
     )
     return Applied(changed=True, version=draft.next_version)
+
+
+def _check_endpoint(given: AttachContainer, status: NetworkStatus) -> None:
+    """Raise Refusal for an invalid alias, or for a static address that is outside the network's subnets."""
+    if len(given.aliases) > ALIASES_MAX or not all(0 < len(alias) <= ALIAS_LENGTH_MAX for alias in given.aliases):
+        text = f"a container can have up to {ALIASES_MAX} aliases on a network, each of 1 to {ALIAS_LENGTH_MAX} characters"
+        raise Refusal("network.attach.refused", text)
+    for text in given.addresses:
+        try:
+            is_inside = any(ip_address(text) in ip_network(pool.subnet, strict=False) for pool in status.pools)
+        except ValueError:
+            is_inside = False
+        if not is_inside or "%" in text:
+            hint = f"choose an address in {', '.join(pool.subnet for pool in status.pools)}"
+            raise Refusal("network.attach.refused", f'"{text}" is not an address of network "{status.name}"', hint)
 
 
 def _attachable_network(view: View, name: str, node_id: NodeId) -> tuple[Network, NetworkStatus]:

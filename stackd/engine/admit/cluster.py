@@ -79,7 +79,7 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     lifetime_changed = _set_certificate_life(draft, given.certificate_life_ns)
     if changed == present and not lifetime_changed:
         return Applied(changed=False)
-    draft.put(changed)
+    draft.put(msgspec.structs.replace(changed, version=draft.next_version))
     dirty.mark_all(draft)
     rights = (
         f"; host access allowed for stacks: {format_allowlist(changed.allowed)}" if changed.allowed != present.allowed else ""

@@ -158,12 +158,16 @@ class RollbackService(Record):
     override: bool = False
 
 
-class RecordEngineRequest(Record):
-    """Command to record an audit event for a request to the Docker Engine of the node with the name `node`."""
+class RecordSpelling(Record):
+    """Command to store how a Docker client spelled the `spec` and `settings` of a service that it read at `version`."""
 
-    node: str
-    request: str
-    principal: Principal
+    needs_level: ClassVar[int] = 6
+
+    name: str
+    spec: SpecDigest
+    settings: ServiceSettings
+    spelling: bytes
+    version: int = 0
 
 
 class PauseService(Record):
@@ -235,6 +239,8 @@ class AttachContainer(Record):
     name: str
     node_id: NodeId
     principal: Principal
+    aliases: Annotated[tuple[str, ...], since(6)] = ()
+    addresses: Annotated[tuple[str, ...], since(6)] = ()
 
 
 class DetachContainer(Record):
@@ -678,7 +684,7 @@ Input = (
     | AddFileKey
     | SetLogin
     | SetImages
-    | RecordEngineRequest
+    | RecordSpelling
     | PutUser
     | RemoveUser
     | ReportTasks

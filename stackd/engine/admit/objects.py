@@ -174,7 +174,9 @@ def _created(draft: Draft, kind: ExternalKind, name: str, principal: Principal) 
 
 
 def relabel_file(draft: Draft, given: RelabelFile) -> Applied:
-    """Replace the labels of a config or secret without updating the services that use it."""
+    """Replace the labels of a config or secret without updating the services that use it. As in Swarm, even the same
+    labels give it a new version.
+    """
     row = find_object(draft, given.kind, given.name)
     if row is None or isinstance(row, Network):
         raise Refusal(
@@ -185,10 +187,9 @@ def relabel_file(draft: Draft, given: RelabelFile) -> Applied:
             "object.stale", f'{given.kind} "{given.name}" has changed since it was read', "read the current version and retry"
         )
     check_not_owned(draft, row.stack, override=given.override)
-    if row.labels == given.labels:
-        return Applied(changed=False, version=row.version)
     draft.put(msgspec.structs.replace(row, labels=given.labels, version=draft.next_version, updated_at=draft.now))
-    draft.event(f"{given.kind}.changed", row.name, "labels changed", principal=given.principal)
+    if row.labels != given.labels:
+        draft.event(f"{given.kind}.changed", row.name, "labels changed", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 

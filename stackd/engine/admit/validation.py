@@ -152,7 +152,9 @@ def _invalid_in_cluster(given: UpdateCluster) -> Iterator[InvalidValue]:
         yield from invalid_numbers(given.backup, "backup.")
         yield from invalid_schedule(given.backup)
     try:
-        msgspec.json.decode(given.docker_settings or "{}", type=dict[str, dict[str, int | str]])
+        msgspec.json.decode(
+            given.docker_settings or "{}", type=dict[str, dict[str, int | str | dict[str, str | dict[str, str]]]]
+        )
     except msgspec.MsgspecError as error:
         yield InvalidValue("spec.value.form", f"invalid settings for Docker clients: {error}")
 

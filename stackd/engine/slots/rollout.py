@@ -223,6 +223,7 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
         settings=previous.settings,
         spec_version=previous.spec_version,
         allowed=previous.allowed,
+        docker_spelling=previous.docker_spelling,
         previous=present_as_previous(service) if keep_present else None,
         version=draft.next_version,
         updated_at=draft.now,
@@ -245,5 +246,9 @@ def present_as_previous(service: Service) -> PreviousSpec:
     be rolled back.
     """
     return PreviousSpec(
-        spec=service.spec, settings=service.settings, spec_version=service.spec_version, allowed=service.allowed
+        spec=service.spec,
+        settings=service.settings,
+        spec_version=service.spec_version,
+        allowed=service.allowed,
+        docker_spelling=service.docker_spelling,
     )

@@ -121,6 +121,7 @@ class Cluster(Record, tag="cluster"):
     last_backup: Annotated[VolumeBackup | None, since(BACKUPS_LEVEL)] = None
     docker_settings: Annotated[str, since(5)] = ""
     audit_days: Annotated[int, since(AUDIT_LEVEL)] = 90
+    version: Annotated[int, since(DOCKER_API_LEVEL)] = 0
     notify: Annotated[tuple[str, ...], since(6)] = ()
     notified: Annotated[tuple[SentNotification, ...], since(6)] = ()
     notify_error: Annotated[str, since(6)] = ""
@@ -202,6 +203,8 @@ class Service(Record, tag="service"):
     """The executor for specs that name none (see `executor_choice`)."""
     keeps_serving: Annotated[bool, since(HANDOVER_LEVEL)] = False
     """True while a removed service keeps its tasks, addresses and routes for a handover (`admit.handover`)."""
+    docker_spelling: Annotated[bytes, since(DOCKER_API_LEVEL)] = b""
+    """How a Docker client last spelled the spec, which only `docker_api.spelling` interprets."""
 
     @property
     def key(self) -> str:
@@ -556,6 +559,11 @@ class AttachedContainer(Record, tag="guest"):
     created_at: Instant
     attachments: tuple[Attachment, ...] = ()
     runs: bool = True
+    aliases: Annotated[Pairs, since(DOCKER_API_LEVEL)] = ()
+    """Its additional DNS names, as pairs of a network ID and a name."""
+
+    def aliases_on(self, network: NetworkId) -> tuple[str, ...]:
+        return tuple(alias for holder, alias in self.aliases if holder == network)
 
     @property
     def key(self) -> str:

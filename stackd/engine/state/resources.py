@@ -28,17 +28,24 @@ def covers(available: Resources, wanted: Resources) -> bool:
 
 def _enough(available: Generic, wanted: Generic) -> bool:
     has = {one.kind: one.amount + len(one.names) for one in available}
-    return all(one.amount <= has.get(one.kind, 0) for one in wanted)
+    names = {(one.kind, name) for one in available for name in one.names}
+    return all(
+        one.amount + len(one.names) <= has.get(one.kind, 0) and all((one.kind, name) in names for name in one.names)
+        for one in wanted
+    )
 
 
 def claim(available: Generic, wanted: Generic) -> Generic:
-    """Return the generic resources, such as GPUs, to assign to a task that requests `wanted`. Named units are taken in order.
-    `available` must be sufficient.
+    """Return the generic resources, such as GPUs, to assign to a task that requests `wanted`. Units that it doesn't name are
+    taken in order. `available` must be sufficient.
     """
     named = {one.kind: one.names for one in available if one.names}
-    return _canonical(
-        GenericResource(kind=one.kind, names=named[one.kind][: one.amount]) if one.kind in named else one for one in wanted
-    )
+
+    def units(one: GenericResource) -> GenericResource:
+        others = tuple(name for name in named[one.kind] if name not in one.names)
+        return GenericResource(kind=one.kind, names=(*one.names, *others[: one.amount]))
+
+    return _canonical(units(one) if one.kind in named else one for one in wanted)
 
 
 def plus(left: Resources, right: Resources) -> Resources:

@@ -167,6 +167,7 @@ class PreviousSpec(Record):
     settings: ServiceSettings
     spec_version: int
     allowed: Annotated[tuple[str, ...], since(2)] = EVERYTHING
+    docker_spelling: Annotated[bytes, since(6)] = b""
 
 
 class NextVersion(Record):

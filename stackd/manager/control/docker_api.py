@@ -5,7 +5,7 @@ to the loop that changes it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 
 import msgspec
 
@@ -21,23 +21,28 @@ from stackd.api.control.docker_api import (
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.ids import NodeId
-from stackd.docker_api.errors import error_body
-from stackd.docker_api.events import FILTERS, DockerEventLog, matches_filters
-from stackd.docker_api.filters import Filters
+from stackd.docker_api.errors import error_body, without_rpc_prefix
+from stackd.docker_api.events import DockerEventLog, EventQuery
 from stackd.docker_api.get_routes import read
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.service_cache import ServiceListCache
-from stackd.engine.admit.inputs import RecordEngineRequest
+from stackd.engine.admit.inputs import RecordAction
+from stackd.engine.state.model import Row
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.manager.control.docker_api_writes import DockerWrites
 from stackd.manager.control.objects import ObjectHandlers
+from stackd.manager.core.faults import Work
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.views.contained import AREA
 from stackd.spec.docker.body import Body
+
+AUDITED_REQUEST_LENGTH = 200
+"""Maximum length of a Docker Engine API request as quoted in an audit event. It fits a path with a full container ID."""
 
 
 class DockerApiHandlers:
@@ -86,27 +91,28 @@ class DockerApiHandlers:
         try:
             return await self._writes.handle(request, caller)
         except HttpError as error:
-            return DockerResponse(status=error.status, body=error_body(error))
+            return DockerResponse(status=error.status, body=error_body(error if request.node else without_rpc_prefix(error)))
 
     @handles(RECORD_ENGINE_REQUEST)
     async def record_engine_request(self, request: EngineRequestRecord, caller: Caller) -> Empty:
         node = node_name(self._view(), NodeId(request.node))
-        await self._command(RecordEngineRequest(node=node, request=request.request, principal=caller.principal))
+        message = f"Docker Engine request: {request.request[:AUDITED_REQUEST_LENGTH]}"
+        await self._command(RecordAction(kind="node.engine_request", subject=node, message=message, principal=caller.principal))
         return Empty()
 
     @handles(FOLLOW_DOCKER)
     async def follow(self, request: DockerRequest, caller: Caller) -> AsyncIterator[DockerResponse]:
         """Stream Docker events. Raises HttpError for invalid filters, which the caller has already validated."""
         parsed, applied, events = self._parse_request(request, caller), self._writer.applied, self._events
-        filters, since, until = Filters(parsed, *FILTERS), parsed.timestamp("since"), parsed.timestamp("until")
-        number = 0 if since else events.number
+        query = EventQuery(parsed)
+        number = 0 if query.replays else events.number
         try:
             async with asyncio.timeout(request.seconds) as limit:
                 while True:
                     index, found = applied.index, events.after(number)
                     number = events.number
                     for event in found:
-                        if since <= event["timeNano"] <= (until or event["timeNano"]) and matches_filters(event, filters):
+                        if query.selects(event):
                             yield _json_response(200, event)
                     if request.seconds == 0:
                         return
@@ -122,7 +128,13 @@ class DockerApiHandlers:
             node=NodeId(request.node),
             leader=self._node_id,
             sees_values=caller.sees_values,
+            contain=self._contain,
         )
+
+    def _contain(self, row: Row, encode: Callable[[], bytes], instead: Callable[[str], bytes]) -> bytes:
+        name = getattr(row, "name", row.key)
+        work = Work(AREA, f"list {type(row).__name__.lower()} {name} in the Docker API", name, (type(row), row.key))
+        return self._writer.faults.attempt(work, encode, lambda error: instead(f"internal error: {error}"))
 
 
 def _json_response(status: int, value: object) -> DockerResponse:

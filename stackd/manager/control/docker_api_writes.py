@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
@@ -15,11 +15,13 @@ from stackd.api.control.service import FileRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import Refused, StackdError
 from stackd.base.records import pairs
-from stackd.docker_api.errors import OUT_OF_SEQUENCE
+from stackd.docker_api.errors import OUT_OF_SEQUENCE, invalid_argument, unimplemented
 from stackd.docker_api.filters import PruneFilters
 from stackd.docker_api.objects import file_named, network_named
+from stackd.docker_api.refusals import Wording, creation_wording, removal_wording, service_wording, worded
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.services import service_named
+from stackd.docker_api.spec_format import as_swarm_stores, ignored_options_warnings, normalize_spec
 from stackd.docker_api.spec_from_json import (
     ParsedService,
     convert_json,
@@ -29,6 +31,8 @@ from stackd.docker_api.spec_from_json import (
 )
 from stackd.docker_api.spec_merge import merge_spec
 from stackd.docker_api.spec_to_json import service_spec
+from stackd.docker_api.spelling import spelling_of
+from stackd.docker_api.swarm import default_log_driver
 from stackd.docker_api.validation import validation_errors
 from stackd.engine.admit.docker_socket import with_docker_socket
 from stackd.engine.admit.inputs import (
@@ -36,6 +40,7 @@ from stackd.engine.admit.inputs import (
     CreateService,
     ForceUpdate,
     Input,
+    RecordSpelling,
     RelabelFile,
     RemoveObject,
     RemoveService,
@@ -44,16 +49,18 @@ from stackd.engine.admit.inputs import (
     SetSpec,
     StageContent,
 )
+from stackd.engine.admit.objects import find_object
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.services import existing_spec
 from stackd.engine.admit.validation import check_service, check_stack_name
-from stackd.engine.state.model import Service, SpecRow
+from stackd.engine.state.model import DOCKER_API_LEVEL, Service, SpecRow
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.digest import spec_digest
-from stackd.spec.docker.body import NAMESPACE_LABEL
+from stackd.spec.docker.body import NAMESPACE_LABEL, Body, omit_empty
 from stackd.spec.docker_socket import SOCKET_LABEL
 from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
 from stackd.takeover import swarm_types
@@ -109,14 +116,15 @@ class DockerWrites:
     # Services
 
     async def _create_service(self, request: DockerRequest, caller: Caller) -> DockerResponse:
-        wanted = parse_service_spec(self._view, decode_json_object(request.body))
+        data = decode_json_object(request.body)
+        wanted, sent = parse_service_spec(self._view, data), normalize_spec(data)
         _validate(wanted)
         name = wanted.name or f"service_{hashlib.sha256(b'%d' % self._view.version + request.body).hexdigest()[:8]}"
         with _as_bad_request():
             check_stack_name(self._view, wanted.stack)
             check_service(self._view, name, wanted.spec, wanted.settings, None)
             spec = with_docker_socket(self._view, wanted.spec, wanted.settings, None)
-        spec = await self._tags.pin_spec(spec)
+        spec = await self._tags.pin_spec(_with_default_log_driver(self._view, spec))
         command = CreateService(
             name=name,
             stack=wanted.stack,
@@ -126,8 +134,11 @@ class DockerWrites:
             role=caller.role,
             override=request.override,
         )
-        await self._command(_staged(spec), command)
-        return _json_response(201, {"ID": service_named(self._view, name).id, "Warnings": self._warnings(request)})
+        created = replace(wanted, name=name, spec=spec)
+        with _for(request, service_wording(self._view, name, spec)):
+            await self._command(_staged(spec), command, *self._spelling(request, created, sent))
+        warnings = [*self._login_warnings(request), *ignored_options_warnings(sent)]
+        return _json_response(201, {"ID": service_named(self._view, name).id, **omit_empty(Warnings=warnings)})
 
     async def _update_service(self, request: DockerRequest, caller: Caller, identifier: str) -> DockerResponse:
         """Handle Docker's service update request. The client sends back a whole spec, and only the fields that differ from what
@@ -135,39 +146,60 @@ class DockerWrites:
         """
         view, principal, override = self._view, caller.principal, request.override
         service = service_named(view, identifier)
-        if DockerApiRequest(path=request.path, query=request.query).number("version") != service.version:
+        if DockerApiRequest(path=request.path, query=request.query).version("service") != service.version:
             raise HttpError(500, OUT_OF_SEQUENCE)
         if request.query.get("registryAuthFrom", "") not in ("", "spec", "previous-spec"):
             raise HttpError(400, "unsupported registryAuthFrom value: use spec or previous-spec")
+        warnings = self._login_warnings(request)
         match request.query.get("rollback", ""):
             case "previous":
-                await self._command(
-                    RollbackService(name=service.name, principal=principal, version=service.version, override=override)
-                )
+                with _for(request, service_wording(view, service.name)):
+                    await self._command(
+                        RollbackService(name=service.name, principal=principal, version=service.version, override=override)
+                    )
             case "" | "none":
-                wanted = parse_service_spec(view, decode_json_object(request.body))
+                data = decode_json_object(request.body)
+                wanted, sent = parse_service_spec(view, data), normalize_spec(data)
+                warnings += ignored_options_warnings(sent)
                 row = view.specs.get(service.submitted.spec)
                 if row is not None and row.spec.container.image != wanted.spec.container.image:
                     wanted = wanted if request.as_written else replace(wanted, spec=await self._tags.pin_spec(wanted.spec))
                 elif row is not None:
                     wanted = replace(wanted, spec=with_digest(wanted.spec, row.spec.container.digest))
-                inputs = _changes(view, service, wanted, caller, override=override)
+                if request.node and row is not None and row.spec.log is not None:
+                    wanted = replace(wanted, spec=_with_default_log_driver(view, wanted.spec))
+                merged = _merged(view, service, wanted)
+                inputs = _changes(view, service, merged, caller, override=override)
+                if override or not _is_from_source(view, service):
+                    inputs += self._spelling(request, merged, sent, service.version)
                 if inputs:
-                    await self._command(*inputs)
+                    with _for(request, service_wording(view, service.name, merged.spec)):
+                        await self._command(*inputs)
             case other:
                 raise HttpError(400, f'invalid rollback "{other}": use "previous" or "none"')
-        return _json_response(200, {"Warnings": self._warnings(request)})
+        return _json_response(200, {"Warnings": warnings or None})
 
-    def _warnings(self, request: DockerRequest) -> list[str] | None:
+    def _spelling(self, request: DockerRequest, service: ParsedService, sent: Body, version: int = 0) -> list[Input]:
+        """Return the command that stores how a Docker client spelled a service's spec, if all managers can store it."""
+        view = self._view
+        if not request.node or view.cluster is None or view.cluster.feature_level < DOCKER_API_LEVEL:
+            return []
+        own = service_spec(view, service.name, service.stack, service.spec, service.settings)
+        spelling = spelling_of(own, as_swarm_stores(own, sent))
+        digest = spec_digest(service.spec)
+        return [RecordSpelling(name=service.name, spec=digest, settings=service.settings, spelling=spelling, version=version)]
+
+    def _login_warnings(self, request: DockerRequest) -> list[str]:
         cluster = self._view.cluster
-        return [NO_LOGIN] if request.has_login and not (cluster is not None and cluster.logins) else None
+        return [NO_LOGIN] if request.has_login and not (cluster is not None and cluster.logins) else []
 
     # Networks, configs and secrets
 
     async def _create_network(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         spec, stack = parse_network_spec(decode_json_object(request.body))
-        await self._command(CreateNetwork(spec=spec, principal=caller.principal, role=caller.role, stack=stack))
-        return _json_response(201, {"Id": network_named(self._view, spec.name).id, "Warning": ""})
+        with _for(request, creation_wording(ExternalKind.NETWORK, spec.name)):
+            await self._command(CreateNetwork(spec=spec, principal=caller.principal, role=caller.role, stack=stack))
+        return _json_response(201, {"Id": self._id_of(ExternalKind.NETWORK, spec.name), "Warning": ""})
 
     async def _create_file(self, kind: ExternalKind, request: DockerRequest, caller: Caller) -> DockerResponse:
         body = convert_json(decode_json_object(request.body), swarm_types.ObjectSpec)
@@ -179,8 +211,15 @@ class DockerWrites:
             check_stack_name(self._view, stack)
         file = FileRequest(name=body.name, data=body.data, labels=labels, template=body.templating.name, stack=stack)
         create = self._objects.create_config if kind is ExternalKind.CONFIG else self._objects.create_secret
-        await create(file, caller)
-        return _json_response(201, {"ID": file_named(self._view, kind, body.name).id})
+        with _for(request, creation_wording(kind, body.name)):
+            await create(file, caller)
+        return _json_response(201, {"ID": self._id_of(kind, body.name)})
+
+    def _id_of(self, kind: ExternalKind, name: str) -> str:
+        """Return the ID of an object that was just created. Its name may also be the ID of another."""
+        if (row := find_object(self._view, kind, name)) is None:
+            raise HttpError(404, f"{kind} {name} not found")
+        return row.id
 
     async def _prune_networks(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         """Remove unused networks. Networks of a stack are skipped, because they are removed with the stack."""
@@ -206,13 +245,13 @@ class DockerWrites:
             file_named(self._view, kind, identifier),
             convert_json(decode_json_object(request.body), swarm_types.ObjectSpec),
         )
-        version = DockerApiRequest(path=request.path, query=request.query).number("version")
+        version = DockerApiRequest(path=request.path, query=request.query).version(kind)
         labels = dict(body.labels)
         if body.name != row.name or labels.pop(NAMESPACE_LABEL, "") != row.stack:
-            raise HttpError(400, f"cannot change the name or stack of a {kind}: only its labels can be updated")
+            raise invalid_argument(f"only updates to Labels are allowed: the name and stack of a {kind} cannot be changed")
         if body.data and self._objects.digest_of(kind, body.data) != row.digest:
             hint = f"run `stackd {kind} update` to replace the content and update the services that use it"
-            raise HttpError(400, f"only updates to Labels are allowed: {hint}")
+            raise invalid_argument(f"only updates to Labels are allowed: {hint}")
         relabel = RelabelFile(
             kind=kind,
             name=row.name,
@@ -225,19 +264,31 @@ class DockerWrites:
         return DockerResponse(status=200)
 
     async def _remove(self, kind: ExternalKind, name: str, request: DockerRequest, caller: Caller) -> DockerResponse:
-        await self._command(RemoveObject(kind=kind, name=name, principal=caller.principal, override=request.override))
+        if kind is ExternalKind.NETWORK and name not in self._view.networks:
+            raise HttpError(403, f"{name} is a pre-defined network and cannot be removed")
+        with _for(request, removal_wording(self._view, kind, name)):
+            await self._command(RemoveObject(kind=kind, name=name, principal=caller.principal, override=request.override))
         return DockerResponse(status=204)
 
 
-def _changes(view: View, service: Service, sent: ParsedService, caller: Caller, *, override: bool) -> list[Input]:
-    """Return the commands that apply the Docker client's spec to the service. Raises HttpError."""
+def _with_default_log_driver(view: View, spec: TaskSpec) -> TaskSpec:
+    return spec if spec.log is not None else msgspec.structs.replace(spec, log=default_log_driver(view))
+
+
+def _is_from_source(view: View, service: Service) -> bool:
+    stack = view.stacks.get(service.stack)
+    return stack is not None and bool(stack.owner.source)
+
+
+def _merged(view: View, service: Service, sent: ParsedService) -> ParsedService:
+    """Return the service with the changes that a Docker client has made to its JSON. Raises HttpError or StackdError."""
     current, row = service.submitted, view.specs.get(service.submitted.spec)
     if row is None:
         raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")
     shown = parse_service_spec(view, service_spec(view, service.name, service.stack, row.spec, current.settings))
     _validate(sent, shown)
     if sent.name != service.name:
-        raise HttpError(501, "renaming services is not supported")
+        raise unimplemented("renaming services is not supported")
     if sent.stack != shown.stack:
         raise HttpError(400, f"cannot move a service to another stack: leave the label {NAMESPACE_LABEL} unchanged")
     shown = replace(shown, spec=with_digest(shown.spec, row.spec.container.digest))
@@ -246,13 +297,20 @@ def _changes(view: View, service: Service, sent: ParsedService, caller: Caller, 
         spec = msgspec.structs.replace(spec, docker_socket="")
     with _as_bad_request():
         spec = with_docker_socket(view, spec, settings, service)
+    return replace(sent, spec=spec, settings=settings)
+
+
+def _changes(view: View, service: Service, wanted: ParsedService, caller: Caller, *, override: bool) -> list[Input]:
+    """Return the commands that turn the service into `wanted`. Raises Refused."""
+    current, spec, settings = service.submitted, wanted.spec, wanted.settings
+    stored = existing_spec(view, current.spec)
     common: dict[str, Any] = {"name": service.name, "principal": caller.principal, "version": service.version}
-    if spec == row.spec:
+    if spec == stored:
         if settings == current.settings:
             return []
         if _unscaled(settings) == _unscaled(current.settings):
             return [ScaleService(**common, replicas=settings.replicas, override=override)]
-    elif settings == current.settings and spec == msgspec.structs.replace(row.spec, force=row.spec.force + 1):
+    elif settings == current.settings and spec == msgspec.structs.replace(stored, force=stored.force + 1):
         return [ForceUpdate(**common)]
     with _as_bad_request():
         check_service(view, service.name, spec, settings, service)
@@ -267,7 +325,12 @@ def _validate(sent: ParsedService, shown: ParsedService | None = None) -> None:
     known = validation_errors(shown.spec) if shown is not None else ()
     for message in validation_errors(sent.spec):
         if message not in known:
-            raise HttpError(400, message)
+            raise invalid_argument(message)
+
+
+def _for(request: DockerRequest, wording: Wording) -> AbstractContextManager[None]:
+    """Use Swarm's wording for the refusals of a block, except for stackd's own CLI, which needs their error codes."""
+    return worded(wording if request.node else {})
 
 
 @contextmanager

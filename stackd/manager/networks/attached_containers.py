@@ -6,7 +6,7 @@ from stackd.api import cluster
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import AttachmentView
-from stackd.base.errors import Refused
+from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.admit.inputs import AttachContainer, DetachContainer
 from stackd.engine.state.model import AttachedContainer, Network
@@ -25,13 +25,30 @@ class AttachedContainerHandlers:
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
 
+    @handles(cluster.FIND_NETWORK)
+    async def find_network(self, request: cluster.FindNetworkRequest, caller: Caller) -> cluster.FoundNetwork:
+        """Return what a node must know of a network before it creates a container on it. Raises NotFound."""
+        network = self._writer.view.networks.get(self._name_of(request.network))
+        if network is None or network.removing:
+            raise NotFound("object.unknown", f'no network named "{request.network}"')
+        spec = network.spec
+        return cluster.FoundNetwork(id=network.id, name=network.name, attachable=spec.attachable, internal=spec.internal)
+
+    def _name_of(self, word: str) -> str:
+        """Return the name of the only network whose ID starts with `word`, unless `word` is a name already."""
+        networks = self._writer.view.networks
+        found = [] if not word or word in networks else [one.name for one in networks.values() if one.id.startswith(word)]
+        return found[0] if len(found) == 1 else word
+
     @handles(cluster.ATTACH_CONTAINER)
     async def attach(self, request: cluster.AttachContainerRequest, caller: Caller) -> AttachmentView:
         """Attach a standalone container to a cluster network and return its addresses. Raises Refused or NotFound if the
         request is rejected.
         """
         command = AttachContainer(
-            network=request.network,
+            network=self._name_of(request.network),
+            aliases=request.aliases,
+            addresses=request.addresses,
             container=TaskId(request.container),
             name=request.name,
             node_id=_authorized_node(request.node, caller),
@@ -39,14 +56,14 @@ class AttachedContainerHandlers:
         )
         accepted(await self._writer.submit(command))
         view = self._writer.view
-        network = view.networks.get(request.network)
+        network = view.networks.get(command.network)
         found = attachments_to(view, network) if network is not None else ()
         return next(one for one in found if one.container_id == request.container)
 
     @handles(cluster.DETACH_CONTAINER)
     async def detach(self, request: cluster.DetachContainerRequest, caller: Caller) -> Empty:
         command = DetachContainer(
-            network=request.network,
+            network=self._name_of(request.network),
             container=request.container,
             node_id=_authorized_node(request.node, caller),
             principal=caller.principal,

@@ -154,7 +154,7 @@ class NetworkDirectory:
     def _entries(self, id: ServiceId) -> Iterable[tuple[NetworkId, NetworkService]]:
         if (guest := self._view.guests.get(id)) is not None:
             for held in guest.attachments:
-                yield held.network, NetworkService(id=id, name=guest.name, stack="")
+                yield held.network, NetworkService(id=id, name=guest.name, stack="", aliases=guest.aliases_on(held.network))
         service = self._view.services.get(id)
         row = self._view.specs.get(service.spec) if service is not None else None
         if service is None or row is None or service.is_shutting_down:

@@ -52,7 +52,8 @@ def test_non_swarm_requests_are_proxied_to_the_docker_engine() -> None:
     async def scenario(host: DockerHost) -> None:
         assert [one["Names"] for one in await host.docker_json("ps")] == ["there"]
         assert [one["Name"] for one in await host.docker_json("network", "ls")] == [
-            "bridge"
+            "bridge",
+            "ingress",
         ]  # stackd's own networks are hidden
         status, _ = await host.request("GET /v1.24/containers/json HTTP/1.1")
         assert status == 200

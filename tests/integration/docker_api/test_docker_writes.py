@@ -172,7 +172,8 @@ def test_docker_exec_runs_a_command_in_a_task_on_another_node() -> None:
             (task,) = host.manager.tasks("web")
             ended = await host.docker("exec", "-e", "A=1", f"web.1.{task.id}", "sh", "-c", "echo $A; echo wrong >&2; exit 7")
             assert ended == (7, "1\n", "wrong\n")
-            missing = await host.docker("exec", task.id[:12], "no-such-program")
+            container = await done(host, f"inspect --format {{{{.Status.ContainerStatus.ContainerID}}}} {task.id[:12]}")
+            missing = await host.docker("exec", container[:12], "no-such-program")
             assert "not found in $PATH" in missing.err
             assert (await host.docker("exec", "nothing", "ls")).code == 1
 

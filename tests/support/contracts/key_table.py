@@ -719,6 +719,11 @@ def _task() -> tuple[Key, ...]:
             **both(Note("maximum time that open connections delay the stop signal")),
         ),
         Key(
+            "NetworkSpec.ipam_options",
+            "(`docker network create --ipam-opt`)",
+            **both(Note("passed to the IPAM driver of a node-local network; the default driver has no options")),
+        ),
+        Key(
             "TaskSpec.docker_socket",
             "x-stackd.docker_socket",
             **both(Note("with `cluster`, a mount of `/var/run/docker.sock` leads to stackd's Docker-compatible API")),

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from stackd.base.errors import StackdError
+from stackd.docker_api.spec_format import with_defaults
 from stackd.docker_api.spec_from_json import ParsedService, parse_network_spec, parse_service_spec
 from stackd.docker_api.spec_merge import merge_spec
 from stackd.docker_api.spec_to_json import service_spec
@@ -93,8 +94,8 @@ WEB: dict[str, Any] = {
 }
 
 
-def shown(wanted: ParsedService, *, defaults: bool = False) -> dict[str, Any]:
-    return service_spec(VIEW, wanted.name, wanted.stack, wanted.spec, wanted.settings, defaults=defaults)
+def shown(wanted: ParsedService) -> dict[str, Any]:
+    return service_spec(VIEW, wanted.name, wanted.stack, wanted.spec, wanted.settings)
 
 
 def with_container(**fields: Any) -> dict[str, Any]:
@@ -136,7 +137,7 @@ def test_validation_reports_each_invalid_value_in_a_service_spec() -> None:
     data["TaskTemplate"]["Resources"] = {"Limits": {"NanoCPUs": 1, "MemoryBytes": 1024}}
     ports = [{"TargetPort": target, "PublishedPort": 80} for target in (1, 2)]
     found = validation_errors(parse_service_spec(VIEW, {**data, "EndpointSpec": {"Ports": ports}}).spec)
-    assert [sentence.partition(":")[0] for sentence in found] == [
+    assert [sentence.split("Spec: ")[-1].partition(":")[0] for sentence in found] == [
         "duplicate published ports provided",
         "duplicate mount point",
         "invalid cpu value 1e-09",
@@ -155,7 +156,7 @@ def test_service_spec_field_names_are_case_insensitive() -> None:
 
 def test_omitted_service_spec_fields_get_their_defaults() -> None:
     wanted = parse_service_spec(VIEW, with_container(Env=None))
-    assert parse_service_spec(VIEW, shown(wanted, defaults=True)) == wanted
+    assert parse_service_spec(VIEW, with_defaults(shown(wanted))) == wanted
     assert (wanted.settings.replicas, wanted.spec) == (
         1,
         TaskSpec(container=ContainerSpec(image="busybox:1"), executor=CONTAINER),

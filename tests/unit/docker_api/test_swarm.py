@@ -31,7 +31,7 @@ SHOWN = {**DEFAULT_SPEC, "EncryptionConfig": {"AutoLockManagers": True}}
         ({"Orchestration": {"TaskHistoryRetentionLimit": 3}}, SwarmChange(history=3)),
         ({"EncryptionConfig": {"AutoLockManagers": False}}, SwarmChange(autolock=False)),
         ({"CAConfig": {"NodeCertExpiry": 7200 * 10**9}}, SwarmChange(certificate_life_ns=7200 * 10**9)),
-        ({"CAConfig": {"ForceRotate": 1, "SigningCACert": "x"}}, SwarmChange(new_root=1, root="x")),
+        ({"CAConfig": {"SigningCACert": "x"}}, SwarmChange(root="x")),
     ],
 )
 def test_swarm_change_includes_only_changed_settings(told: Any, change: SwarmChange) -> None:
@@ -69,6 +69,12 @@ def test_swarm_settings_without_effect_are_stored_and_cause_a_warning() -> None:
     assert after(changed, {"Labels": {}})["Labels"] == {}
     assert swarm_change(changed, changed) == SwarmChange()
     assert ignored_settings_warnings(SHOWN) == []
+
+
+def test_same_force_rotate_value_rotates_the_root_only_once() -> None:
+    first = swarm_change(SHOWN, {"CAConfig": {"ForceRotate": 1}})
+    assert first.new_root == 1
+    assert swarm_change({**SHOWN, **json.loads(first.kept)}, {"CAConfig": {"ForceRotate": 1}}) == SwarmChange()
 
 
 def test_separate_data_path_address_or_port_is_rejected() -> None:

@@ -41,7 +41,6 @@ def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.RotateToken, {"role": Role.WORKER, "sealed_secrets": b"t", "version": cluster.view.authority.version}
     yield inputs.RotateRoot, {"rotation": ROTATION, "version": cluster.view.authority.version}
     yield inputs.RenewNetworkKeys, {}
-    yield inputs.RecordEngineRequest, {"node": "host1", "request": "POST /containers/prune"}
     yield inputs.AddFileKey, {"key": FileKey(recipient="age1", sealed=b"k", created_at=START)}
     yield inputs.SetLogin, {"registry": "r.test", "login": SealedLogin(registry="r.test", sealed=b"l", created_at=START)}
     yield inputs.SetImages, {"images": (PushedImage(name="own:1", content="c", size_bytes=1, pushed_at=START),)}
@@ -125,6 +124,7 @@ def test_every_command_with_a_sender_leaves_an_audit_event_that_names_the_sender
 
 def test_only_status_reports_and_internal_commands_carry_no_sender_identity() -> None:
     internal = {inputs.StageContent, inputs.AdmitNode, inputs.FinishRootRotation, inputs.PutCertificates}
+    internal |= {inputs.RecordSpelling}  # it only accompanies a command that has a sender
     anonymous = {kind for kind in get_args(inputs.Input) if "principal" not in kind.__struct_fields__}
     assert anonymous - set(inputs.OBSERVATIONS) == internal
 

@@ -100,7 +100,9 @@ class DockerExecutor:
             describe=self._describe,
             hidden=hidden or state_dir,
         )
-        self.attached_containers = AttachedContainers(ForeignContainers(self._engine), self._host.container_networks)
+        self.attached_containers = AttachedContainers(
+            ForeignContainers(self._engine), self._host.container_networks, self._state_dir / "gates"
+        )
         self.networks = DockerNetworkBackend(self._host.container_networks, self.attached_containers)
         self._network_limits = NetworkLimits(self._host, self._state_dir)
         self.volumes = DockerVolumes(self._engine)

@@ -100,6 +100,21 @@ def open_gate(directory: Path, is_alive: Callable[[], bool], on_open: Callable[[
         os.close(refused)
 
 
+def is_closed(directory: Path) -> bool:
+    """Return True if the gate in `directory` makes a starting container wait."""
+    return (directory / _OPEN).is_fifo()
+
+
+def set_closed(directory: Path, closed: bool) -> None:
+    """Choose whether the gate makes future starts wait. An open gate has a file with the go-ahead in place of its FIFO."""
+    if closed != is_closed(directory):
+        draft = directory / f"{_OPEN}.new"
+        draft.unlink(missing_ok=True)
+        os.mkfifo(draft) if closed else draft.write_bytes(b"\1")
+        draft.chmod(0o644)
+        draft.replace(directory / _OPEN)
+
+
 def abort_gate(directory: Path) -> None:
     """Make a container exit if stackd's entrypoint wrapper is still waiting for permission to run its program. `directory`
     holds the wrapper's FIFOs.

@@ -22,10 +22,12 @@ def test_container_lookup_checks_the_local_docker_engine_before_the_cluster(engi
         await host.manager.settle()
         (task,) = host.manager.tasks()
         status, body = await host.request(f"GET /v1.41/containers/shop_web.1.{task.id}/json HTTP/1.1")
-        assert (status, json.loads(body)["Id"]) == (200, task.id)
+        assert (status, json.loads(body)["Name"]) == (200, f"/shop_web.1.{task.id}")
+        assert (await host.request(f"GET /v1.41/containers/{json.loads(body)['Id'][:12]}/json HTTP/1.1"))[0] == 200
         status, body = await host.request("GET /v1.41/containers/there/json HTTP/1.1")
-        assert status == (200 if engine is not None else 503)
-        assert (await host.request("GET /v1.41/containers/nowhere/json HTTP/1.1"))[0] == (404 if engine is not None else 503)
+        assert status == (200 if engine is not None else 404)
+        for path in ("containers/nowhere/json", f"containers/{task.id}/json", f"images/{task.id}/json", f"volumes/{task.id}"):
+            assert (await host.request(f"GET /v1.41/{path} HTTP/1.1"))[0] == 404
 
     with_docker(scenario, engine)
 
@@ -62,7 +64,7 @@ def test_network_endpoints_combine_cluster_and_local_networks() -> None:
         async def names(**filters: list[str]) -> list[str]:
             query = quote(json.dumps(filters))
             found = json.loads((await host.request(f"GET /v1.41/networks?filters={query} HTTP/1.1"))[1])
-            return [one["Name"] for one in found if one["Scope"] == "swarm"]
+            return [one["Name"] for one in found if one["Scope"] == "swarm" and not one["Ingress"]]
 
         for name in ("used", "idle"):
             await post("/networks/create", {"Name": name, "Driver": "overlay", "Labels": {"a": name}}, 201)
@@ -80,13 +82,12 @@ def test_network_endpoints_combine_cluster_and_local_networks() -> None:
         assert end["IPv4Address"].partition("/")[0] == other["EndpointIP"] != ""
         assert [peer["Name"] for peer in data["Peers"]] == ["host1"]
 
-        for name, status in (("used", 400), ("docker0", 404)):  # the fake engine returns 404 for any other request
-            data = await post("/containers/create", {"Image": "a", "HostConfig": {"NetworkMode": name}}, status)
-            assert ("docker network connect used" in data["message"]) == (status == 400)
+        await post("/networks/create", {"Name": "used"}, 409)
+        await post("/networks/create", {"Name": "docker0", "Driver": "overlay"}, 409)
         refused = await post(
             "/services/create", {"Name": "x", "TaskTemplate": {**task, "Networks": [{"Target": "docker0"}]}}, 403
         )
-        assert "local to this node" in refused["message"]
+        assert "cannot be used with services" in refused["message"]
         for filters in ({"label": ["a=idle", "keep"]}, {"label": ["keep"], "label!": ["keep"]}, {"until": ["0"]}):
             assert (await post(f"/networks/prune?filters={quote(json.dumps(filters))}", None))["NetworksDeleted"] is None
         assert (await post("/networks/prune", None))["NetworksDeleted"] == ["idle", "plain"]

@@ -105,7 +105,7 @@ ADMIN = f"""{DEPLOYER}
     Cluster: RemoveUser Backup
 """
 A_WORKER = """
-    Cluster: Renew Leave AttachContainer DetachContainer
+    Cluster: Renew Leave FindNetwork AttachContainer DetachContainer
     Content: Fetch
 """
 A_MANAGER = f"""{A_WORKER}
@@ -156,11 +156,13 @@ def test_nodes_may_call_only_the_rpcs_for_their_role() -> None:
     assert allowed == {
         ("worker", "Renew"),
         ("worker", "Leave"),
+        ("worker", "FindNetwork"),
         ("worker", "AttachContainer"),
         ("worker", "DetachContainer"),
         ("worker", "Fetch"),
         ("manager", "Renew"),
         ("manager", "Leave"),
+        ("manager", "FindNetwork"),
         ("manager", "AttachContainer"),
         ("manager", "DetachContainer"),
         ("manager", "Fetch"),

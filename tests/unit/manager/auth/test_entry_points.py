@@ -46,6 +46,7 @@ DOCKER = {
     """,
     "admin": """
         GET /swarm/unlockkey, POST /swarm/update, POST /nodes/node1/update, DELETE /nodes/node1, POST /containers/TASK/exec,
+        POST /containers/there/start, POST /containers/there/restart, POST /containers/there/rename,
         GET /exec/EXEC/json, POST /exec/EXEC/resize, GET /containers/json, POST /containers/create, GET /containers/there/json,
         POST /containers/there/exec, POST /containers/there/kill, GET /containers/there/archive, POST /exec/x/start,
         POST /networks/create, GET /networks/docker0, GET /networks/x?scope=local, DELETE /networks/docker0,
@@ -101,7 +102,7 @@ def test_docker_api_allows_each_role_only_its_operations(who: str) -> None:
         await revoke_if_asked(users, who)
         allowed = []
         for operation in operations(DOCKER):
-            request = operation.replace("TASK", task).replace("EXEC", exec_id)
+            request = operation.replace("TASK", f"shop_web.1.{task}").replace("EXEC", exec_id)
             body: object = {} if operation.startswith("POST") else None
             if operation in updates:
                 request += f"?version={updates[operation]['Version']['Index']}&rotateWorkerToken=true"

@@ -5,22 +5,28 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
+
 from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerRequest
 from stackd.base.errors import StackdError
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.docker_api.errors import http_error
+from stackd.engine.admit.inputs import RaiseLevel, UpdateCluster
 from stackd.engine.check import check_state
-from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-from tests.support.builders.live_manager import ANN, LiveManager, play
+from stackd.spec.stack import ContainerSpec, LogDriver, ServiceSpec, StackSpec, TaskSpec
+from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
 
 SHOP = StackSpec(
     name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"), fence=True)),)
 )
 
 
-async def docker_request(live: LiveManager, method: str, path: str, payload: Any = None, **query: str) -> tuple[int, Any]:
+async def docker_request(
+    live: LiveManager, method: str, path: str, payload: Any = None, node: str = NODE, **query: str
+) -> tuple[int, Any]:
     call = READ_DOCKER if method == "GET" else WRITE_DOCKER
     body = json.dumps(payload).encode() if payload is not None else b""
-    request = DockerRequest(method=method, path=tuple(path.split("/")), query=query, body=body)
+    request = DockerRequest(method=method, path=tuple(path.split("/")), query=query, body=body, node=node)
     try:
         answer = await live.calls.call(call, request, ANN)
     except StackdError as error:
@@ -40,11 +46,14 @@ async def updated(live: LiveManager, name: str, **container: Any) -> tuple[int, 
 
 def test_docker_service_update_changes_only_modified_fields_and_ignores_a_no_op() -> None:
     async def story(live: LiveManager) -> None:
+        await live.submit(RaiseLevel(level=FEATURE_LEVEL))
         await live.apply(SHOP)
         await live.settle()
         before = live.service()
         assert await updated(live, "shop_web") == (200, {"Warnings": None})
-        assert live.service() == before
+        after = live.service()
+        assert (after.spec, after.spec_version, after.previous) == (before.spec, before.spec_version, None)
+        assert after.version > before.version
         assert (await updated(live, "shop_web", Image="a:2"))[0] == 200
         spec = live.view.specs[live.service().spec].spec
         assert (spec.container.image, spec.fence) == ("a:2", True)
@@ -144,10 +153,67 @@ def test_docker_events_describe_service_and_task_changes() -> None:
         service = live.service().id
         await docker_request(live, "DELETE", "services/shop_web")
         found = await events(live, type=["service"])
-        assert [event["Action"] for event in found] == ["create", "update", "remove"]
+        assert [event["Action"] for event in found] == ["create", "update", "update", "remove"]
         assert {event["Actor"]["ID"] for event in found} == {service}
         assert found[1]["Actor"]["Attributes"] == {"name": "shop_web", "image.old": "a:1", "image.new": "a:2"}
+        assert found[2]["Actor"]["Attributes"] == {"name": "shop_web", "updatestate.new": "updating"}
         assert "running" in {event["Action"] for event in await events(live, type=["task"], service=[service])}
         assert await events(live, type=["container"]) == []
+
+    play(story)
+
+
+def test_spec_is_returned_as_it_was_spelled_except_where_it_has_changed_since() -> None:
+    async def story(live: LiveManager) -> None:
+        await live.submit(RaiseLevel(level=FEATURE_LEVEL))
+        container = {"Image": "a:1", "StopGracePeriod": 10**10, "Isolation": "default"}
+        task = {"ContainerSpec": container, "ForceUpdate": 0, "Runtime": "container"}
+        spec = {"Name": "web", "Labels": {}, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": 1}}}
+        await docker_request(live, "POST", "services/create", spec)
+        assert (await docker_request(live, "GET", "services/web"))[1]["Spec"] == spec
+
+        _, own = await docker_request(live, "GET", "services/web", node="")  # as `stackd service update` does
+        own["Spec"]["TaskTemplate"]["ContainerSpec"]["StopGracePeriod"] = container["StopGracePeriod"] = 5
+        await docker_request(live, "POST", "services/web/update", own["Spec"], node="", version=str(own["Version"]["Index"]))
+        assert (await docker_request(live, "GET", "services/web"))[1]["Spec"] == spec
+
+        refused = await docker_request(live, "POST", "services/create", {**spec, "UpdateConfig": {"Parallelism": 1}})
+        assert refused[0] == 409
+        assert (await docker_request(live, "GET", "services/web"))[1]["Spec"] == spec
+
+    play(story)
+
+
+def test_swarms_default_log_driver_applies_to_new_services_of_docker_clients() -> None:
+    async def story(live: LiveManager) -> None:
+        await live.submit(RaiseLevel(level=FEATURE_LEVEL))
+        defaults = json.dumps({"TaskDefaults": {"LogDriver": {"Name": "local"}}})
+        await live.submit(UpdateCluster(principal=ANN.principal, docker_settings=defaults))
+        await docker_request(
+            live, "POST", "services/create", {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}
+        )
+        await updated(live, "web", Image="b")
+        assert live.view.specs[live.service("web").spec].spec.log == LogDriver(name="local")
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("path", "function"),
+    [("services", "service_cache.static_body"), ("tasks", "services.container_of"), ("nodes", "nodes.tls_info")],
+)
+def test_internal_error_in_one_object_gives_a_placeholder_in_a_docker_list(monkeypatch, path, function) -> None:
+    async def story(live: LiveManager) -> None:
+        await live.apply(SHOP)
+        await live.settle()
+        monkeypatch.setattr(f"stackd.docker_api.{function}", lambda *_: 1 / 0)
+        monkeypatch.setattr(live.writer.faults, "_strict", False)
+        status, (item,) = await docker_request(live, "GET", path)
+        assert (status, "ZeroDivisionError" in (item.get("Labels") or item["Spec"]["Labels"])["stackd.error"]) == (200, True)
+        assert [fault.work.area for fault in live.writer.faults.current(live.view)] == ["view"]
+        monkeypatch.undo()
+        await live.submit(UpdateCluster(principal=ANN.principal, history_limit=3))
+        await docker_request(live, "GET", path)
+        assert not live.writer.faults.current(live.view)
 
     play(story)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import lru_cache
@@ -16,7 +16,7 @@ from stackd.base.ids import TaskId
 from stackd.base.records import Pairs
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.values import NodeDescription
-from stackd.spec.stack import CONTAINER, Resources
+from stackd.spec.stack import CONTAINER, GenericResource, Resources
 
 UNKNOWN_CODE = -1
 """The exit code of a container that was removed before its real exit code could be read."""
@@ -170,11 +170,27 @@ def parse_description(info: Mapping[str, Any]) -> NodeDescription:
         hostname=info["Name"],
         os=info["OSType"],
         arch=info["Architecture"],
-        resources=Resources(nano_cpus=info["NCPU"] * SECOND, memory_bytes=info["MemTotal"]),
+        resources=Resources(
+            nano_cpus=info["NCPU"] * SECOND, memory_bytes=info["MemTotal"], generic=_generic(info.get("GenericResources") or ())
+        ),
         executors=("docker", CONTAINER),
         engine_version=info["ServerVersion"],
         engine_labels=_engine_labels(info.get("Labels") or ()),
         features=("ports-map", REMOVES_VOLUMES, *_plugins(info.get("Plugins") or {})),
+    )
+
+
+def _generic(resources: Sequence[Mapping[str, Any]]) -> tuple[GenericResource, ...]:
+    """Return the generic resources that dockerd was given with `--node-generic-resource`."""
+    counted = [one["DiscreteResourceSpec"] for one in resources if one.get("DiscreteResourceSpec")]
+    named = [one["NamedResourceSpec"] for one in resources if one.get("NamedResourceSpec")]
+    return tuple(
+        GenericResource(
+            kind=kind,
+            amount=sum(one.get("Value", 0) for one in counted if one["Kind"] == kind),
+            names=tuple(sorted(one["Value"] for one in named if one["Kind"] == kind)),
+        )
+        for kind in sorted({one["Kind"] for one in (*counted, *named)})
     )
 
 

@@ -200,7 +200,11 @@ def network_body(spec: NetworkSpec, data_id: str, engine_name: Callable[[str], s
         "Options": bridge_options(spec) if bridge else dict(spec.driver_options),
         "Internal": spec.internal,
         "EnableIPv6": spec.ipv6,
-        "IPAM": {"Driver": spec.ipam_driver or "default", "Config": [_pool(pool) for pool in _pools(spec, data_id)]},
+        "IPAM": {
+            "Driver": spec.ipam_driver or "default",
+            "Config": [_pool(pool) for pool in _pools(spec, data_id)],
+            **({"Options": dict(spec.ipam_options)} if spec.ipam_options else {}),
+        },
         "Labels": {**dict(spec.labels), DATA_LABEL: data_id, NETWORK_LABEL: spec.name},
     }
 

@@ -168,6 +168,10 @@ class ContainerNetworks:
         except (OSError, NftFailed) as error:
             raise _fault(error) from error
 
+    def record_of(self, id: TaskId) -> TaskRecord | None:
+        """Return the overlay addresses and DNS names of a task or standalone container, or None if it isn't connected."""
+        return self._directory(id).record()
+
     def is_connected(self, id: TaskId, network: NetworkId) -> bool:
         """Return True if the container is connected to the network."""
         record = self._directory(id).record()

@@ -89,7 +89,7 @@ def play(scenario: Callable[[Host, AttachedContainers], Any], monkeypatch: pytes
 
     async def run() -> None:
         host = Host()
-        attached = AttachedContainers(host, host)  # type: ignore[arg-type]
+        attached = AttachedContainers(host, host, Path("/nonexistent"))  # type: ignore[arg-type]
         attached.report = host.report
         attached.open()
         try:
