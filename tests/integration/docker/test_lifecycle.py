@@ -409,14 +409,14 @@ def test_removing_a_task_keeps_named_volumes_and_deletes_anonymous_ones(bench: D
         bench.dockerd.docker("volume", "rm", "--force", name)
 
 
-def test_container_logs_separate_stdout_from_stderr_and_split_long_lines(bench: DockerHarness, run: Run) -> None:
+def test_container_logs_separate_stdout_from_stderr_and_keep_long_lines_whole(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(shell("echo one; echo two >&2; head -c 40000 /dev/zero | tr '\\0' x; echo"))) as task:
             await task.prepare()
             await task.start()
             await task.wait()
             lines = await read_log(task)
-            assert [line for stream, line in lines if stream == "stdout"] == [b"one", b"x" * 16384, b"x" * 16384, b"x" * 7232]
+            assert [line for stream, line in lines if stream == "stdout"] == [b"one", b"x" * 40000]
             assert [line for stream, line in lines if stream == "stderr"] == [b"two"]
             assert len([line async for block in task.logs(follow=False, tail=1, since=0) for line in block]) == 1  # type: ignore[arg-type]
 

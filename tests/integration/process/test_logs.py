@@ -57,13 +57,13 @@ def test_following_a_log_across_rotation_yields_lines_in_order_without_duplicate
     drive(tmp_path, script)
 
 
-def test_log_splits_long_lines_and_preserves_non_utf8_bytes(tmp_path: Path) -> None:
+def test_log_splits_lines_only_above_one_mebibyte_and_preserves_non_utf8_bytes(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
-        task = await bench.running(sh("head -c 40000 /dev/zero | tr '\\0' a; echo; printf '\\377\\n\\n'"))
+        task = await bench.running(sh("head -c 1088576 /dev/zero | tr '\\0' a; echo; printf '\\377\\n\\n'"))
         await task.wait()
         lines = [line.line for line in await lines_of(task)]
-        assert [len(line) for line in lines] == [16384, 16384, 7232, 1, 0]
-        assert lines[3] == b"\xff"
+        assert [len(line) for line in lines] == [1 << 20, 40000, 1, 0]
+        assert lines[2] == b"\xff"
 
     drive(tmp_path, script)
 

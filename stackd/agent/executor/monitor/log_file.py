@@ -1,6 +1,6 @@
 """Writer of a task's log. Each line is `NANOSECONDS o|e TEXT`; `log` is rotated to `log.1`, `log.2` and so on.
 
-Lines longer than 16 KiB are split, as in Docker. A full disk must not stop the task, so output is then dropped, and the number
+Lines longer than LINE_BYTES are split. A full disk must not stop the task, so output is then dropped, and the number
 of lost lines is logged once space is available.
 """
 
@@ -9,7 +9,8 @@ from __future__ import annotations
 import os
 import time
 
-LINE_BYTES = 16384
+LINE_BYTES = 1 << 20
+"""Maximum length of a log line, on both executors."""
 
 
 class NullLog:
@@ -37,7 +38,7 @@ class LogFile:
         """Buffer output from `stream` ("o" or "e") and write the complete lines."""
         stamp = b"%d %s " % (time.time_ns(), stream.encode())
         *lines, rest = (self._partial[stream] + data).split(b"\n")
-        while len(rest) >= LINE_BYTES:
+        while len(rest) > LINE_BYTES:
             lines.append(rest[:LINE_BYTES])
             rest = rest[LINE_BYTES:]
         self._partial[stream] = rest

@@ -22,8 +22,8 @@ from stackd.base.time import Instant
 _READ_BYTES = 1 << 15
 """Size of one log read. Parsing this much (about a thousand short lines) blocks the event loop for only milliseconds."""
 
-_BLOCK_LINES = 64
-"""Lines per block when sending a log's tail. Lines can be long, and heartbeats share the same stream."""
+_BLOCK_LINES, _BLOCK_BYTES = 64, 1 << 18
+"""Limits of a block when sending a log's tail. Heartbeats share the same stream."""
 
 _IN_MODIFY, _IN_CREATE = 0x2, 0x100
 _STREAMS = {b"o": "stdout", b"e": "stderr"}
@@ -41,8 +41,8 @@ async def read_log(
         if tail >= 0:
             # Finding the tail requires reading the whole log, but only the last lines are kept.
             found = await asyncio.to_thread(lambda: tuple(deque(chain.from_iterable(reader.blocks(since)), maxlen=tail)))
-            for start in range(0, len(found), _BLOCK_LINES):
-                yield found[start : start + _BLOCK_LINES]
+            for part in _in_blocks(found):
+                yield part
             if monitor is None:
                 return
         with _InotifyWatcher(directory) as wakeups:
@@ -55,6 +55,15 @@ async def read_log(
                 await wakeups.next(monitor)
     finally:
         reader.close()
+
+
+def _in_blocks(lines: Sequence[LogLine]) -> Iterator[Sequence[LogLine]]:
+    start = size = 0
+    for end, line in enumerate(lines, start=1):
+        size += len(line.line)
+        if size >= _BLOCK_BYTES or end - start == _BLOCK_LINES or end == len(lines):
+            yield lines[start:end]
+            start, size = end, 0
 
 
 class _RotatingLogReader:

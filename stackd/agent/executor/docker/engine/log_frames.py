@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from stackd.agent.executor.monitor.log_file import LINE_BYTES
-
 Frame = tuple[int, bytes]
 """A log frame: the stream (1 is stdout, 2 is stderr) and `TIME TEXT`. A partial line has no trailing newline."""
+
+FRAME_BYTES = 16384
+"""Length at which Docker splits a line into frames, each with a timestamp."""
 
 _HEADER_BYTES = 8
 _TIME_BYTES = len(b"2026-05-01T12:00:00.000000000Z ")
@@ -61,7 +62,7 @@ def parse_frames(pieces: Iterable[bytes]) -> Iterator[list[Frame]]:
 
 def terminal_frames(pieces: Iterable[bytes]) -> Iterator[list[Frame]]:
     """Split the log of a container with a TTY into lines. Such a log has no frame headers, and its lines end with CRLF."""
-    rest, longest = b"", _TIME_BYTES + LINE_BYTES
+    rest, longest = b"", _TIME_BYTES + FRAME_BYTES
     for piece in pieces:
         data, begin = rest + piece, 0
         frames = []

@@ -11,10 +11,11 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 
 from stackd.agent.executor.docker.engine.client import LogStream
 from stackd.agent.executor.docker.engine.engine import DockerEngine
-from stackd.agent.executor.docker.engine.log_frames import Frame
+from stackd.agent.executor.docker.engine.log_frames import FRAME_BYTES, Frame
 from stackd.agent.executor.docker.engine.records import parse_timestamp
 from stackd.agent.executor.monitor.log_file import LINE_BYTES
 from stackd.api.agent.messages import LogLine
+from stackd.base.time import Instant
 
 STREAMS = {1: "stdout", 2: "stderr"}
 
@@ -34,26 +35,24 @@ async def read_blocks(
 def parse_lines(blocks: Iterable[list[Frame]]) -> Iterator[list[LogLine]]:
     """Convert the frames of Docker's multiplexed log stream to timestamped log lines.
 
-    Docker splits a long line into several frames with their own timestamps, and these stay separate. Longer lines from other
-    log drivers are split here.
+    Docker splits a long line into frames of FRAME_BYTES. They are joined again, and split only at LINE_BYTES. A line has the
+    time of its last frame, so that times never decrease.
     """
-    partial_streams: set[int] = set()
+    partial: dict[int, bytes] = {}
+    at = Instant(0)
     for frames in blocks:
         lines = []
         for stream, frame in frames:
-            stamp, _, text = frame.partition(b" ")
-            if text == b"\n" and stream in partial_streams:
-                partial_streams.remove(stream)  # only the newline of a line that was split at its very end
-                continue
-            if text.endswith(b"\n"):
-                text = text[:-1]
-                partial_streams.discard(stream)
+            stamp, _, piece = frame.partition(b" ")
+            at, text = parse_timestamp(stamp.decode("ascii", "replace")), partial.pop(stream, b"") + piece.removesuffix(b"\n")
+            name = STREAMS.get(stream, "stdout")
+            while len(text) > LINE_BYTES:
+                lines.append(LogLine(at=at, stream=name, line=text[:LINE_BYTES]))
+                text = text[LINE_BYTES:]
+            if len(piece) == FRAME_BYTES and not piece.endswith(b"\n"):
+                partial[stream] = text
             else:
-                partial_streams.add(stream)
-            at, name = parse_timestamp(stamp.decode("ascii", "replace")), STREAMS.get(stream, "stdout")
-            if len(text) <= LINE_BYTES:
                 lines.append(LogLine(at=at, stream=name, line=text))
-            else:
-                cuts = range(0, len(text), LINE_BYTES)
-                lines += [LogLine(at=at, stream=name, line=text[cut : cut + LINE_BYTES]) for cut in cuts]
         yield lines
+    if partial:
+        yield [LogLine(at=at, stream=STREAMS.get(stream, "stdout"), line=text) for stream, text in partial.items()]

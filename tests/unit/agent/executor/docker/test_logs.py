@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.agent.executor.docker.engine.log_frames import ChunkedDecoder, Frame, parse_frames, terminal_frames
+from stackd.agent.executor.docker.engine.log_frames import FRAME_BYTES, ChunkedDecoder, Frame, parse_frames, terminal_frames
 from stackd.agent.executor.docker.engine.logs import parse_lines
 from stackd.agent.executor.monitor.log_file import LINE_BYTES
 
@@ -24,14 +24,18 @@ def test_docker_log_lines_keep_their_time_stream_and_text() -> None:
     ]
 
 
-def test_long_log_line_stays_split_where_docker_split_it() -> None:
-    full = b"a" * LINE_BYTES
-    assert texts((1, FIRST + full), (2, SECOND + b"other\n"), (1, SECOND + b"b\n")) == [full, b"other", b"b"]
+def test_frames_of_a_long_log_line_are_joined() -> None:
+    full = b"a" * FRAME_BYTES
+    assert texts((1, FIRST + full), (2, SECOND + b"other\n"), (1, SECOND + b"b\n")) == [b"other", full + b"b"]
     assert texts((1, FIRST + full), (1, SECOND + b"\n"), (1, SECOND + b"\n")) == [full, b""], "it ended just there"
+    assert texts((1, FIRST + full)) == [full]
 
 
-def test_long_log_line_from_another_log_driver_is_split_too() -> None:
-    assert [len(text) for text in texts((1, FIRST + b"a" * 40_000 + b"\n"))] == [16384, 16384, 7232]
+@pytest.mark.parametrize(("rest", "lengths"), [(b"", [LINE_BYTES]), (b"bc", [LINE_BYTES, 2])])
+def test_log_line_is_split_only_above_the_limit(rest: bytes, lengths: list[int]) -> None:
+    frames = [(1, FIRST + b"a" * FRAME_BYTES)] * (LINE_BYTES // FRAME_BYTES)
+    assert [len(text) for text in texts(*frames, (1, FIRST + rest + b"\n"))] == lengths
+    assert [len(text) for text in texts((1, FIRST + b"a" * LINE_BYTES + rest + b"\n"))] == lengths
 
 
 def test_final_log_line_without_a_newline_is_kept() -> None:
@@ -51,8 +55,8 @@ def test_docker_log_parser_accepts_data_in_pieces_of_any_size(size: int) -> None
 
 @pytest.mark.parametrize("size", [1, 7, 100_000])
 def test_log_of_a_tty_container_is_split_into_lines(size: int) -> None:
-    full = b"a" * LINE_BYTES
+    full = b"a" * FRAME_BYTES
     shown = FIRST + b"one\r\n" + FIRST + full + SECOND + b"rest\r\n" + SECOND + b"prompt> "
     pieces = [shown[at : at + size] for at in range(0, len(shown), size)]
     frames = [frame for block in terminal_frames(pieces) for frame in block]
-    assert texts(*frames) == [b"one", full, b"rest", b"prompt> "]
+    assert texts(*frames) == [b"one", full + b"rest", b"prompt> "]
