@@ -1,7 +1,8 @@
 """Unpacks one image layer. Runs as a separate program (`__main__`) with minimal imports.
 
 The program chroots into the target directory before reading any entry, so no path or link can escape it. Entries that try to
-escape are rejected, as are device files. Whiteout entries become overlayfs whiteouts. The output is one line:
+escape are rejected. Of device files, only harmless ones such as `null` are created. Whiteout entries become overlayfs
+whiteouts. The output is one line:
 
     done BYTES | damaged TEXT | refused TEXT | no-room TEXT
 """
@@ -40,6 +41,9 @@ redirect to any path.
 """
 _NOT_KEPT_XATTRS = "user.overlay."
 
+_HARMLESS_DEVICES = {(1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0)}
+"""Numbers of null, zero, full, random, urandom and tty, which every container may open."""
+
 _MAX_SYMLINKS = 40
 """Maximum depth of symlinks to follow, the same as the kernel's limit."""
 
@@ -51,9 +55,7 @@ _PR_SET_PDEATHSIG = 1
 
 
 class UnsafeLayerError(Exception):
-    """An image layer can't be unpacked safely, for example because it contains a device file or a path that escapes its
-    root.
-    """
+    """An image layer can't be unpacked safely, for example because it contains a path that escapes its root."""
 
 
 class DigestMismatchError(Exception):
@@ -118,11 +120,15 @@ class LayerExtractor:
             pass  # AUFS metadata
         elif name.startswith(_WHITEOUT):
             self._add_whiteout(os.path.join(folder, name.removeprefix(_WHITEOUT)))
-        elif not (member.ischr() or member.isblk()):
+        elif (member.ischr() or member.isblk()) and not self._may_create_device(member):
+            _clear(path)
+            self._add_whiteout(path)
+        else:
             self._space_guard.reserve(member.size)
             self._create_entry(member, path)
-        elif not path.startswith("/dev/"):  # tasks get their own /dev
-            raise UnsafeLayerError(f"{member.name} is a device file")
+
+    def _may_create_device(self, member: tarfile.TarInfo) -> bool:
+        return self._has_users and member.ischr() and (member.devmajor, member.devminor) in _HARMLESS_DEVICES
 
     def _resolve_directory(self, path: str, links: int = 0) -> str:
         """Resolve the symlinks in a directory path within the layer, create missing directories, and return the real path."""
@@ -153,6 +159,8 @@ class LayerExtractor:
             os.symlink(member.linkname, path)
         elif member.isfifo():
             os.mkfifo(path)
+        elif member.ischr():
+            os.mknod(path, stat.S_IFCHR, os.makedev(member.devmajor, member.devminor))
         elif member.isreg():
             self._write(member, path)
         elif not member.isdir():

@@ -186,11 +186,6 @@ HOSTILE: dict[str, tuple[tuple[Entry, ...], str]] = {
         (entry("a", kind=tarfile.SYMTYPE, link="b"), entry("b", kind=tarfile.SYMTYPE, link="a"), entry("a/x", b"x")),
         "symlink loop",
     ),
-    "a device file": ((entry("disk", kind=tarfile.BLKTYPE, devmajor=8, devminor=0),), "device file"),
-    "a device file behind a link": (
-        (entry("d", kind=tarfile.SYMTYPE, link="/"), entry("d/mem", kind=tarfile.CHRTYPE, devmajor=1, devminor=1)),
-        "device file",
-    ),
 }
 
 
