@@ -150,6 +150,7 @@ class BridgeNetwork:
         Return the ports that the task doesn't share with another task. Nothing is forwarded to it until `publish`.
         """
         with self._lock:
+            self._netlink.set_hairpin(name)  # with br_netfilter, a task's call to its own port returns through its veth
             return self._ports.register(name, str(self._endpoints[name].address), published)
 
     def publish(self, name: str) -> None:

@@ -45,6 +45,7 @@ _IFF_UP, _IFA_F_NODAD, _RTNH_F_ONLINK, _RTEXT_FILTER_SKIP_STATS = 1, 2, 4, 8
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
 _IFLA_NET_NS_FD, _IFLA_NUM_TX_QUEUES, _IFLA_NUM_RX_QUEUES = 28, 31, 32
 _IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
+_IFLA_INFO_SLAVE_DATA, _IFLA_BRPORT_MODE = 5, 4
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY, _RTA_METRICS, _RTA_TABLE = 1, 4, 5, 6, 8, 15
 _RTAX_MTU, _RTM_TYPE_OFFSET = 2, 7
@@ -245,6 +246,11 @@ class Netlink(NetlinkSocket):
 
     def set_hardware_address(self, index: int, address: bytes) -> None:
         self.request("RTM_NEWLINK", ACK, {"index": index}, IFLA_ADDRESS=address.hex(":"))
+
+    def set_hairpin(self, name: str) -> None:
+        """Let a bridge send frames back through the port `name` on which they arrived."""
+        mode = raw_attribute(_IFLA_INFO_SLAVE_DATA | NESTED, raw_attribute(_IFLA_BRPORT_MODE, b"\1"))
+        self.send_batch(raw_message(_RTM_NEWLINK, ACK, _link(name, 0) + raw_attribute(_IFLA_LINKINFO, mode)))
 
     def set_mtu(self, index: int, mtu: int) -> None:
         self.request("RTM_NEWLINK", ACK, {"index": index}, IFLA_MTU=mtu)
