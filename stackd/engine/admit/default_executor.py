@@ -70,9 +70,10 @@ def _default_of_cluster(view: View) -> str:
 
 def _observed_executor(view: View, service: Service) -> str:
     """Return the executor that describes how a service without a stored choice runs on the present nodes."""
-    if not _may_use_node_files(view, service):
+    row = view.specs.get(service.submitted.spec)
+    if row is None or not _may_use_node_files(view, service):
         return CONTAINER
-    default, spec = _default_of_cluster(view), view.specs[service.submitted.spec].spec
+    default, spec = _default_of_cluster(view), row.spec
     fits = (_lacks_docker(status) and node_matches(view, spec, status.id) for status in view.node_statuses.values())
     return PER_NODE if default == CONTAINER and any(fits) else default
 

@@ -178,12 +178,12 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
     if before.state < TaskState.ASSIGNED:
         return False  # the task has not been assigned to this node yet
     if reported.state is before.state:
-        return _refresh(draft, before, reported)
+        return _refresh(draft, before, _with_oom_kills(draft, task, before, reported))
     if not is_valid_transition(before.state, reported.state) or reported.state is TaskState.REMOVE:
         return False
     ran = reported.state in (TaskState.RUNNING, TaskState.COMPLETE)
     status = msgspec.structs.replace(
-        reported,
+        _with_oom_kills(draft, task, before, reported),
         at=draft.now,
         running_at=before.running_at or (draft.now if ran else Instant(0)),
         container_id=reported.container_id or before.container_id,
@@ -195,6 +195,16 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         dirty.capacity_changed = True
         _emit_failure_event(draft, task, status)
     return True
+
+
+def _with_oom_kills(draft: Draft, task: Task, before: TaskStatus, reported: TaskStatus) -> TaskStatus:
+    """Return the reported status with the time of the last out-of-memory kill, and emit an event if there was another."""
+    service = draft.services.get(task.service_id)
+    if reported.oom_kills <= before.oom_kills or service is None:
+        return msgspec.structs.replace(reported, oom_kills=before.oom_kills, oom_killed_at=before.oom_killed_at)
+    message = f"out of memory: the kernel has killed {reported.oom_kills} of its processes"
+    draft.event("task.oom", task_name(service, task), message, stack=service.stack)
+    return msgspec.structs.replace(reported, oom_killed_at=draft.now)
 
 
 def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
@@ -210,6 +220,8 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
         pid=reported.pid,
         ports=reported.ports,
         last_lines=reported.last_lines,
+        oom_kills=reported.oom_kills,
+        oom_killed_at=reported.oom_killed_at,
     )
     draft.put(status)
     return status != before

@@ -84,6 +84,9 @@ class TaskStatus(Record, tag="task-status"):
     reason: str = ""
     ports: Annotated[tuple[Port, ...], since(2)] = ()
     last_lines: Annotated[tuple[str, ...], since(2)] = ()
+    oom_kills: Annotated[int, since(6)] = 0
+    """Number of the task's processes that the kernel has killed for lack of memory, last at `oom_killed_at`."""
+    oom_killed_at: Annotated[Instant, since(6)] = Instant(0)
 
     @property
     def key(self) -> str:

@@ -21,6 +21,7 @@ from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.disks import disk_problems
 from stackd.manager.views.ingress import name_problems
 from stackd.manager.views.network_problems import network_problems
+from stackd.manager.views.oom_kills import oom_kill_problems
 from stackd.manager.views.problems import (
     Troubles,
     by_urgency,
@@ -46,6 +47,7 @@ FINDERS = (
     Finder("networks", lambda view, _now: network_problems(view)),
     Finder("host names", lambda view, _now: name_problems(view)),
     Finder("certificates", certificate_problems),
+    Finder("memory", oom_kill_problems),
     Finder("backups", backup_problems),
     Finder("notifications", lambda view, _now: notification_problems(view)),
 )

@@ -1,0 +1,38 @@
+"""Problems of services in whose tasks the kernel has killed processes for lack of memory, such as a server's workers."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from stackd.api.views import ProblemView, rfc3339
+from stackd.base.ids import ServiceId
+from stackd.base.time import SECOND, Instant
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.view import View
+from stackd.manager.views.problems import KNOW
+
+SHOWN_FOR_NS = 3600 * SECOND
+"""Time after the last kill for which the problem is listed. The event stays in the history."""
+
+
+def oom_kill_problems(view: View, now: Instant) -> Iterator[ProblemView]:
+    """Yield a problem for each service with recent kills. Failed tasks are left out, because their error is reported."""
+    affected: dict[ServiceId, list[TaskStatus]] = defaultdict(list)
+    for status in view.statuses.values():
+        is_recent = status.oom_kills and now - status.oom_killed_at < SHOWN_FOR_NS
+        if is_recent and status.state in (TaskState.RUNNING, TaskState.COMPLETE) and (task := view.tasks.get(status.id)):
+            affected[task.service_id].append(status)
+    for service_id, statuses in affected.items():
+        if (service := view.services.get(service_id)) is not None and not service.removing:
+            yield ProblemView(
+                level=KNOW,
+                kind="out-of-memory",
+                subject=service.name,
+                stack=service.stack,
+                what=f"{service.name} has run out of memory",
+                why=f"the kernel has killed {sum(status.oom_kills for status in statuses)} of its processes",
+                since=rfc3339(max(status.oom_killed_at for status in statuses)),
+                next=f"check its usage with `stackd stats {service.name}`, and raise deploy.resources.limits.memory",
+            )
