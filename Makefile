@@ -15,6 +15,8 @@ UPGRADE ?= --upgrade
 ZIG_VERSION := 0.17.1
 GATE := stackd/agent/executor/docker/gate_binaries
 GATE_BUILDS := build/enter/enter-x86_64 build/enter/enter-aarch64
+INIT := stackd/agent/executor/process/init_binaries
+INIT_BUILDS := build/enter/init-x86_64 build/enter/init-aarch64
 
 # $(call environment,FOLDER,REQUIREMENTS): install the locked versions, verified by hash, and stackd from this checkout.
 define environment
@@ -26,7 +28,7 @@ define environment
 endef
 
 .PHONY: help env demo test test-long test-current test-lowest test-targets check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
-  churn attack soak commits mutants release-record clean $(GATE_BUILDS)
+  churn attack soak commits mutants release-record clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 help:            ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*##/\t/' | expand -t 16
@@ -91,16 +93,26 @@ build/zig-$(ZIG_VERSION)/.installed:
 	$(@D)/bin/python $(PIP) install ziglang==$(ZIG_VERSION)
 	@touch $@
 
-$(GATE_BUILDS): build/enter/enter-%: build/zig-$(ZIG_VERSION)/.installed
+# $(call static_binary,FOLDER,SOURCE): compile for the architecture that the target's name ends in.
+define static_binary
 	@mkdir -p $(@D)
-	cd $(GATE) && $(CURDIR)/$(<D)/bin/python -m ziglang cc -target $*-linux-none -Os -nostdlib -static -ffreestanding \
-	  -fno-stack-protector -fno-asynchronous-unwind-tables -Wl,--build-id=none -s enter.c -o $(CURDIR)/$@
+	cd $(1) && $(CURDIR)/$(<D)/bin/python -m ziglang cc -target $*-linux-none -Os -nostdlib -static -ffreestanding \
+	  -fno-stack-protector -fno-asynchronous-unwind-tables -Wl,--build-id=none -s $(2) -o $(CURDIR)/$@
+endef
 
-enter: $(GATE_BUILDS)  ## rebuild the start gate's binaries after a change of enter.c
-	cp $^ $(GATE)/
+$(GATE_BUILDS): build/enter/enter-%: build/zig-$(ZIG_VERSION)/.installed
+	$(call static_binary,$(GATE),enter.c)
 
-check-enter: $(GATE_BUILDS)  ## check that the committed binaries of the start gate match enter.c
-	@for built in $^; do cmp $$built $(GATE)/$${built##*/} || { echo "the binaries are out of date: run make enter"; exit 1; }; done
+$(INIT_BUILDS): build/enter/init-%: build/zig-$(ZIG_VERSION)/.installed
+	$(call static_binary,$(INIT),init.c)
+
+enter: $(GATE_BUILDS) $(INIT_BUILDS)  ## rebuild the binaries of the start gate and the init program after a change of their source
+	cp $(GATE_BUILDS) $(GATE)/
+	cp $(INIT_BUILDS) $(INIT)/
+
+check-enter: $(GATE_BUILDS) $(INIT_BUILDS)  ## check that the committed binaries match enter.c and init.c
+	@for kept in $(GATE)/enter-* $(INIT)/init-*; do \
+	  cmp build/enter/$${kept##*/} $$kept || { echo "the binaries are out of date: run make enter"; exit 1; }; done
 
 lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the locked versions where they still fit)
 	$(PYTHON) -m venv build/lock

@@ -88,7 +88,7 @@ class FakeController:
         self._check_engine()
         raise TaskExitedError(_exit(container) or _GONE)
 
-    async def wait(self) -> ExitStatus:
+    async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
         container = self._host.containers.get(self._context.id)
         if container is None:
             return _GONE

@@ -123,8 +123,12 @@ class Controller(Protocol):
         """Start the task, and return when it is running and has passed its health check, if it has one."""
         ...
 
-    async def wait(self) -> ExitStatus:
-        """Wait until the task exits. An unhealthy container is killed, and its exit error says so."""
+    async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
+        """Wait until the task exits. An unhealthy container is killed, and its exit error says so. A task that the host or
+        Docker stopped has an error too, whatever its exit code.
+
+        `on_oom_kills` is called with the number of further processes that the kernel has killed for lack of memory.
+        """
         ...
 
     async def stop(self) -> ExitStatus | None:
@@ -140,7 +144,7 @@ class Controller(Protocol):
     def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
         """Yield the last `tail` log lines (all if negative) in batches. With `follow`, continue until the task exits.
 
-        Lines longer than 16 KiB (`monitor.log_file.LINE_BYTES`) are split.
+        Lines longer than 1 MiB (`monitor.log_file.LINE_BYTES`) are split.
         """
         ...
 

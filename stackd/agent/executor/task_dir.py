@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from stackd.agent.executor.base import ExitStatus
+from stackd.agent.executor.exit_status import KILLED_CODE, exit_of
 from stackd.agent.executor.monitor.identity import process_identity
 from stackd.base.records import Pairs, Record, decoder, encode
 from stackd.base.time import Instant
@@ -27,9 +28,6 @@ from stackd.engine.state.values import Attachment
 from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
-
-KILLED_CODE = 137
-"""The exit code for SIGKILL (128 + 9)."""
 
 HOSTS_FILE = "hosts"
 """Name of the hosts file in a task's directory."""
@@ -185,18 +183,6 @@ class TaskDirectory:
 
     def remove(self) -> None:
         _remove_tree(self.path)
-
-
-def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> ExitStatus:
-    """Build an ExitStatus with an error message in Swarm's format, such as `task: non-zero exit (1)`. `cause` is appended to
-    the message.
-    """
-    if oom:
-        cause = "killed by the kernel: out of memory"
-    if code == 0 and not cause:
-        return ExitStatus(code=0, at=at)
-    sentence = f"task: non-zero exit ({code})" if code else ""
-    return ExitStatus(code=code, error=": ".join(filter(None, (sentence, cause))), oom=oom, at=at)
 
 
 def _remove_tree(path: Path) -> None:

@@ -354,7 +354,13 @@ class TaskRunner:
         self._transition(TaskState.RUNNING, "started", handle=handle)
 
     async def _wait(self) -> None:
-        await self._finish(await self.controller.wait())
+        await self._finish(await self.controller.wait(self._count_oom_kills))
+
+    def _count_oom_kills(self, number: int) -> None:
+        """Report that the kernel has killed more of the task's processes. The count is saved with the next status."""
+        status = msgspec.structs.replace(self.status, oom_kills=self.status.oom_kills + number)
+        self._task = msgspec.structs.replace(self._task, status=status)
+        self._report(status)
 
     async def _stop(self) -> None:
         """Stop the task. Its state becomes SHUTDOWN regardless of its exit code (semantics 18)."""
@@ -487,6 +493,7 @@ class TaskRunner:
             running_at=before.running_at,
             ports=before.ports,
             last_lines=last_lines,
+            oom_kills=before.oom_kills,
         )
         task = msgspec.structs.replace(self._task, status=status)
         try:

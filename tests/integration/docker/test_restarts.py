@@ -45,7 +45,8 @@ def test_restarted_daemon_adopts_a_running_container_and_sees_its_exit(bench: Do
             assert (found.running, found.handle, found.exit) == (True, handle, None)
             waiting = asyncio.ensure_future(task.wait())
             await asyncio.to_thread(bench.dockerd.docker, "kill", "--signal", "TERM", handle.container_id)
-            assert (await waiting).code == 0
+            ended = await waiting
+            assert (ended.code, ended.error) == (0, "stopped by Docker Engine or the host")
 
     run(scenario)
 
@@ -190,6 +191,7 @@ def test_waiting_for_a_container_to_exit_survives_a_dockerd_restart(
                 assert not waiting.done()
             await asyncio.to_thread(mortal.start)
             ended = await waiting
+            assert ended.error, "the task did not finish by itself, whatever its exit code"
             await wait_for_docker(executor)
             assert mortal.inspect((await running.prepare()).container_id)["State"]["ExitCode"] == ended.code
             await prepared.start()

@@ -225,7 +225,7 @@ def test_rootless_image_runs_in_a_user_namespace(tmp_path: Path) -> None:
         ended, output = await bench.ended(task)
         user, first, *said = output.splitlines()[:5]
         assert (user, said) == ("0", ["newer", "a secret", "0"]), output
-        assert first.startswith("python"), "the host's processes can't be seen"
+        assert first == "sh", "the program is process 1"
         assert "Seccomp:\t2" in output
         assert "no home" in output
         assert ended.code == 0

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import io
+import os
+import signal
 import tarfile
 from pathlib import Path
 from typing import Any
@@ -17,7 +19,8 @@ from stackd.images import archive
 from stackd.images.model import Platform
 from stackd.images.store import ImageStore
 from stackd.spec.stack import Mount, MountType
-from tests.support.hosts.process_host import ProcessHarness, a_task, assert_no_leaks, drive, output_of, until_logged
+from tests.support.hosts.node import alive
+from tests.support.hosts.process_host import ProcessHarness, a_task, assert_no_leaks, drive, output_of, until, until_logged
 from tests.support.images.archives import busybox_image, entry, layer, tar_of
 from tests.support.images.rootfs import busybox_archive
 from tests.support.servers.registry import FakeRegistry
@@ -149,7 +152,7 @@ def test_image_runs_under_the_default_docker_seccomp_profile(tmp_path: Path) -> 
     async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(in_container("sh", "-c", look))
         lines = output.splitlines()
-        assert lines[:2] == ["NoNewPrivs:\t1", "Seccomp:\t2"]
+        assert lines[:2] == ["NoNewPrivs:\t0", "Seccomp:\t2"]
         assert "refused" in lines
         _, output = await bench.ended(in_container("sh", "-c", look, security_options=("seccomp=unconfined",)))
         assert "Seccomp:\t0" in output
@@ -198,4 +201,44 @@ def test_task_setup_fails_with_an_error_for_a_missing_command_or_image(tmp_path:
         assert missing.value.code == "agent.process.image"
 
     store = load_image(tmp_path, tar_of({"a": b""}))
+    drive(tmp_path, script)
+
+
+def test_symlinks_of_an_image_cannot_lead_a_mount_or_its_seed_out_of_the_root(tmp_path: Path) -> None:
+    """While the root is built, the host's root is still mounted on top of it, where `/..` would lead."""
+    (tmp_path / "outside").mkdir()
+    (tmp_path / "outside/file").touch()
+    volume = Mount(type=MountType.VOLUME, source="data", target="/link")
+
+    async def script(bench: ProcessHarness) -> None:
+        ended, output = await bench.ended(in_container("ls", "/link/", mounts=(volume,)))
+        assert (ended.code, output) == (0, "")
+
+    load_image(tmp_path / "state", layer(entry("link", kind=tarfile.SYMTYPE, link=f"/..{tmp_path}/outside")))
+    drive(tmp_path / "state", script)
+
+
+def test_task_that_the_host_stops_has_failed_even_if_it_exits_with_0(tmp_path: Path) -> None:
+    async def script(bench: ProcessHarness) -> None:
+        task = await bench.running(in_container("sh", "-c", "trap 'exit 0' TERM; echo up; sleep 60 & wait"))
+        await until_logged(task, "up")
+        os.kill(task._directory.monitor_pid(), signal.SIGTERM)
+        ended = await task.wait()
+        assert (ended.code, ended.error) == (0, "stopped by the host")
+
+    load_image(tmp_path)
+    drive(tmp_path, script)
+
+
+def test_process_1_is_paused_and_dies_with_its_monitor_after_changing_its_user(tmp_path: Path) -> None:
+    async def script(bench: ProcessHarness) -> None:
+        task = await bench.running(in_container("su", "-s", "/bin/sh", "nobody", "-c", "echo pid $$; exec sleep 60"))
+        await until_logged(task, "pid 1")
+        pid = await task.pid()
+        await task.pause()
+        assert "State:\tT" in await asyncio.to_thread(Path(f"/proc/{pid}/status").read_text)
+        os.kill(task._directory.monitor_pid(), signal.SIGKILL)
+        await until(lambda: not alive(pid), "the program is gone")
+
+    load_image(tmp_path)
     drive(tmp_path, script)

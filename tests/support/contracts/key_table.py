@@ -268,8 +268,9 @@ def _program() -> tuple[Key, ...]:
             "ContainerSpec.init",
             "init",
             Inspect("HostConfig.Init", False),
-            Refused("agent.process.unsupported", "`false`, because tasks always have an init process"),
+            Probe("echo $$", "1", "whether an init program is process 1"),
             container={"init": False},
+            group="init",
         ),
     )
 
@@ -396,7 +397,7 @@ def _rights(architecture: str) -> tuple[Key, ...]:
             Probe(
                 "grep NoNewPrivs /proc/self/status | cut -f2",
                 "1",
-                "`no-new-privileges` (on by default), `seccomp=builtin` and `seccomp=unconfined`; other profiles are refused",
+                "`no-new-privileges`, `apparmor`, `seccomp=builtin` and `seccomp=unconfined`; other options are refused",
             ),
             container={"security_options": ("no-new-privileges:true",)},
         ),

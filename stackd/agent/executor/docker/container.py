@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, TypeVar
@@ -11,10 +12,13 @@ from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, TASK_LABEL
 from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.docker.engine.events import WatchedContainer
+from stackd.agent.executor.docker.engine.external_stop import was_stopped_unobserved
 from stackd.agent.executor.docker.engine.records import ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
+from stackd.agent.executor.exit_status import stop_signal
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
+from stackd.base.time import Instant
 
 T = TypeVar("T")
 
@@ -104,6 +108,16 @@ class TaskContainer:
         if watched.stale and not watched.ended:
             await self.refresh(watched)
         return watched.ended
+
+    async def was_told_to_stop(self, watched: WatchedContainer) -> bool:
+        """Return True if the exited container was sent its stop signal through Docker, or ended with dockerd or the host."""
+        if watched.exit_code is not None:
+            return stop_signal(watched.stop_signal) in watched.signals
+        container = await self.refresh(watched)
+        with translate_errors("agent.docker.inspect"):
+            history = await asyncio.wrap_future(self._host.engine.history())
+        booted_at = Instant(time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME))
+        return container is not None and was_stopped_unobserved(container, history, booted_at)
 
     async def call(self, operation: Callable[..., Future[T]], *arguments: Any) -> T:
         """Make a Docker API call that changes the task's container. The call is remembered, so that if the caller is cancelled,

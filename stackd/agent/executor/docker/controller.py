@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
@@ -32,12 +32,13 @@ from stackd.agent.executor.docker.engine.events import WatchedContainer
 from stackd.agent.executor.docker.engine.exec import DockerExec
 from stackd.agent.executor.docker.engine.log_frames import parse_frames, terminal_frames
 from stackd.agent.executor.docker.engine.logs import read_blocks
-from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, ContainerInfo, exit_of
+from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.log_limits import with_log_limits
 from stackd.agent.executor.docker.network.attachments import spec_for_docker
 from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart
 from stackd.agent.executor.exec import ExecCommand, ExecSession
+from stackd.agent.executor.exit_status import KILLED_CODE, exit_of
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.messages import LogLine
@@ -54,8 +55,6 @@ log = logging.getLogger(__name__)
 
 PROBE_CHARACTERS = 500
 """Maximum length of the health check output that is included in a task's error."""
-KILLED_CODE = 137
-"""The exit code for SIGKILL (128 + 9), which is also the result of an OOM kill."""
 OOM_SECONDS = 0.2
 """Time to wait for Docker's `oom` event after a container has exited."""
 
@@ -75,6 +74,9 @@ class DockerController:
         """True if this object created the container and hasn't started it, so its state is known without an inspect."""
         self._stop_reason = ""
         """The reason why stackd stopped the container, which is added to its exit error."""
+        self._is_stopping = context.assignment.desired > TaskState.COMPLETE
+        self._oom_kills = 0
+        """Number of out-of-memory kills that `wait` has reported."""
         self._may_prestart = False
         """True if the container may be started early, with its program blocked until the task is due to start."""
         self._prestart_task: asyncio.Task[None] | None = None
@@ -96,7 +98,9 @@ class DockerController:
             await self._host.container_networks.connect_and_release(self._context, container)
             if container.health in ("", "healthy"):
                 await self._announce(container)
-        return AdoptedTask(container.handle, not container.ended, container.exit if container.ended else None)
+        if not container.ended:
+            return AdoptedTask(container.handle, running=True)
+        return AdoptedTask(container.handle, False, await self._judge(container.exit, self._host.watch.track(container.id)))
 
     async def prepare(self) -> TaskHandle:
         await self._wait_pending()
@@ -236,12 +240,15 @@ class DockerController:
             await self._container.call(self._engine.start, self._container.id)
         return await self._container.refresh(watched)
 
-    async def wait(self) -> ExitStatus:
+    async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
         if not self._container.id and await self._container.find() is None:
             return _GONE
         watched = self._host.watch.track(self._container.id)
         while True:
             change = watched.next_change()
+            if on_oom_kills is not None and watched.oom_kills > self._oom_kills:
+                on_oom_kills(watched.oom_kills - self._oom_kills)
+                self._oom_kills = watched.oom_kills
             try:
                 if await self._container.has_ended(watched):
                     await self._wait_for_oom_event(watched)
@@ -268,6 +275,7 @@ class DockerController:
             return None
         watched = self._host.watch.track(container.id)
         if not await self._container.has_ended(watched):
+            self._is_stopping = True
             drain_seconds = self._context.spec.drain_time_ns / SECOND
             await self._host.ports.stop_forwarding(self._context.id)
             await self._host.container_networks.drain(self._context.id, container.pid, drain_seconds)
@@ -470,7 +478,14 @@ class DockerController:
         container = await self._container.refresh(watched) if lookup and not watched.gone else None
         if container is not None:
             cause = container.error or self._stop_reason
-            return exit_of(container.exit_code, at=container.finished_at, oom=container.oom or watched.oom, cause=cause)
+            ended = exit_of(container.exit_code, at=container.finished_at, oom=container.oom or watched.oom, cause=cause)
+            return await self._judge(ended, watched)
         if code is None:
             return _GONE
-        return exit_of(code, at=watched.ended_at, oom=watched.oom, cause=self._stop_reason)
+        return await self._judge(exit_of(code, at=watched.ended_at, oom=watched.oom, cause=self._stop_reason), watched)
+
+    async def _judge(self, ended: ExitStatus, watched: WatchedContainer) -> ExitStatus:
+        """Turn a successful exit into a failure if something other than stackd has stopped the container."""
+        if ended.error or self._is_stopping or not await self._container.was_told_to_stop(watched):
+            return ended
+        return exit_of(ended.code, at=ended.at, cause="stopped by Docker Engine or the host")

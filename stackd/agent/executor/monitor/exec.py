@@ -93,9 +93,7 @@ def _enter_namespaces(pid: int, plan: MonitorPlan) -> Launcher:
         if os.stat(theirs).st_ino != os.stat(ours).st_ino:
             kernel.setns(theirs, kind)
     os.chdir("/")
-    user = users.resolve(plan.user)
-    user.groups = [*user.groups, *map(users.group_id, plan.rights.groups)]
-    return Launcher(plan, user, groups)
+    return Launcher(plan, users.resolve(plan.user, plan.rights.groups), groups)
 
 
 def _wait(child: int, control: socket.socket) -> int:

@@ -27,3 +27,12 @@ def write(path: str, data: bytes) -> None:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), path)
     finally:
         os.close(descriptor)
+
+
+def oom_kills(path: str) -> int:
+    """Return the `oom_kill` count from a memory cgroup file, or 0 if the task has no memory cgroup."""
+    try:
+        lines = read(path).splitlines()
+    except FileNotFoundError:
+        return 0
+    return sum(int(line.split()[1]) for line in lines if line.startswith("oom_kill "))

@@ -1,7 +1,8 @@
 """The init process of a task: sets up the container, waits for `start`, runs the task, reaps children and exits with the task.
 
-In a PID namespace it is PID 1, so the kernel kills all other processes when it exits. Without a PID namespace it is a child
-subreaper and kills its descendants itself. It talks to the monitor over two line-based pipes:
+In a PID namespace it is PID 1, so the kernel kills all other processes when it exits; an image's program has a nested namespace
+(see `main_process`). Without a PID namespace it is a child subreaper and kills its descendants itself. It talks to the monitor
+over two line-based pipes:
 
     commands   start | signal N | kill | probe MILLISECONDS
     reports    ready | refused TEXT | no-room TEXT | running | failed CODE TEXT | probed CODE TEXT | exited CODE
@@ -11,7 +12,6 @@ EOF on the command pipe means that the monitor has died, in which case the task 
 
 from __future__ import annotations
 
-import marshal
 import os
 import select
 import signal
@@ -20,7 +20,8 @@ import time
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
-from stackd.agent.executor.monitor.rootfs import build, users
+from stackd.agent.executor.monitor.main_process import MainProcess
+from stackd.agent.executor.monitor.rootfs.devices import bind_console
 from stackd.util.syscalls import memfd_create
 
 TYPE_CHECKING = False
@@ -35,10 +36,6 @@ _PROBE_TEXT_BYTES = 300
 """Number of bytes reported from the end of a health check's output, where the cause of a failure usually is."""
 
 
-_USER_RECORD_BYTES = 1 << 16
-"""Maximum size of the marshalled user record. This is the capacity of a pipe, enough for thousands of groups."""
-
-
 class TaskInit:
     """State and event loop of a task's init process."""
 
@@ -48,6 +45,7 @@ class TaskInit:
         self._reports = reports
         self._output = output
         self._errors = errors
+        self._main: MainProcess | None = None
         self._task = 0
         self._terminal = -1
         """Master side of the task's pseudoterminal, or -1."""
@@ -97,43 +95,12 @@ class TaskInit:
         network = 0 if plan.host_network else kernel.CLONE_NEWNET
         kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC | network)
         kernel.set_hostname(plan.hostname)
-        user = self._set_up_rootfs()
+        self._main = MainProcess(plan, groups, lambda error: self._report(setup_error_report(error)))
+        if self._main.user is None:
+            os._exit(1)
         os.chdir("/")  # after pivot_root, this is the task's root
         plan.files = plan.etc = ()  # type: ignore[misc]  # drop secrets from memory
-        return Launcher(plan, user, groups)
-
-    def _set_up_rootfs(self) -> users.TaskUser:
-        """Build the task's root filesystem and return the user that the task runs as.
-
-        A child process does the work, so that the task's init process doesn't keep the memory for the task's lifetime. The
-        child reports its own errors to the supervising process.
-        """
-        reader, writer = os.pipe()
-        child = os.fork()
-        if child == 0:
-            try:
-                os.write(writer, marshal.dumps(self._build_root()))
-                os._exit(0)
-            except (OSError, LookupError, ValueError) as error:
-                self._report(setup_error_report(error))
-                os._exit(1)
-        os.close(writer)
-        output = os.read(reader, _USER_RECORD_BYTES)
-        os.close(reader)
-        os.waitpid(child, 0)
-        if not output:
-            os._exit(1)
-        return users.TaskUser(*marshal.loads(output))
-
-    def _build_root(self) -> tuple[int, int, list[int], str]:
-        plan = self._plan
-        build.build(plan)
-        user = users.resolve(plan.user)
-        groups = [users.group_id(name) for name in plan.rights.groups]
-        os.makedirs(plan.working_dir, exist_ok=True)
-        if plan.read_only:
-            build.make_read_only(plan)
-        return user.uid, user.gid, [*user.groups, *groups], user.home
+        return Launcher(plan, self._main.user, groups)
 
     def _handle_commands(self) -> None:
         data = os.read(self._commands, 4096)
@@ -154,7 +121,10 @@ class TaskInit:
     def _start(self) -> None:
         streams, ours = self._streams()
         try:
-            self._task = self._launcher.start(self._plan.argv, streams, terminal=self._plan.terminal)
+            if self._main is not None:
+                self._task = self._main.start(streams)
+            else:
+                self._task = self._launcher.start(self._plan.argv, streams, terminal=self._plan.terminal)
         except ExecFailed as failure:
             self._report(f"failed {failure.code} {failure.text}")
             self._finish(failure.code)
@@ -168,6 +138,8 @@ class TaskInit:
             self._terminal, slave = os.openpty()
             os.set_inheritable(self._terminal, False)
             self._poll.register(self._terminal, select.POLLIN)
+            if self._plan.isolated:
+                bind_console()
             return (slave, slave, slave), (slave, self._errors)
         if self._plan.stdin_open:
             reader, _ = os.pipe()  # the write end stays open, so stdin never reaches EOF
@@ -250,12 +222,9 @@ class TaskInit:
     def _kill_descendants(self) -> None:
         """Kill and reap children until none remain. Orphans are reparented to the init, so this covers all descendants."""
         while True:
-            if self._plan.isolated:
-                _kill(-1, signal.SIGKILL)
+            for target in [-1] if self._plan.isolated else _children():
+                _kill(target, signal.SIGKILL)
             try:
-                with open(f"/proc/self/task/{os.getpid()}/children") as children:
-                    for child in children.read().split():
-                        _kill(int(child), signal.SIGKILL)
                 os.waitpid(-1, 0)
             except ChildProcessError:
                 return
@@ -268,6 +237,11 @@ class TaskInit:
             os.write(self._reports, line.replace("\n", " ").encode() + b"\n")
         except BrokenPipeError:
             pass  # the monitor died; EOF on the command pipe handles that
+
+
+def _children() -> list[int]:
+    with open(f"/proc/self/task/{os.getpid()}/children") as children:
+        return [int(child) for child in children.read().split()]
 
 
 def _kill(pid: int, number: int) -> None:

@@ -31,6 +31,7 @@ _RENAME_EXCHANGE = 2
 _TIOCSCTTY = 0x540E
 
 _PR_SET_PDEATHSIG = 1
+_PR_SET_DUMPABLE = 4
 _PR_SET_SECCOMP = 22
 _PR_CAPBSET_DROP = 24
 _PR_SET_CHILD_SUBREAPER = 36
@@ -138,6 +139,11 @@ def set_parent_death_signal(number: int) -> None:
 def set_child_subreaper() -> None:
     """Make this process a child subreaper, so that orphaned descendants are reparented to it."""
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+
+
+def set_not_dumpable() -> None:
+    """Deny other processes ptrace and /proc access to this process until it executes a program."""
+    _prctl(_PR_SET_DUMPABLE, 0)
 
 
 def no_new_privileges() -> None:

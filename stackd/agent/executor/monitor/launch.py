@@ -5,8 +5,10 @@ from __future__ import annotations
 import errno
 import os
 import signal
+import stat
 
 from stackd.agent.executor.monitor import kernel
+from stackd.agent.executor.monitor.files import write
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -30,6 +32,13 @@ class ExecFailed(Exception):
         self.code = code
 
 
+def raise_reported_failure(report: bytes) -> None:
+    """Raise ExecFailed if a process has written a failure report instead of executing its program."""
+    if report:
+        code, _, text = report.decode(errors="replace").partition(" ")
+        raise ExecFailed(text, int(code))
+
+
 class Launcher:
     """Starts the task's main process and its health checks inside the task's namespaces."""
 
@@ -40,9 +49,10 @@ class Launcher:
         self._plan = plan
         self._user = user
         self._cgroup_fds = groups
+        self._is_in_working_directory = False
         self._env = dict(item.split("=", 1) for item in plan.env if "=" in item)
-        if user is not None:
-            self._env.setdefault("HOME", user.home)
+        if user is not None and not self._env.get("HOME"):
+            self._env["HOME"] = user.home
 
     def start(self, argv: tuple[str, ...], streams: Streams, *, terminal: bool = False) -> int:
         """Start `argv` and return its PID after a successful exec. Raises ExecFailed otherwise.
@@ -50,65 +60,102 @@ class Launcher:
         If `terminal` is true, `streams` refer to a pty, which becomes the controlling terminal.
         """
         reader, writer = os.pipe()
-        child = os.fork()
-        if child == 0:
-            self._run_child(argv, streams, terminal, writer)
-        os.close(writer)
         with open(reader, "rb") as pipe:
-            failure_report = pipe.read()  # empty if a successful exec closed the pipe
-        if not failure_report:
-            return child
-        os.waitpid(child, 0)
-        code, _, text = failure_report.decode(errors="replace").partition(" ")
-        raise ExecFailed(text, int(code))
+            try:
+                child = os.fork()
+                if child == 0:
+                    self.become(argv, streams, writer, terminal=terminal)
+            except OSError as error:  # for example, process 1 of the task has just exited
+                raise ExecFailed(f"fork: {_error_message(error)}", NOT_EXECUTABLE) from error
+            finally:
+                os.close(writer)
+            report = pipe.read()  # empty if a successful exec closed the pipe
+        if report:
+            os.waitpid(child, 0)
+        raise_reported_failure(report)
+        return child
 
-    def _run_child(self, argv: tuple[str, ...], streams: Streams, terminal: bool, writer: int) -> None:
-        """Set up the forked child and exec `argv`, writing any error to `writer`. Never returns."""
+    def become(self, argv: tuple[str, ...], streams: Streams, errors: int, *, terminal: bool, init: str = "") -> None:
+        """Set up this process and exec `argv`, writing any failure to the descriptor `errors`. Never returns.
+
+        With `init`, this process executes the init program at that path, and a child executes `argv`.
+        """
         try:
-            self._set_up_child(streams, terminal)
+            self._set_up_process(streams, terminal)
+            if init:
+                self._fork_under_init(init, argv, terminal)
             self._execute(argv)
         except ExecFailed as failure:
-            os.write(writer, f"{failure.code} {failure.text}".encode())
+            os.write(errors, f"{failure.code} {failure.text}".encode())
         except OSError as error:
             text = f"{error.filename or 'start'}: {error.strerror}".lower() if error.strerror else str(error)
-            os.write(writer, f"{NOT_EXECUTABLE} {text}".encode())
+            os.write(errors, f"{NOT_EXECUTABLE} {text}".encode())
         finally:
             os._exit(NOT_FOUND)
 
-    def _set_up_child(self, streams: Streams, terminal: bool) -> None:
-        """Set a forked child's cgroups, streams, limits, seccomp filter and user before exec. The order matters: each step
-        needs privileges that later steps drop.
+    def _fork_under_init(self, init: str, argv: tuple[str, ...], terminal: bool) -> None:
+        """Execute the init program, and return in a child once that has happened."""
+        reader, writer = os.pipe()
+        signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals())
+        if os.fork():
+            os.execve(init, (init, "--", *argv), self._env)
+        os.close(writer)
+        os.read(reader, 1)
+        os.setpgid(0, 0)
+        if terminal:
+            os.tcsetpgrp(0, os.getpid())
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+    def _set_up_process(self, streams: Streams, terminal: bool) -> None:
+        """Set this process's cgroups, streams, limits, confinement and user before exec. The order matters: each step needs
+        privileges that later steps drop.
         """
         for descriptor in self._cgroup_fds:
             os.write(descriptor, b"0")
         if self._cgroup_fds:
             _unshare_cgroup_namespace()
         os.setsid()
-        for target, source in enumerate(streams):
-            os.dup2(source, target)
-        if terminal:
-            kernel.set_controlling_terminal(0)
+        self._set_streams(streams, terminal)
         signal.set_wakeup_fd(-1)
         for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP, 32, 33}:
             signal.signal(number, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
         os.umask(0o022)
         rights = self._plan.rights
         for limit, soft, hard in rights.limits:
             kernel.set_rlimit(limit, soft, hard)
         if rights.oom_score_adj:
-            with open("/proc/self/oom_score_adj", "w") as score:
-                score.write(str(rights.oom_score_adj))
+            write("/proc/self/oom_score_adj", b"%d" % rights.oom_score_adj)
+        if rights.apparmor:
+            _request_apparmor_profile(rights.apparmor)
         if rights.seccomp:
             kernel.install_seccomp_filter(rights.seccomp)
+        self._enter_working_directory(may_retry=True)  # as with runc, either root or the user must have access
         if self._user is not None:
+            kernel.set_not_dumpable()  # until exec, the task must not reach this process's descriptors through /proc
             self._switch_user(self._user, rights.capabilities)
         if rights.no_new_privileges:
             kernel.no_new_privileges()
+        if not self._is_in_working_directory:
+            self._enter_working_directory(may_retry=False)
+
+    def _set_streams(self, streams: Streams, terminal: bool) -> None:
+        """Install the standard streams, and give them to the task's user so that it can reopen them as /dev/stdout."""
+        for target, source in enumerate(streams):
+            os.dup2(source, target)
+            if self._user is not None and self._user.uid and (terminal or stat.S_ISFIFO(os.fstat(source).st_mode)):
+                os.fchown(source, self._user.uid, -1)
+        if terminal:
+            kernel.set_controlling_terminal(0)
+
+    def _enter_working_directory(self, *, may_retry: bool) -> None:
+        where = self._plan.working_dir
         try:
-            os.chdir(self._plan.working_dir)
+            os.chdir(os.path.realpath(where))  # a link through /proc/self/fd must not lead out of the task's root
+            self._is_in_working_directory = True
         except OSError as error:
-            where = self._plan.working_dir
-            raise ExecFailed(f'chdir to working directory "{where}": {_error_message(error)}', NOT_EXECUTABLE) from error
+            if not may_retry:
+                raise ExecFailed(f'chdir to working directory "{where}": {_error_message(error)}', NOT_EXECUTABLE) from error
 
     def _switch_user(self, user: TaskUser, capabilities: int) -> None:
         kernel.limit_bounding_set(capabilities)
@@ -136,6 +183,15 @@ class Launcher:
             raise ExecFailed(f'exec: "{program}": executable file not found in $PATH', NOT_FOUND)
         code = NOT_FOUND if found.errno == errno.ENOENT else NOT_EXECUTABLE
         raise ExecFailed(f'exec: "{program}": {_error_message(found)}', code)
+
+
+def _request_apparmor_profile(name: str) -> None:
+    """Make the next exec switch to an AppArmor profile. Raises ExecFailed, so that a task never runs unconfined by accident."""
+    directory = "/proc/self/attr/apparmor" if os.path.isdir("/proc/self/attr/apparmor") else "/proc/self/attr"
+    try:
+        write(f"{directory}/exec", f"exec {name}".encode())
+    except OSError as error:
+        raise ExecFailed(f"cannot apply the AppArmor profile {name}: {_error_message(error)}", NOT_EXECUTABLE) from error
 
 
 def _unshare_cgroup_namespace() -> None:

@@ -72,6 +72,7 @@ class PrivilegesPlan:
     - `groups`: names or IDs of supplementary groups.
     - `limits`: rlimits as (resource, soft, hard); -1 means unlimited.
     - `seccomp`: BPF filter program; empty means unconfined.
+    - `apparmor`: name of a loaded AppArmor profile, or "".
     """
 
     capabilities: int = 0
@@ -81,6 +82,7 @@ class PrivilegesPlan:
     limits: tuple[tuple[int, int, int], ...] = ()
     oom_score_adj: int = 0
     seccomp: bytes = field(default=b"", repr=False)
+    apparmor: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +103,8 @@ class MonitorPlan:
     - `sysctls`: paths under /proc/sys with their values.
     - `log_files`: number of log files; 0 disables logging.
     - `detached`: for exec only; the command keeps running after the client disconnects.
+    - `is_process_1`: with `isolated`, the main process is process 1 of its own PID namespace.
+    - `init_path`: path, in the task, of a program that takes the place of process 1 and has `argv` as its child.
     """
 
     argv: tuple[str, ...]
@@ -135,6 +139,8 @@ class MonitorPlan:
     stdin_open: bool = False
     rootless: bool = False
     detached: bool = False
+    is_process_1: bool = False
+    init_path: str = ""
 
 
 def encode_plan(plan: MonitorPlan) -> bytes:

@@ -10,7 +10,7 @@ The daemon gets all task state from the monitor's control socket or from these f
 
 Each connection carries one request line and one response line. The requests are `status`, `reserve`, `start`, `stop SIGNAL
 SECONDS`, `kill`, `probe MILLISECONDS`, and those in dns_sockets.py. On SIGTERM (host shutdown), the monitor stops its task with
-the plan's stop signal and grace period.
+the plan's stop signal and grace period, and records that as a failure.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from types import SimpleNamespace
 
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.dns_sockets import DnsSocketHolder, receive_with_sockets
-from stackd.agent.executor.monitor.files import read, write
+from stackd.agent.executor.monitor.files import oom_kills, read, write
 from stackd.agent.executor.monitor.identity import process_identity
 from stackd.agent.executor.monitor.init import TaskInit, setup_error_report
 from stackd.agent.executor.monitor.log_file import LogFile, NullLog
@@ -111,6 +111,7 @@ class TaskSupervisor:
         self._error = ""
         self._deadline: float | None = None
         self._killed = False
+        self._is_terminated = False
 
     def begin(self) -> None:
         """Fork the task's init process, and preallocate the state files that must be writable later even if the disk is full.
@@ -179,7 +180,11 @@ class TaskSupervisor:
         waker, wakeup = os.pipe()
         os.set_blocking(wakeup, False)
         signal.set_wakeup_fd(wakeup)
-        signal.signal(signal.SIGTERM, lambda number, frame: None)
+
+        def remember(number: int, frame: object) -> None:
+            self._is_terminated = True  # the task may get the same signal, and exit before the event loop runs
+
+        signal.signal(signal.SIGTERM, remember)
 
         def terminated() -> None:
             if os.read(waker, 64):
@@ -339,8 +344,9 @@ class TaskSupervisor:
         """Write the task's exit status to its state directory, unless the task never started."""
         if self._code is None:
             return
-        oom = self._code == 128 + signal.SIGKILL and _oom_kills(self._plan.oom_counter) > 0
-        record = f"code={self._code}\noom={int(oom)}\nat={self._ended_at}\nerror={self._error}\n".encode()
+        oom = self._code == 128 + signal.SIGKILL and oom_kills(self._plan.oom_counter) > 0
+        error = self._error or ("stopped by the host" if self._is_terminated else "")
+        record = f"code={self._code}\noom={int(oom)}\nat={self._ended_at}\nerror={error}\n".encode()
         descriptor = os.open("exit.new", os.O_WRONLY)
         os.write(descriptor, record)
         os.ftruncate(descriptor, len(record))
@@ -361,10 +367,3 @@ def _only_child(pid: int) -> int:
     different PID.
     """
     return int((read(f"/proc/{pid}/task/{pid}/children").split() or ["0"])[0])
-
-
-def _oom_kills(path: str) -> int:
-    """Return the `oom_kill` count from a memory cgroup file, or 0 if the task has no memory cgroup."""
-    if not path:
-        return 0
-    return sum(int(line.split()[1]) for line in read(path).splitlines() if line.startswith("oom_kill "))

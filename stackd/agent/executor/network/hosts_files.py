@@ -22,7 +22,10 @@ from pathlib import Path
 from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.base.ids import TaskId
 
-_LOOPBACK = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n"
+_LOOPBACK = (
+    "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n"
+    "fe00::0\tip6-localnet\nff00::0\tip6-mcastprefix\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n"
+)
 
 _SYSTEMD_RESOLV = Path("/run/systemd/resolve/resolv.conf")
 

@@ -45,6 +45,10 @@ class CgroupDriver(Protocol):
         """Create a cgroup and set its limits. Raises OSError."""
         ...
 
+    def oom_counter(self, name: str) -> str:
+        """Return the path of the file with a cgroup's `oom_kill` count. It exists only if the cgroup limits memory."""
+        ...
+
     def names(self) -> tuple[str, ...]:
         """Return the names of all task cgroups."""
         ...
@@ -128,8 +132,10 @@ class CgroupV1Driver:
                         _write(group / "cpu.shares", limits.cpu_shares)
                 case _:
                     _write(group / "pids.max", limits.pids)
-        counter = self._root / "memory" / self._parent / name / "memory.oom_control"
-        return TaskCgroup(tuple(joins), str(counter) if limits.memory_bytes else "")
+        return TaskCgroup(tuple(joins), self.oom_counter(name) if limits.memory_bytes else "")
+
+    def oom_counter(self, name: str) -> str:
+        return str(self._root / "memory" / self._parent / name / "memory.oom_control")
 
     def names(self) -> tuple[str, ...]:
         parents = [self._root / controller / self._parent for controller in self._controllers]
@@ -186,7 +192,10 @@ class CgroupV2Driver:
             _write(group / "cpu.max", f"{_quota_us(limits.nano_cpus)} {_PERIOD_US}")
         if limits.pids:
             _write(group / "pids.max", limits.pids)
-        return TaskCgroup((str(group / "cgroup.procs"),), str(group / "memory.events") if limits.memory_bytes else "")
+        return TaskCgroup((str(group / "cgroup.procs"),), self.oom_counter(name) if limits.memory_bytes else "")
+
+    def oom_counter(self, name: str) -> str:
+        return str(self._root / self._parent / name / "memory.events")
 
     def names(self) -> tuple[str, ...]:
         return _children(self._parent)

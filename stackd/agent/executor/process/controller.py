@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import NoReturn
 
 from stackd.agent.executor.base import (
@@ -23,6 +23,7 @@ from stackd.agent.executor.base import (
     with_container,
 )
 from stackd.agent.executor.exec import ExecCommand, ExecSession
+from stackd.agent.executor.exit_status import exit_of, stop_signal
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.monitor.plan import MonitorPlan
 from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
@@ -33,7 +34,7 @@ from stackd.agent.executor.process.health import HealthStatus, HealthTracker, Re
 from stackd.agent.executor.process.host import ProcessHost, check_port_free, port_fault
 from stackd.agent.executor.process.logs import read_log
 from stackd.agent.executor.process.monitor_client import MonitorClient, MonitorGone
-from stackd.agent.executor.process.plan.build import resolve_privileges, stop_signal
+from stackd.agent.executor.process.plan.build import hostname_of, resolve_privileges, task_environment
 from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
 from stackd.agent.executor.process.plan.rootless import check_rootless, image_support_error, with_host_network
 from stackd.agent.executor.process.plan.unsupported import (
@@ -44,12 +45,12 @@ from stackd.agent.executor.process.plan.unsupported import (
     with_assigned_executor,
 )
 from stackd.agent.executor.process.prepare import in_thread, prepare_task
-from stackd.agent.executor.task_dir import exit_of
 from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant
+from stackd.images.model import Image
 from stackd.spec.stack import ContainerSpec
 from stackd.spec.templating import uses_task_port
 
@@ -57,6 +58,8 @@ KILL_SECONDS = 15.0
 """Time to wait for a task to exit after SIGKILL. A task that takes longer is stuck in the kernel, and the stop is retried."""
 
 DRAIN_POLL_SECONDS = 0.02
+
+OOM_POLL_SECONDS = 2.0
 
 _CGROUP_REMOVE_TIMEOUT_SECONDS = 3.0
 """Time to wait for a cgroup to become removable after its last process was killed."""
@@ -74,6 +77,7 @@ class ProcessController:
         self._cached_monitor: MonitorClient | None = None
         self._cause = ""
         self._is_paused = False
+        self._oom_kills = 0
         self._container = context.spec.container
         image = host.images.claimed(self._directory.path)
         self._set_container_spec(with_image_defaults(self._container, image.settings) if image else self._container)
@@ -97,6 +101,7 @@ class ProcessController:
         state, pid = await self._query_status(monitor)
         if state == "gone":
             return await self.adopt()
+        self._oom_kills = self._host.oom_kills(self._context.id)  # an earlier daemon may have reported them
         return AdoptedTask(TaskHandle(pid=pid), running=state == "running")
 
     async def prepare(self) -> TaskHandle:
@@ -154,14 +159,27 @@ class ProcessController:
         await in_thread(lambda: self._host.announce(self._context.id))
         return TaskHandle(pid=pid)
 
-    async def wait(self) -> ExitStatus:
+    async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
         monitor = self._monitor()
         if monitor is not None:
             async with asyncio.TaskGroup() as group:
                 watching = group.create_task(self._watch_health(monitor), name=f"health {self._context.id}")
-                await monitor.ended()
+                await self._watch_memory(monitor, on_oom_kills)
                 watching.cancel()
+        self._report_oom_kills(on_oom_kills)
         return await self._exit()
+
+    async def _watch_memory(self, monitor: MonitorClient, report: Callable[[int], None] | None) -> None:
+        """Wait until the task has exited, and meanwhile report the kills in its memory cgroup, if it has one."""
+        while self._context.spec.limits.memory_bytes and not await _ended_within(monitor, OOM_POLL_SECONDS):
+            self._report_oom_kills(report)
+        await monitor.ended()
+
+    def _report_oom_kills(self, report: Callable[[int], None] | None) -> None:
+        total = self._host.oom_kills(self._context.id) if self._context.spec.limits.memory_bytes else 0
+        if report is not None and total > self._oom_kills:
+            report(total - self._oom_kills)
+            self._oom_kills = total
 
     async def stop(self) -> ExitStatus | None:
         monitor = self._monitor()
@@ -207,9 +225,10 @@ class ProcessController:
         isolated = self._host.isolated or image is not None
         home = "/" if isolated else str(self._directory.path / "home")
         container = self._container
-        own = [
-            entry for entry in environment_of(pid) if not (command.user and entry.startswith("HOME="))
-        ]  # a different user gets its own HOME
+        if image is not None:
+            own = self._image_environment(image)
+        else:  # a different user gets its own HOME
+            own = tuple(entry for entry in environment_of(pid) if not (command.user and entry.startswith("HOME=")))
         plan = MonitorPlan(
             argv=command.argv,
             env=(*own, *(("TERM=xterm",) if command.terminal else ()), *command.env),
@@ -217,12 +236,20 @@ class ProcessController:
             isolated=isolated,
             user=command.user or container.user,
             limit_groups=cgroup_procs_files(pid) if self._host.isolated else (),
-            rights=resolve_privileges(container, isolated=isolated, has_image=image is not None),
+            rights=await in_thread(lambda: resolve_privileges(container, isolated=isolated, has_image=image is not None)),
             terminal=command.terminal,
             rootless=not self._host.isolated,
             detached=command.detached,
         )
         return await ProcessExecSession.begin(pid, plan, command.rows, command.columns)
+
+    def _image_environment(self, image: Image) -> tuple[str, ...]:
+        """Return the environment that the task's image started with. Its main process may have changed or overwritten it."""
+        node, record = self._host.describe(), self._directory.record()
+        relayed = (record.relayed or ()) if record is not None and not self._host.isolated else ()
+        context = expand_templates(self._context, node, port=relayed[0].target if relayed else 0)
+        hostname = hostname_of(context if self._host.isolated else with_host_network(context, ""), node)
+        return task_environment(with_image_defaults(context.spec.container, image.settings), hostname, on_host=False)
 
     async def pause(self) -> None:
         pid = await self.pid()

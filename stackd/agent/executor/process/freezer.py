@@ -48,14 +48,14 @@ def _signal(pids: list[int], number: signal.Signals) -> None:
 
 
 def _task_pids(pid: int) -> list[int]:
-    """Return the processes of the task that contains `pid`: those in its PID namespace except PID 1 or, if it shares the
-    daemon's namespace, `pid` and its descendants.
+    """Return the processes of the task that contains `pid`: those in its PID namespace except stackd's init process or, if
+    it shares the daemon's namespace, `pid` and its descendants.
     """
     own, namespace = _pid_namespace(os.getpid()), _pid_namespace(pid)
     if namespace in ("", own):
         return list(_process_tree(pid)) if namespace else []
     found = (int(entry) for entry in os.listdir(_PROC) if entry.isdigit())
-    return [one for one in found if _pid_namespace(one) == namespace and not _is_namespace_init(one)]
+    return [one for one in found if _pid_namespace(one) == namespace and (one == pid or not _is_namespace_init(one))]
 
 
 def _pid_namespace(pid: int) -> str:

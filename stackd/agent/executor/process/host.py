@@ -18,6 +18,7 @@ from pathlib import Path
 
 import msgspec
 
+from stackd.agent.executor.monitor.files import oom_kills
 from stackd.agent.executor.network.dns import TaskResolver
 from stackd.agent.executor.network.dynamic_ports import is_port_free
 from stackd.agent.executor.network.listeners import port_in_use_message
@@ -371,6 +372,10 @@ class ProcessHost:
             raise TaskFault(
                 "agent.process.limits", f"cannot set resource limits: {error.strerror} ({error.filename})"
             ) from error
+
+    def oom_kills(self, task_id: TaskId) -> int:
+        """Return the number of a task's processes that the kernel has killed for exceeding its memory limit."""
+        return oom_kills(self._groups.oom_counter(task_id)) if self._groups is not None else 0
 
     def remove_cgroup(self, task_id: TaskId) -> bool:
         """Kill any processes in a task's cgroup and remove it. Return False while processes are still exiting."""

@@ -15,6 +15,7 @@ import re
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import islice
 from pathlib import Path
 from typing import Protocol, TypeVar
 
@@ -31,6 +32,7 @@ from stackd.agent.executor.docker.engine.client import (
     pull_image,
 )
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, ApiVersion, Body
+from stackd.agent.executor.docker.engine.external_stop import HISTORY_EVENTS, EngineHistory
 from stackd.agent.executor.docker.engine.host_network import EngineNetwork, Obstacle
 from stackd.agent.executor.docker.engine.records import (
     WATCHED_ACTIONS,
@@ -227,6 +229,18 @@ class DockerEngine:
 
     def inspect(self, container_id: str) -> Future[ContainerInfo]:
         return self.submit(Lane.CONTROL, lambda client: parse_container(client.inspect_container(container_id)))
+
+    def history(self) -> Future[EngineHistory]:
+        """Return the past events that Docker remembers."""
+
+        def read(client: DockerApiClient) -> EngineHistory:
+            info = client.info()
+            messages = client.events(since="1", until=_seconds(parse_timestamp(info["SystemTime"])), decode=True)
+            with contextlib.closing(messages):
+                events = [parse_event(message) for message in islice(messages, HISTORY_EVENTS)]
+            return EngineHistory(events, bool(info.get("LiveRestoreEnabled")))
+
+        return self.submit(Lane.CONTROL, read)
 
     def find(self, labels: Mapping[str, str]) -> Future[dict[str, TaskId]]:
         """Return a mapping from container ID to task ID for all containers with these labels, including stopped ones."""

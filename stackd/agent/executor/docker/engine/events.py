@@ -26,10 +26,16 @@ class WatchedContainer:
     ended: bool = False
     gone: bool = False
     exit_code: int | None = None
-    oom: bool = False
+    oom_kills: int = 0
+    signals: set[int] = field(default_factory=set)
+    stop_signal: str = ""
     ended_at: Instant = Instant(0)
     health: str = ""
     _next: asyncio.Event = field(default_factory=asyncio.Event)
+
+    @property
+    def oom(self) -> bool:
+        return self.oom_kills > 0
 
     def next_change(self) -> asyncio.Event:
         """Return an event that is set when the container's state next changes. Call it before reading the state, to miss
@@ -47,6 +53,7 @@ class WatchedContainer:
         self.started = self.started or container.started
         self.ended = self.ended or container.ended
         self.health = container.health or self.health
+        self.stop_signal = container.stop_signal
 
     def mark_missing(self) -> None:
         """Record that the container no longer exists."""
@@ -85,7 +92,9 @@ class ContainerWatch:
             case "die":
                 watched.ended, watched.exit_code, watched.ended_at = True, event.exit_code, event.at
             case "oom":
-                watched.oom = True
+                watched.oom_kills += 1
+            case "kill":
+                watched.signals.add(event.signal)
             case "destroy":
                 watched.ended = watched.gone = True
                 watched.ended_at = watched.ended_at or event.at

@@ -11,6 +11,7 @@ from typing import Any
 
 from stackd.agent.executor.base import ExitStatus, TaskHandle
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, PORTS_LABEL, SHARED, START_GATE_PATH, TASK_LABEL
+from stackd.agent.executor.exit_status import exit_of
 from stackd.api.agent.messages import REMOVES_VOLUMES
 from stackd.base.ids import TaskId
 from stackd.base.records import Pairs
@@ -121,33 +122,24 @@ def _addresses(networks: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
     )
 
 
-def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> ExitStatus:
-    """Build an ExitStatus with an error message in Swarm's format, such as `task: non-zero exit (1)`. `cause` is appended to
-    the message.
-    """
-    if oom:
-        cause = "killed by the kernel: out of memory"
-    if code == 0 and not cause:
-        return ExitStatus(code=0, at=at)
-    message = f"task: non-zero exit ({code})" if code else ""
-    return ExitStatus(code=code, error=": ".join(filter(None, (message, cause))), oom=oom, at=at)
-
-
 @dataclass(frozen=True, slots=True)
 class ContainerEvent:
-    """A Docker container event. `action` is start, die, oom, destroy or health; for health, `health` is the new status."""
+    """A Docker container event. `action` is start, die, oom, kill, destroy or health. For health, `health` is the new
+    status, and for kill, `signal` is the signal's number.
+    """
 
     container_id: str
     action: str
     at: Instant
     exit_code: int = 0
     health: str = ""
+    signal: int = 0
 
 
 _PODMAN_ACTIONS = {"died": "die", "remove": "destroy"}
 """Podman's names for two event actions. Its event filters need these names, whichever names the events then carry."""
 
-WATCHED_ACTIONS = ("start", "die", "oom", "destroy", "health_status", *_PODMAN_ACTIONS)
+WATCHED_ACTIONS = ("start", "die", "oom", "kill", "destroy", "health_status", *_PODMAN_ACTIONS)
 """The event actions to subscribe to. The filter avoids three exec events for every health check run."""
 
 
@@ -161,6 +153,7 @@ def parse_event(message: Mapping[str, Any]) -> ContainerEvent:
         at=Instant(message["timeNano"]),
         exit_code=int(attributes.get("exitCode", 0)),
         health=health or message.get("HealthStatus", ""),  # Podman uses a separate field
+        signal=int(number) if action == "kill" and (number := attributes.get("signal", "")).isdecimal() else 0,
     )
 
 

@@ -17,13 +17,12 @@ import stat
 
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.disk import is_disk_full
-from stackd.agent.executor.monitor.rootfs import cgroups, devices, kernel_files
+from stackd.agent.executor.monitor.rootfs import cgroups, devices, kernel_files, volumes
 from stackd.agent.executor.monitor.rootfs.mountinfo import mounts
-from stackd.agent.executor.monitor.rootfs.users import group_id, user_id
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from stackd.agent.executor.monitor.plan import FilePlan, MonitorPlan, MountPlan
+    from stackd.agent.executor.monitor.plan import FilePlan, MonitorPlan
 
 _PRIVATE_DIRECTORIES = ("/proc", "/sys", "/dev", "/run", "/tmp")
 """Top-level host directories that are replaced with new, empty ones in a task."""
@@ -36,8 +35,6 @@ overlay proc pstore rpc_pipefs securityfs sysfs tracefs
 
 _SKELETON = {"": 0o755, "etc": 0o755, "home": 0o755, "root": 0o700, "var": 0o755, "var/log": 0o755, "var/tmp": 0o1777}
 """Empty directories that programs expect, with their modes."""
-
-_COPY_BYTES = 1 << 20
 
 
 def build(plan: MonitorPlan) -> None:
@@ -54,7 +51,7 @@ def build(plan: MonitorPlan) -> None:
     kernel.mount("tmpfs", "stage", "tmpfs", kernel.MS_NODEV, "mode=755")
     host_fds = {name: os.open(name, os.O_PATH) for name in ("/sys", "/dev")} if plan.rootless else {}
     if plan.layers:
-        _mount_image_layers(plan.layers, ",userxattr" if plan.rootless else "")
+        _mount_image_layers(plan.layers, rootless=plan.rootless)
     else:
         _overlay(_make_skeleton() if "/" in plan.emptied else plan.lower, "root", 0)
     if plan.lower == "/":
@@ -62,7 +59,8 @@ def build(plan: MonitorPlan) -> None:
         _mount_host_filesystems(plan)
     os.mkdir("stage/empty")
     temporary = [os.open("tmp", os.O_PATH)] if plan.lower == "/" else []
-    sources = [_open_source(mount, tree) for mount, tree in zip(plan.mounts, trees, strict=True)]
+    sources = [volumes.open_source(mount, tree) for mount, tree in zip(plan.mounts, trees, strict=True)]
+    staged = _stage_etc_files(plan.etc) if plan.layers else []
     host = os.open("/", os.O_PATH)
     os.chdir("root")
     kernel.pivot_root(".", ".")
@@ -74,10 +72,13 @@ def build(plan: MonitorPlan) -> None:
     for descriptor in temporary:
         os.makedirs("/tmp", exist_ok=True)
         kernel.bind(f"/proc/self/fd/{descriptor}", "/tmp")
-    for file in plan.etc:
-        _write_new(file)
-    _mount_volumes(plan.mounts, sources)
-    _mount_configs_and_secrets(plan.files)
+    if plan.layers:
+        _add_docker_files(plan.etc)
+    for file in () if plan.layers else plan.etc:
+        volumes.write_file(_cleared(file.target), file)
+    volumes.mount_volumes(list(zip(plan.mounts, sources, strict=True)))
+    _mount_etc_files(plan, staged)
+    volumes.mount_configs_and_secrets(plan.files)
     if not plan.host_network:
         kernel_files.set_default_network_sysctls()
     for path, value in plan.sysctls:
@@ -87,7 +88,7 @@ def build(plan: MonitorPlan) -> None:
     os.chdir(host)
     kernel.unmount(".")
     os.chdir("/")
-    for descriptor in (host, *host_fds.values(), *temporary, *(source for source in sources if source >= 0)):
+    for descriptor in (host, *host_fds.values(), *temporary, *staged, *(source for source in sources if source >= 0)):
         os.close(descriptor)
 
 
@@ -105,26 +106,16 @@ def make_read_only(plan: MonitorPlan) -> None:
             # The mount is hidden by another mount, so the task cannot reach it.
 
 
-def _open_source(mount: MountPlan, tree: int) -> int:
-    """Return a file descriptor for the source of a mount, or -1 for a tmpfs."""
-    if tree >= 0 or not mount.source:
-        return tree
-    source = os.open(mount.source, os.O_PATH)
-    for name in filter(None, mount.subpath.split("/")):
-        # Open one component at a time with O_NOFOLLOW, so that a symlink cannot escape the volume.
-        above, source = source, os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=source)
-        os.close(above)
-    return source
-
-
-def _mount_image_layers(layers: tuple[str, ...], extra_options: str) -> None:
-    """Mount the image layers as the task's root filesystem, with extra mount options appended.
+def _mount_image_layers(layers: tuple[str, ...], *, rootless: bool) -> None:
+    """Mount the image layers as the task's root filesystem.
 
     The layers are passed as /proc/self/fd paths, because mount options are limited to one page.
     """
     opened = [os.open(layer, os.O_PATH) for layer in layers]
     lower = ":".join(f"/proc/self/fd/{descriptor}" for descriptor in opened)
-    _mount_writable(lower + extra_options, None, "root", 0, separate_lower=False)
+    _mount_writable(lower + (",userxattr" if rootless else ""), None, "root", 0, separate_lower=False)
+    if not rootless:  # layers contain only harmless devices, which programs use in chroot directories
+        kernel.mount(None, "root", None, kernel.MS_BIND | kernel.MS_REMOUNT)
     for descriptor in opened:
         os.close(descriptor)
 
@@ -230,7 +221,7 @@ def _mount_host_filesystems(plan: MonitorPlan) -> None:
                 os.symlink(os.readlink(path), target)  # resolved in the task's root, so it reveals nothing
             continue
         if path in plan.shown:
-            _make_target(target, directory=os.path.isdir(path))
+            volumes.make_target(target, directory=os.path.isdir(path))
         if not os.path.exists(target):
             continue  # the mount point is inside a skipped mount, such as a chroot's /sys
         if read_only or not os.path.isdir(target):
@@ -274,88 +265,41 @@ def _is_under(path: str, directories: tuple[str, ...]) -> bool:
     return any(path == directory or path.startswith(directory.rstrip("/") + "/") for directory in directories if directory)
 
 
-def _write_new(file: FilePlan) -> None:
-    """Create a file in the root filesystem, replacing any existing file or symlink."""
-    os.makedirs(os.path.dirname(file.target), exist_ok=True)
+def _stage_etc_files(files: tuple[FilePlan, ...]) -> list[int]:
+    """Write an image's /etc/hostname and /etc/resolv.conf into the task's directory, and return descriptors for them."""
+    for number, file in enumerate(files):
+        volumes.write_file(f"etc{number}", file)
+    return [os.open(f"etc{number}", os.O_PATH) for number in range(len(files))]
+
+
+def _mount_etc_files(plan: MonitorPlan, staged: list[int]) -> None:
+    """Mount the staged files, also on top of a volume at /etc, unless the service mounts something at the same path."""
+    taken = {os.path.realpath(mount.target) for mount in plan.mounts}
+    for file, descriptor in zip(plan.etc, staged, strict=False):
+        if (target := os.path.realpath(file.target)) not in taken:
+            volumes.make_target(target, directory=False)
+            kernel.bind(f"/proc/self/fd/{descriptor}", target)
+
+
+def _add_docker_files(files: tuple[FilePlan, ...]) -> None:
+    """Add the files that Docker puts on top of every image. The `files` and /etc/hosts become mount points."""
+    for path in ("/.dockerenv", "/etc/hosts", *(file.target for file in files)):
+        os.close(os.open(_cleared(path), os.O_WRONLY | os.O_CREAT, 0o755))
+    os.symlink("/proc/mounts", _cleared("/etc/mtab"))
+
+
+def _cleared(path: str) -> str:
+    """Create the parents of a path in the task's root, remove any file, symlink or mount at it, and return its real path."""
+    directory = os.path.realpath(os.path.dirname(path))
+    os.makedirs(directory, exist_ok=True)
+    path = os.path.join(directory, os.path.basename(path))
     try:
-        os.unlink(file.target)
+        os.unlink(path)
     except FileNotFoundError:
         pass
-    _write(file.target, file)
-
-
-def _write(path: str, file: FilePlan) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    left = memoryview(file.data)
-    while left:
-        left = left[os.write(descriptor, left) :]
-    os.fchown(descriptor, user_id(file.uid), group_id(file.gid))
-    os.fchmod(descriptor, file.mode)
-    os.close(descriptor)
-
-
-def _mount_volumes(mounts: tuple[MountPlan, ...], sources: list[int]) -> None:
-    """Mount the task's volumes, sorted by target so that nested mounts work."""
-    for mount, source in sorted(zip(mounts, sources, strict=True), key=lambda pair: pair[0].target):
-        if not mount.source:
-            os.makedirs(mount.target, exist_ok=True)
-            size = f",size={mount.size_bytes}" if mount.size_bytes else ""
-            flags = kernel.MS_NODEV | (kernel.MS_RDONLY if mount.read_only else 0)
-            flags |= sum(kernel.ATIME_FLAGS.get(option, 0) for option in mount.tmpfs_options)
-            flags |= 0 if "suid" in mount.tmpfs_options else kernel.MS_NOSUID
-            values = "".join(f",{option}" for option in mount.tmpfs_options if "=" in option)
-            kernel.mount("tmpfs", mount.target, "tmpfs", flags, f"mode={mount.tmpfs_mode or 0o1777:o}{size}{values}")
-            continue
-        if mount.propagation:
-            _make_target(mount.target, directory=stat.S_ISDIR(os.fstat(source).st_mode))
-            kernel.move_mount(source, mount.target)
-            kernel.mount(None, mount.target, None, kernel.PROPAGATION[mount.propagation])
-            if mount.read_only:
-                kernel.make_read_only(mount.target)
-            continue
-        path = f"/proc/self/fd/{source}"
-        _make_target(mount.target, directory=stat.S_ISDIR(os.stat(path).st_mode))
-        if mount.fill and not os.listdir(path):
-            _copy_tree(mount.target, path)
-        kernel.bind(path, mount.target, read_only=mount.read_only)
-
-
-def _mount_configs_and_secrets(files: tuple[FilePlan, ...]) -> None:
-    """Write configs and secrets to a tmpfs and bind-mount each read-only at its target, so that they never reach a disk."""
-    if not files:
-        return
-    staging = "/run/.files"
-    os.mkdir(staging)
-    kernel.mount("tmpfs", staging, "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV | kernel.MS_NOEXEC, "mode=700")
-    for number, file in enumerate(sorted(files, key=lambda file: file.target)):
-        path = f"{staging}/{number}"
-        _write(path, file)
-        _make_target(file.target, directory=False)
-        kernel.bind(path, file.target, read_only=True)
-    kernel.unmount(staging)
-    os.rmdir(staging)
-
-
-def _make_target(path: str, *, directory: bool) -> None:
-    if directory:
-        os.makedirs(path, exist_ok=True)
-        return
-    os.makedirs(os.path.dirname(path) or "/", exist_ok=True)
-    os.close(os.open(path, os.O_RDONLY | os.O_CREAT, 0o644))
-
-
-def _copy_tree(source: str, target: str) -> None:
-    """Copy a directory recursively, preserving owners, modes and symlinks. Devices and sockets are skipped."""
-    _copy_owner_and_mode(target, os.stat(source))
-    for entry in os.scandir(source):
-        path = f"{target}/{entry.name}"
-        if entry.is_symlink():
-            os.symlink(os.readlink(entry.path), path)
-        elif entry.is_dir():
-            os.mkdir(path)
-            _copy_tree(entry.path, path)
-        elif entry.is_file():
-            with open(entry.path, "rb") as reader, open(path, "wb") as writer:
-                while chunk := reader.read(_COPY_BYTES):
-                    writer.write(chunk)
-            _copy_owner_and_mode(path, entry.stat())
+    except OSError as error:
+        if error.errno != errno.EBUSY:
+            raise
+        kernel.unmount(path)  # the host has a mount there, as containers have at /etc/resolv.conf
+        os.unlink(path)
+    return path

@@ -1,7 +1,7 @@
 """The /sys/fs/cgroup mounts of a task, from which programs read their memory and CPU limits.
 
-Only tasks with resource limits have their own cgroups and get these mounts. cgroup v1 has one hierarchy per controller, and
-some programs (Java) need all of them or none. For a controller without a limit, the task therefore sees the monitor's cgroup.
+Only tasks with resource limits have their own cgroups. Other tasks with an image see the monitor's cgroup, because entrypoints
+expect the files. So do tasks on cgroup v1 for a controller without a limit: some programs (Java) need all hierarchies or none.
 """
 
 from __future__ import annotations
@@ -22,27 +22,25 @@ _LIMIT_CONTROLLERS = {"cpu", "cpuacct", "cpuset", "memory", "pids"}
 def open_cgroups(plan: MonitorPlan) -> list[tuple[str, int]]:
     """Open the cgroups to mount in the task. Return (hierarchy name, directory descriptor) pairs; the name is "" for v2."""
     own = [os.path.dirname(path) for path in plan.limit_groups]
-    if not own:
+    if not own and (not plan.layers or plan.rootless or plan.rights.privileged):
         return []
-    if os.path.exists(f"{_CGROUP_ROOT}/cgroup.controllers"):
-        return [("", os.open(own[0], os.O_PATH))]
     with open("/proc/self/cgroup") as lines:  # NUMBER:CONTROLLERS:PATH (cgroups(7))
         trees = [line.rstrip("\n").split(":", 2)[1:] for line in lines]
-    return [
-        (name, os.open(_cgroup_path(name, path, own), os.O_PATH))
-        for name, path in trees
-        if _LIMIT_CONTROLLERS & set(name.split(","))
-    ]
+    if os.path.exists(f"{_CGROUP_ROOT}/cgroup.controllers"):
+        paths: dict[str, str] = {name: own[0] if own else _cgroup_path(name, path, []) for name, path in trees if not name}
+    else:
+        paths = {name: _cgroup_path(name, path, own) for name, path in trees if _LIMIT_CONTROLLERS & set(name.split(","))}
+    return [(name, os.open(path, os.O_PATH)) for name, path in paths.items() if path]
 
 
 def _cgroup_path(tree: str, shared: str, own: list[str]) -> str:
-    """Return the path of the task's own cgroup in the v1 hierarchy `tree`. If it has none there, return the cgroup `shared`,
-    which its supervising process is in.
+    """Return the path of the task's own cgroup in the hierarchy `tree`. If it has none there, return the cgroup `shared`,
+    which its supervising process is in, or "" if the hierarchy isn't mounted.
     """
     roots = [f"{_CGROUP_ROOT}/{controller}/" for controller in tree.split(",")]
     mine = next((group for group in own if group.startswith(tuple(roots))), "")
     # In a container without a cgroup namespace, the path is relative to the host's hierarchy and doesn't exist here.
-    return mine or next(filter(os.path.isdir, (roots[0] + shared.strip("/"), roots[0])))
+    return mine or next(filter(os.path.isdir, (roots[0] + shared.strip("/"), roots[0])), "")
 
 
 def mount_cgroups(groups: list[tuple[str, int]], *, writable: bool) -> None:

@@ -35,6 +35,12 @@ def create_default_devices(host_dev_fd: int | None) -> None:
         os.chmod(f"/dev/{name}", 0o666)  # noqa: S103 - as on every host
 
 
+def bind_console() -> None:
+    """Make the task's first pseudoterminal its /dev/console."""
+    os.close(os.open("/dev/console", os.O_WRONLY | os.O_CREAT, 0o600))
+    kernel.bind("/dev/pts/0", "/dev/console")
+
+
 def find_devices(plan: MonitorPlan) -> list[Node]:
     """Return the target path and host stat result of each additional device. Directories are expanded recursively."""
     wanted = [(device.source, device.target) for device in plan.devices]
@@ -69,6 +75,7 @@ def create_devices(nodes: list[Node]) -> None:
     bind-mounted.
     """
     for number, (target, host_stat) in enumerate(nodes):
+        target = os.path.realpath(target)
         if os.path.exists(target):
             continue
         os.makedirs(os.path.dirname(target), exist_ok=True)

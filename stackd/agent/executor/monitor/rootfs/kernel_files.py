@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 
 from stackd.agent.executor.monitor import kernel
@@ -16,6 +17,8 @@ _MASKED_DIRECTORIES = ("/proc/acpi", "/proc/asound", "/proc/scsi", "/sys/firmwar
 _READ_ONLY = ("/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs")
 """Masked and read-only paths, which root in a task could otherwise use to attack the host. Docker uses the same lists."""
 
+_TTY_GROUP = 5
+
 _SHM_BYTES = 64 << 20
 """Default size of /dev/shm, as in Docker."""
 
@@ -29,7 +32,9 @@ def mount_pseudo_filesystems(plan: MonitorPlan, host_fds: dict[str, int]) -> Non
     A rootless task cannot mount sysfs or create devices, so it gets the host's /sys and /dev as directory descriptors.
     """
     locked = kernel.MS_NOSUID | kernel.MS_NODEV | kernel.MS_NOEXEC
-    for path in ("/proc", "/dev", "/sys", "/run"):
+    for path in ("/proc", "/dev", "/sys", *(() if plan.layers else ("/run",))):
+        if os.path.islink(path):
+            os.unlink(path)
         os.makedirs(path, exist_ok=True)
     kernel.mount("proc", "/proc", "proc", locked)
     if host_fds:
@@ -38,15 +43,23 @@ def mount_pseudo_filesystems(plan: MonitorPlan, host_fds: dict[str, int]) -> Non
         kernel.mount("sysfs", "/sys", "sysfs", locked | (0 if plan.rights.privileged else kernel.MS_RDONLY))
     if not plan.layers:
         kernel.mount("tmpfs", "/run", "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, "mode=755")
-    kernel.mount("tmpfs", "/dev", "tmpfs", kernel.MS_NOSUID | kernel.MS_NOEXEC, "mode=755,size=64k")
+    kernel.mount("tmpfs", "/dev", "tmpfs", kernel.MS_NOSUID, "mode=755,size=65536k")
     devices.create_default_devices(host_fds.get("/dev"))
-    for name in ("pts", "shm"):
+    for name in ("pts", "shm", "mqueue"):
         os.mkdir(f"/dev/{name}")
-    kernel.mount("devpts", "/dev/pts", "devpts", kernel.MS_NOSUID | kernel.MS_NOEXEC, "newinstance,ptmxmode=0666,mode=0620")
+    terminals = "newinstance,ptmxmode=0666,mode=0620" + ("" if plan.rootless else f",gid={_TTY_GROUP}")
+    kernel.mount("devpts", "/dev/pts", "devpts", kernel.MS_NOSUID | kernel.MS_NOEXEC, terminals)
+    try:
+        kernel.mount("mqueue", "/dev/mqueue", "mqueue", locked)
+    except OSError as error:
+        if error.errno != errno.ENODEV:  # the kernel has no POSIX message queues
+            raise
     kernel.mount("tmpfs", "/dev/shm", "tmpfs", locked, f"mode=1777,size={plan.shm_bytes or _SHM_BYTES}")
     for link, target in (("fd", "fd"), ("stdin", "fd/0"), ("stdout", "fd/1"), ("stderr", "fd/2")):
         os.symlink(f"/proc/self/{target}", f"/dev/{link}")
     os.symlink("pts/ptmx", "/dev/ptmx")
+    if os.path.exists("/proc/kcore"):
+        os.symlink("/proc/kcore", "/dev/core")
 
 
 def protect_kernel_files() -> None:

@@ -13,9 +13,9 @@ class TaskUser:
         self.home = home
 
 
-def resolve(user: str) -> TaskUser:
+def resolve(user: str, added_groups: tuple[str, ...] = ()) -> TaskUser:
     """Resolve `user`, `uid`, `user:group` or `uid:gid`; "" means root. Raises LookupError, with Docker's message, for an
-    unknown name.
+    unknown name. As in Docker, the supplementary groups include the primary one.
     """
     name, _, group = user.partition(":")
     name = name or "0"
@@ -24,11 +24,9 @@ def resolve(user: str) -> TaskUser:
         raise LookupError(f"unable to find user {name}: no matching entries in passwd file")
     uid = int(entry[2]) if entry else int(name)
     home = entry[5] if entry and len(entry) > 5 and entry[5] else "/"
-    if group:
-        return TaskUser(uid, group_id(group), [], home)
-    gid = int(entry[3]) if entry else 0
-    login = entry[0] if entry else ""
-    return TaskUser(uid, gid, [int(row[2]) for row in _rows("/etc/group") if login and login in row[3].split(",")], home)
+    gid = group_id(group) if group else int(entry[3]) if entry else 0
+    memberships = [int(row[2]) for row in _rows("/etc/group") if entry[0] in row[3].split(",")] if entry and not group else []
+    return TaskUser(uid, gid, list(dict.fromkeys([gid, *memberships, *map(group_id, added_groups)])), home)
 
 
 def user_id(name: str) -> int:

@@ -8,21 +8,25 @@ from __future__ import annotations
 
 import os
 import re
-import signal
 from dataclasses import dataclass, replace
+from functools import cache
 from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
+from stackd.agent.executor.exit_status import stop_signal
 from stackd.agent.executor.monitor.plan import DevicePlan, FilePlan, MonitorPlan, MountPlan, PortPlan, PrivilegesPlan
 from stackd.agent.executor.network.hosts_files import build_resolv_conf, host_resolv_conf, stackd_resolv_conf, static_hosts
 from stackd.agent.executor.process.health import resolve_health_check
+from stackd.agent.executor.process.plan.apparmor import profile_of
 from stackd.agent.executor.process.plan.masked_paths import HomeMask, masked_credential_files
 from stackd.agent.executor.process.plan.privileges import capabilities_of, privileges_of, sysctls_of, uses_seccomp
+from stackd.agent.executor.process.plan.rootless import may_isolate
 from stackd.agent.executor.process.plan.seccomp import compile_seccomp_filter
 from stackd.agent.executor.process.plan.system_paths import account_files, is_confined, visible_paths
 from stackd.agent.executor.process.plan.unsupported import host_network
 from stackd.agent.executor.task_dir import HOSTS_FILE
 from stackd.agent.executor.templates import render_file
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND
 from stackd.engine.state.values import NodeDescription
@@ -86,9 +90,10 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
     configs = [_file(context, node, ref, "/") for ref in container.configs]
     secrets = [_file(context, node, ref, "/run/secrets/") for ref in container.secrets]
     mounts = [_mount(mount, number, allocation) for number, mount in enumerate(container.mounts)]
-    env = _environment(spec, allocation, hostname)
+    env = task_environment(container, hostname if allocation.isolated else "", on_host=allocation.lower == HOST_ROOT)
     on_host = allocation.isolated and allocation.lower == HOST_ROOT
     emptied, shown, host_files = _host_view(context, env) if on_host else ((), (), ())
+    init = _init_program() if container.init and allocation.layers else None
     return MonitorPlan(
         argv=(*(container.entrypoint or ()), *(container.command or ())),
         env=env,
@@ -103,7 +108,7 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         emptied=emptied,
         shown=shown,
         etc=(*_network_files(container, allocation, hostname), *host_files) if allocation.isolated else (),
-        files=(*configs, *secrets),
+        files=(*configs, *secrets, *([init] if init else [])),
         mounts=(*_hosts_mount(container, allocation), *mounts),
         ports=_ports(spec, allocation),
         probe=check.argv if check else (),
@@ -121,7 +126,18 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         host_network=host_network(spec),
         terminal=container.tty,
         stdin_open=container.stdin_open,
+        is_process_1=init is not None or container.init is False or (container.init is None and bool(allocation.layers)),
+        init_path=init.target if init else "",
     )
+
+
+@cache
+def _init_program() -> FilePlan | None:
+    """Return the init program for `init: true`. Return None on other architectures, where the task's init process, which
+    the program cannot inspect, is process 1.
+    """
+    path = Path(__file__).parents[1] / "init_binaries" / f"init-{os.uname().machine}"
+    return FilePlan("/dev/init", path.read_bytes(), mode=0o755) if path.exists() else None
 
 
 def _host_view(context: TaskContext, env: tuple[str, ...]) -> tuple[tuple[str, ...], tuple[str, ...], tuple[FilePlan, ...]]:
@@ -135,9 +151,13 @@ def _host_view(context: TaskContext, env: tuple[str, ...]) -> tuple[tuple[str, .
 
 
 def resolve_privileges(container: ContainerSpec, *, isolated: bool, has_image: bool) -> PrivilegesPlan:
-    """Return the privileges of a task's processes, including the seccomp filter."""
+    """Return the privileges of a task's processes, including the seccomp filter and the AppArmor profile."""
     confined = isolated and uses_seccomp(container, has_image=has_image)
-    return replace(privileges_of(container), seccomp=compile_seccomp_filter(capabilities_of(container)) if confined else b"")
+    return replace(
+        privileges_of(container, has_image=has_image),
+        seccomp=compile_seccomp_filter(capabilities_of(container)) if confined else b"",
+        apparmor=profile_of(container) if has_image and may_isolate() else "",
+    )
 
 
 def hostname_of(context: TaskContext, node: NodeDescription) -> str:
@@ -150,38 +170,30 @@ def hosts_of(context: TaskContext, node: NodeDescription, allocation: TaskAlloca
     further = [line.replace("host-gateway ", f"{allocation.gateway} ", 1) for line in context.spec.container.hosts]
     if host_network(context.spec):
         return Path("/etc/hosts").read_text() + static_hosts("", "", further)
-    return static_hosts(hostname_of(context, node), allocation.address, further)
+    # Other tasks cannot connect to the address on the node's bridge, so prefer the one on the first cluster network.
+    attachments = context.assignment.attachments if allocation.address and CLUSTER_NETWORKS_FEATURE in node.features else ()
+    address = next((one.v4.partition("/")[0] for one in attachments if one.v4), allocation.address)
+    return static_hosts(hostname_of(context, node), address, further)
 
 
-def stop_signal(name: str) -> int:
-    """Return the number of a signal given as `SIGUSR1`, `USR1` or `10`; "" means SIGTERM. Raises TaskFault if it is unknown."""
-    if not name:
-        return int(signal.SIGTERM)
-    try:
-        if name.isdigit():
-            return int(signal.Signals(int(name)))
-        return int(signal.Signals["SIG" + name.upper().removeprefix("SIG")])
-    except (ValueError, KeyError) as error:
-        raise TaskFault("agent.process.signal", f"invalid signal: {name}") from error
-
-
-def _environment(spec: TaskSpec, allocation: TaskAllocation, hostname: str) -> tuple[str, ...]:
-    """Return the task's environment: defaults such as PATH, overridden by the spec's variables.
+def task_environment(container: ContainerSpec, hostname: str, *, on_host: bool) -> tuple[str, ...]:
+    """Return the task's environment: defaults such as PATH, overridden by the spec's variables. `hostname` is "" for a task
+    without namespaces.
 
     HOME is set here only if it doesn't come from the task's passwd file. A variable without a value is unset, as in Docker.
     """
     path = DEFAULT_PATH
-    if allocation.lower == HOST_ROOT:
+    if on_host:
         # The task runs on the host's files, so add the daemon's PATH (for example, for a Python in a home directory).
         path = ":".join(dict.fromkeys([*path.split(":"), *os.environ.get("PATH", "").split(":")])).strip(":")
     env = {"PATH": path}
-    if allocation.isolated:
+    if hostname:
         env["HOSTNAME"] = hostname
     else:
         env["HOME"] = str(Path.home())
-    if spec.container.tty:
+    if container.tty:
         env["TERM"] = "xterm"
-    for item in spec.container.env:
+    for item in container.env:
         name, sign, value = item.partition("=")
         if sign:
             env[name] = value
@@ -266,7 +278,8 @@ def _file(context: TaskContext, node: NodeDescription, ref: FileRef, base: str) 
 def _mount(mount: Mount, number: int, allocation: TaskAllocation) -> MountPlan:
     plan = MountPlan(mount.target, read_only=mount.read_only, size_bytes=mount.size_bytes, tmpfs_mode=mount.tmpfs_mode)
     if mount.type is MountType.TMPFS:
-        return replace(plan, tmpfs_options=mount.tmpfs_options)
+        is_noexec = bool(allocation.layers) and "exec" not in mount.tmpfs_options  # Docker's default
+        return replace(plan, tmpfs_options=(*mount.tmpfs_options, *(["noexec"] if is_noexec else [])))
     if mount.type is MountType.VOLUME:
         source = (
             volume_data(allocation.volumes, mount.source) if mount.source else allocation.directory / "volumes" / str(number)

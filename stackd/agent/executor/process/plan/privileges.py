@@ -44,17 +44,19 @@ _NAMESPACED_SYSCTL_PREFIXES = ("fs.mqueue.", "net.")
 _NO_OP_SECURITY_OPTIONS = ("apparmor=unconfined", "label=disable", "label:disable", "systempaths=confined")
 """`security_opt` values that are accepted and have no effect, because they already hold for every task run without Docker."""
 
+_OPEN_FILES = 1 << 20
+
 _CONFINED, _UNCONFINED = "seccomp=builtin", "seccomp=unconfined"
 
 
-def privileges_of(container: ContainerSpec) -> PrivilegesPlan:
+def privileges_of(container: ContainerSpec, *, has_image: bool = False) -> PrivilegesPlan:
     """Return a task's privileges and rlimits, without the seccomp filter."""
     return PrivilegesPlan(
         capabilities=_bits(capabilities_of(container)),
-        no_new_privileges=_no_new_privileges(container),
+        no_new_privileges=_no_new_privileges(container, has_image=has_image),
         privileged=container.privileged,
         groups=container.groups,
-        limits=tuple(_limit(limit) for limit in container.ulimits),
+        limits=(*([_open_files_limit()] if has_image else []), *(_limit(limit) for limit in container.ulimits)),
         oom_score_adj=container.oom_score_adj,
     )
 
@@ -93,20 +95,29 @@ def _bits(names: AbstractSet[str]) -> int:
     return sum(1 << CAPABILITIES.index(name) for name in names)
 
 
-def _no_new_privileges(container: ContainerSpec) -> bool:
-    """Return True if no_new_privs should be set, which is the default unless the task is privileged.
+def _no_new_privileges(container: ContainerSpec, *, has_image: bool) -> bool:
+    """Return True if no_new_privs should be set. It is the default only on the host's files, which have the host's setuid
+    programs.
 
     Raises TaskFault for an unsupported security option.
     """
-    wanted = not container.privileged
+    wanted = not (container.privileged or has_image)
     for option in container.security_options:
         name, _, value = option.replace(":", "=", 1).partition("=")
         if name == "no-new-privileges" and value in ("", "true", "false"):
             wanted = value != "false"
+        elif name == "apparmor" and has_image:
+            continue
         elif option not in _NO_OP_SECURITY_OPTIONS and option.replace(":", "=", 1) not in (_CONFINED, _UNCONFINED):
             text = f"the process executor does not support the security option {option}"
             raise TaskFault("agent.process.unsupported", text)
     return wanted
+
+
+def _open_files_limit() -> tuple[int, int, int]:
+    """Return the default `nofile` limit of an image: as under dockerd, not the soft limit of 1024 that shells have."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return resource.RLIMIT_NOFILE, min(hard, _OPEN_FILES), hard
 
 
 def _limit(limit: Ulimit) -> tuple[int, int, int]:

@@ -101,8 +101,6 @@ def _unsupported(container: ContainerSpec, node: NodeDescription, has_image: boo
         yield f"isolation {container.isolation} is only supported on Windows"
     if container.credentials is not None:
         yield "credential specs are only supported on Windows"
-    if container.init is False:
-        yield "`init: false` is not supported: process tasks always run under an init process"
     if container.pull_policy not in _NO_PULL_POLICIES and not has_image:
         yield f"pull_policy {container.pull_policy} does not apply: the service runs on the node's filesystem without an image"
     if container.platform and not _runs_on(container.platform, node):
@@ -217,6 +215,7 @@ def _check_unprivileged(spec: TaskSpec) -> None:
 def _root_only(container: ContainerSpec) -> dict[str, object]:
     """Return the values of the settings that need namespaces or privileges, by stack file key."""
     return {
+        "init: false": container.init is False,
         "read_only": container.read_only,
         "group_add": container.groups,
         "cap_add": container.cap_add,

@@ -127,12 +127,12 @@ def accounts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("user", "uid", "gid", "groups", "home"),
     [
-        ("", 0, 0, [], "/root"),
-        ("anna", 1000, 1001, [50], "/home/anna"),
-        ("1000", 1000, 1001, [50], "/home/anna"),
-        ("anna:staff", 1000, 50, [], "/home/anna"),
-        ("77:88", 77, 88, [], "/"),
-        ("77", 77, 0, [], "/"),
+        ("", 0, 0, [0], "/root"),
+        ("anna", 1000, 1001, [1001, 50], "/home/anna"),
+        ("1000", 1000, 1001, [1001, 50], "/home/anna"),
+        ("anna:staff", 1000, 50, [50], "/home/anna"),
+        ("77:88", 77, 88, [88], "/"),
+        ("77", 77, 0, [0], "/"),
     ],
 )
 @pytest.mark.usefixtures("accounts")

@@ -31,7 +31,9 @@ def a_task(place: Path) -> RunningTask:
     (place / "home").mkdir()
     images = SimpleNamespace(claimed=lambda _place: None)
     host: Any = SimpleNamespace(isolated=False, images=images, directory=lambda _task: TaskDirectory(place))
-    context: Any = SimpleNamespace(id="t1", spec=TaskSpec(container=ContainerSpec(image="a")))
+    context: Any = SimpleNamespace(
+        assignment=SimpleNamespace(runs_image=False), id="t1", spec=TaskSpec(container=ContainerSpec(image="a"))
+    )
     return RunningTask(host, context)
 
 

@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor.base import TaskContext
+from stackd.agent.executor.exit_status import stop_signal
 from stackd.agent.executor.monitor.plan import MonitorPlan, encode_plan
 from stackd.agent.executor.process.host import ProcessHost
-from stackd.agent.executor.process.plan.build import DEFAULT_PATH, TaskAllocation, hosts_of, make_plan, stop_signal
+from stackd.agent.executor.process.plan.build import DEFAULT_PATH, TaskAllocation, hosts_of, make_plan
 from stackd.agent.executor.process.plan.unsupported import check_supported
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest

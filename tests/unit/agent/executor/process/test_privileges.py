@@ -133,7 +133,7 @@ def test_loopback_nameserver_of_the_host_is_used_only_with_host_networking(tmp_p
 
 def test_hosts_file_lists_the_task_before_extra_hosts() -> None:
     text = static_hosts("box", "10.0.0.2", ("10.1.1.1 db",))
-    assert text.splitlines()[2:] == ["10.0.0.2\tbox", "10.1.1.1\tdb"]
+    assert text.splitlines()[-2:] == ["10.0.0.2\tbox", "10.1.1.1\tdb"]
 
 
 def test_hosts_file_is_truncated_when_an_entry_is_removed(tmp_path: Path) -> None:

@@ -46,7 +46,6 @@ def fault_of(context: TaskContext, *, isolated: bool = True) -> TaskFault:
         ({"runtime": "runsc"}, "runtime runsc"),
         ({"isolation": "hyperv"}, "only supported on Windows"),
         ({"credentials": CredentialSpec(file="c")}, "only supported on Windows"),
-        ({"init": False}, "always run under an init process"),
         ({"pull_policy": "always"}, "pull_policy always does not apply"),
         ({"platform": "linux/amd64"}, "this node is linux/arm64"),
         ({"platform": "windows"}, "this node is linux/arm64"),

@@ -1,0 +1,41 @@
+"""The rules by which both executors judge how a task has ended, and the stop signals that end it."""
+
+from __future__ import annotations
+
+import re
+import signal
+
+from stackd.agent.executor.base import ExitStatus
+from stackd.base.errors import TaskFault
+from stackd.base.time import Instant
+
+KILLED_CODE = 128 + signal.SIGKILL
+
+_REAL_TIME = re.compile(r"(RTMIN|RTMAX)([+-]\d+)")
+
+
+def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> ExitStatus:
+    """Build an ExitStatus with an error message in Swarm's format, such as `task: non-zero exit (1)`.
+
+    `cause` is appended to the message, and makes even exit code 0 a failure. `oom` says that the kernel has killed some process
+    of the task for lack of memory, which explains the exit only if the task itself was killed.
+    """
+    oom = oom and code == KILLED_CODE
+    if oom:
+        cause = "killed by the kernel: out of memory"
+    message = f"task: non-zero exit ({code})" if code else ""
+    return ExitStatus(code=code, error=": ".join(filter(None, (message, cause))), oom=oom, at=at)
+
+
+def stop_signal(name: str) -> int:
+    """Return the number of a signal given as `SIGUSR1`, `USR1`, `SIGRTMIN+3` or `10`; "" means SIGTERM. Raises TaskFault if it
+    is unknown.
+    """
+    short = name.upper().removeprefix("SIG") or "TERM"
+    if real_time := _REAL_TIME.fullmatch(short):
+        number = signal.Signals[f"SIG{real_time[1]}"] + int(real_time[2])
+    else:
+        number = int(short) if short.isdecimal() else signal.Signals.__members__.get(f"SIG{short}", 0)
+    if not 0 < number <= signal.SIGRTMAX:
+        raise TaskFault("agent.process.signal", f"invalid signal: {name}")
+    return int(number)

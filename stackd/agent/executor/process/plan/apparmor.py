@@ -1,0 +1,92 @@
+"""The AppArmor profile of tasks that run an image without Docker. It forbids what Docker's `docker-default` forbids.
+
+A profile also keeps the host's own profiles from attaching to programs of the image that have the same path.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+import subprocess
+from functools import cache
+from pathlib import Path
+
+from stackd.base.errors import Retry, TaskFault
+from stackd.spec.stack import ContainerSpec
+
+log = logging.getLogger(__name__)
+
+PROFILE_NAME = "stackd-default"
+
+PROFILE = f"""\
+profile {PROFILE_NAME} flags=(attach_disconnected,mediate_deleted) {{
+  file,
+  network,
+  capability,
+  umount,
+  deny mount,
+
+  signal (receive) peer=unconfined,
+  signal (send,receive) peer={PROFILE_NAME},
+  ptrace (trace,tracedby,read,readby) peer={PROFILE_NAME},
+  ptrace (tracedby,readby) peer=unconfined,
+
+  deny /proc/* w,
+  deny /proc/{{acpi,asound,bus,driver,fs,irq,scsi,sysvipc,tty}}/** w,
+  deny /proc/sys/[^k]** w,
+  deny /proc/sys/kernel/{{?,??,[^s]**,s[^h]**,sh[^m]**}} w,
+  deny /proc/{{kcore,sysrq-trigger}} rwklx,
+
+  deny /sys/{{[^f]*,f[^s]*}}/** wklx,
+  deny /sys/fs/{{[^c]*,c[^g]*,cg[^r]*}}/** wklx,
+  deny /sys/{{firmware,kernel/security,devices/virtual/powercap}}/** rwklx,
+}}
+"""
+"""Under /proc/sys only `kernel/shm*` stays writable, and under /sys only the cgroups."""
+
+_ENABLED = Path("/sys/module/apparmor/parameters/enabled")
+_POLICY = Path("/sys/kernel/security/apparmor/.replace")
+_PARSER_SECONDS = 30.0
+
+
+def profile_of(container: ContainerSpec) -> str:
+    """Return the AppArmor profile for a task with an image, loading the default profile if necessary, or "" for none.
+
+    As in Docker, `security_opt` is ignored on a host without AppArmor. Raises TaskFault if the profile cannot be loaded.
+    """
+    options = (option.replace(":", "=", 1).partition("=") for option in container.security_options)
+    named = [value for name, _, value in options if name == "apparmor"]
+    name = named[-1] if named else "unconfined" if container.privileged else PROFILE_NAME
+    if name == "unconfined" or not _is_enabled():
+        return ""
+    return _load_default_profile() if name in (PROFILE_NAME, "docker-default") else name
+
+
+def _is_enabled() -> bool:
+    try:
+        return _ENABLED.read_text().startswith("Y")
+    except OSError:
+        return False
+
+
+@cache
+def _load_default_profile() -> str:
+    """Load the default profile into the kernel and return its name, or "" if this host has no means to load profiles."""
+    parser = shutil.which("apparmor_parser", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")
+    if parser is None or not os.access(_POLICY, os.W_OK):
+        reason = "apparmor_parser is not installed" if parser is None else f"{_POLICY} is not writable"
+        log.warning("containers run without an AppArmor profile: reason=%s", reason)
+        return ""
+    command = [parser, "--replace", "--skip-cache"]
+    try:
+        subprocess.run(command, input=PROFILE, capture_output=True, text=True, timeout=_PARSER_SECONDS, check=True)
+    except (OSError, subprocess.SubprocessError) as error:
+        reason = error.stderr.strip() if isinstance(error, subprocess.CalledProcessError) else str(error)
+        raise TaskFault(
+            "agent.process.apparmor",
+            f"cannot load the AppArmor profile {PROFILE_NAME}: {reason}",
+            hint="repair AppArmor on the node, or set `security_opt: [apparmor=unconfined]`",
+            retry=Retry.LATER,
+        ) from error
+    return PROFILE_NAME

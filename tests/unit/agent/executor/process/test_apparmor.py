@@ -1,0 +1,59 @@
+"""The AppArmor profile is valid, is chosen as Docker chooses it, and a failure to load it stops the task."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from stackd.agent.executor.process.plan import apparmor
+from stackd.base.errors import TaskFault
+from stackd.spec.stack import ContainerSpec
+
+
+@pytest.fixture
+def parser(tmp_path, monkeypatch):
+    """Stand in for a host with AppArmor, and return its `apparmor_parser`, which saves the profile instead of loading it."""
+    for name in ("_ENABLED", "_POLICY"):
+        (tmp_path / name).write_text("Y\n")
+        monkeypatch.setattr(apparmor, name, tmp_path / name)
+    program = tmp_path / "apparmor_parser"
+    program.write_text(f"#!/bin/sh\n/bin/cat > {tmp_path}/loaded\n")
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    apparmor._load_default_profile.cache_clear()
+    yield program
+    apparmor._load_default_profile.cache_clear()
+
+
+@pytest.mark.needs("apparmor")
+def test_profile_compiles():
+    command = ["apparmor_parser", "--skip-kernel-load", "--skip-cache"]
+    done = subprocess.run(command, input=apparmor.PROFILE, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({}, "stackd-default"),
+        ({"security_options": ("apparmor:docker-default",), "privileged": True}, "stackd-default"),
+        ({"security_options": ("apparmor=mine",)}, "mine"),
+        ({"security_options": ("apparmor=unconfined",)}, ""),
+        ({"privileged": True}, ""),
+    ],
+)
+def test_profile_follows_the_security_options(parser, settings, expected):
+    assert apparmor.profile_of(ContainerSpec(image="app", **settings)) == expected
+    assert parser.with_name("loaded").exists() == (expected == "stackd-default")
+
+
+def test_task_does_not_start_if_the_profile_cannot_be_loaded(parser):
+    parser.write_text("#!/bin/sh\necho no memory >&2; exit 1\n")
+    with pytest.raises(TaskFault, match="cannot load the AppArmor profile stackd-default: no memory"):
+        apparmor.profile_of(ContainerSpec(image="app"))
+
+
+def test_host_without_apparmor_uses_no_profile(parser):
+    parser.with_name("_ENABLED").write_text("N\n")
+    assert apparmor.profile_of(ContainerSpec(image="app", security_options=("apparmor=mine",))) == ""
