@@ -400,7 +400,8 @@ class NetworkNodeView(View, frozen=True, kw_only=True):
 
 class VolumeView(View, frozen=True, kw_only=True):
     """The copy of a volume on one node. `state` is current (it has the live data of the service replicas in `used_by`), stale
-    (an old copy that is kept but not mounted) or removing. `since` is the time of the first write.
+    (an old copy that is kept but not mounted), orphaned (the last data of services that no longer use it) or removing. `since`
+    is the time of the first write.
     """
 
     name: str
@@ -649,6 +650,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     - `duration_seconds`: the predicted duration, excluding image pulls.
     - `on_node_files`: the nodes where its tasks use the host's filesystem instead of the image's.
     - `waits`: what the service waits for before its update starts.
+    - `moved_tag`: set if the service would get another image although its tag is unchanged.
     """
 
     name: str
@@ -666,6 +668,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     blocked: str = ""
     on_node_files: tuple[str, ...] = ()
     waits: str = ""
+    moved_tag: str = ""
 
 
 class ViolationView(View, frozen=True, kw_only=True):
@@ -685,7 +688,7 @@ class ViolationView(View, frozen=True, kw_only=True):
 
 class PlanView(View, frozen=True, kw_only=True):
     """The result of a dry run of a deploy, computed by running the real orchestrator on a copy of the cluster state at version
-    `base_version`.
+    `base_version`. `replaced_volumes` have data, and empty volumes would take their place; `warnings` has the details.
     """
 
     base_version: int
@@ -696,6 +699,7 @@ class PlanView(View, frozen=True, kw_only=True):
     refused_hint: str = ""
     warnings: tuple[WarningView, ...] = ()
     violations: tuple[ViolationView, ...] = ()
+    replaced_volumes: tuple[str, ...] = ()
 
 
 class LogLineView(View, frozen=True, kw_only=True):

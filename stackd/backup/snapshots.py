@@ -7,8 +7,9 @@ snapshot: nothing was written in between, so no task had to be paused.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from datetime import UTC, datetime, tzinfo
+from urllib.parse import quote, unquote
 
 from stackd.base.records import Record
 from stackd.base.time import HOUR, SECOND, Instant
@@ -19,6 +20,16 @@ CONSISTENT_TAG = "whole"
 
 NODE_TAG_PREFIX = "node:"
 """Prefix of the restic tag that records which node took a snapshot."""
+
+MANUAL_TAG = "manual"
+"""restic tag that marks a snapshot which a user asked for. No retention policy deletes it."""
+
+_DUMP_TAG_PREFIX = "dump:"
+
+
+def dump_tag(path: str) -> str:
+    """Return the restic tag of a snapshot taken after a pre-backup command, which wrote a dump to `path` ("" if unknown)."""
+    return f"{_DUMP_TAG_PREFIX}{quote(path)}"  # restic splits tags at commas
 
 
 class Snapshot(Record):
@@ -33,6 +44,13 @@ class Snapshot(Record):
     def node(self) -> str:
         """Return the name of the node that created the snapshot."""
         return next((tag.removeprefix(NODE_TAG_PREFIX) for tag in self.tags if tag.startswith(NODE_TAG_PREFIX)), "")
+
+    @property
+    def dump(self) -> str | None:
+        """Return the path of the dump in the snapshot, "" if it is unknown, or None if no dump is recorded."""
+        return next(
+            (unquote(tag.removeprefix(_DUMP_TAG_PREFIX)) for tag in self.tags if tag.startswith(_DUMP_TAG_PREFIX)), None
+        )
 
 
 def short_id(snapshot_id: str) -> str:
@@ -55,16 +73,21 @@ backup.
 """
 
 
-def select_expired_snapshots(snapshots: Iterable[Snapshot], keep: Keep, now: Instant, zone: tzinfo = UTC) -> list[str]:
+def select_expired_snapshots(
+    snapshots: Iterable[Snapshot], keep: Keep, now: Instant, zone: tzinfo = UTC, exempt: Collection[str] = ()
+) -> list[str]:
     """Return the IDs of a volume's snapshots to delete: leftovers of aborted backups, and those that the retention policy
     `keep` (last, daily, weekly, monthly) no longer covers. Days begin at midnight in the time zone `zone`.
+
+    Manual snapshots and the IDs in `exempt` are always kept, and take none of the policy's places.
     """
     found = list(snapshots)
     restorable = restorable_snapshots(found)
-    kept = set() if keep != Keep() else {snapshot.id for snapshot in restorable}
+    kept = {one.id for one in restorable if keep == Keep() or MANUAL_TAG in one.tags or one.id in exempt}
+    scheduled = [snapshot for snapshot in restorable if snapshot.id not in kept]
     for number, period in _periods(keep, zone):
         latest: dict[object, str] = {}
-        for snapshot in restorable:
+        for snapshot in scheduled:
             latest.setdefault(period(snapshot), snapshot.id)
         kept.update(list(latest.values())[:number])
     for tree in {

@@ -63,7 +63,7 @@ SECTIONS = {
         CommandEntry("service", "services.service:service", "Manage services."),
         CommandEntry("network", "objects.network:network", "Manage networks."),
         CommandEntry("volume", "volumes.volume:volume", "Manage volumes and their backups."),
-        CommandEntry("backup", "volumes.backup:backup", "Manage backup targets."),
+        CommandEntry("backup", "volumes.backup:backup", "Manage backup targets and schedules."),
         CommandEntry("config", "stacks.config:config", "Manage configs, or print stack files in canonical form."),
         CommandEntry("secret", "objects.secret:secret", "Manage secrets and encrypt files for git."),
         CommandEntry("image", "images.image:image", "Manage images."),

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple, Protocol, assert_never
 
@@ -87,13 +87,20 @@ class Deployer(Protocol):
         ...
 
     async def deploy(
-        self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
+        self,
+        source: str,
+        snapshot: SourceSnapshot,
+        prune: tuple[str, ...],
+        now: Instant,
+        *,
+        adopt: bool = False,
+        abandoned: Collection[str] = (),
     ) -> DeployResult:
         """Atomically deploy the stacks in `snapshot` and remove those in `prune`, except for changes that must wait for
         approval or for an allowed time of day.
 
-        With `adopt`, `source` takes over stacks that were deployed by hand or from another repository. Raises StackdError if
-        the request cannot be submitted now.
+        With `adopt`, `source` takes over stacks that were deployed by hand or from another repository. The volumes
+        in `abandoned` may be replaced with empty ones. Raises StackdError if the request cannot be submitted now.
         """
         ...
 
@@ -173,14 +180,16 @@ class SourceRunner:
     def _next_opening(self) -> Instant | None:
         return min((wait.until for wait in self._waits if wait.until), default=None)
 
-    async def sync_now(self, *, approve_prune: bool = False, adopt: bool = False, force: bool = True) -> None:
+    async def sync_now(
+        self, *, approve_prune: bool = False, adopt: bool = False, force: bool = True, abandoned: Collection[str] = ()
+    ) -> None:
         """Read the git repository or directory and deploy its stacks now. With `force`, deploy even if the files are unchanged,
         which reverts manual changes.
 
         Raises the error that is also reported in the sync status, or Unavailable if the GitOps source was reconfigured
         meanwhile.
         """
-        poll = asyncio.ensure_future(self._poll(force=force, approve_prune=approve_prune, adopt=adopt))
+        poll = asyncio.ensure_future(self._poll(force=force, approve_prune=approve_prune, adopt=adopt, abandoned=abandoned))
         self._requested_polls.add(poll)
         try:
             await asyncio.wait((poll,))
@@ -192,7 +201,9 @@ class SourceRunner:
         if (error := poll.result()) is not None:
             raise error
 
-    async def _poll(self, *, force: bool = False, approve_prune: bool = False, adopt: bool = False) -> StackdError | None:
+    async def _poll(
+        self, *, force: bool = False, approve_prune: bool = False, adopt: bool = False, abandoned: Collection[str] = ()
+    ) -> StackdError | None:
         async with self._poll_lock:
             decision, error, snapshot = SyncDecision(deploy=False), None, None
             try:
@@ -201,7 +212,9 @@ class SourceRunner:
                 self._warnings = tuple(_format_warning(warning) for warning in snapshot.warnings[:MAX_WARNINGS])
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
                 self._skipped = _skipped_files(snapshot)
-                decision = await self._propose(snapshot, force=force, approve_prune=approve_prune, adopt=adopt)
+                decision = await self._propose(
+                    snapshot, force=force, approve_prune=approve_prune, adopt=adopt, abandoned=abandoned
+                )
                 error = skipped_error(self._broken) if self._broken else None
             except StackdError as exc:
                 error = exc
@@ -234,7 +247,9 @@ class SourceRunner:
             SkippedCommit(commit=snapshot.label, author=snapshot.author, subject=snapshot.subject, error=why),
         )
 
-    async def _propose(self, snapshot: SourceSnapshot, *, force: bool, approve_prune: bool, adopt: bool) -> SyncDecision:
+    async def _propose(
+        self, snapshot: SourceSnapshot, *, force: bool, approve_prune: bool, adopt: bool, abandoned: Collection[str]
+    ) -> SyncDecision:
         if snapshot.problems:
             if self._waits:  # the waiting changes will no longer be deployed
                 self._waits, self._deployed = (), ""
@@ -265,7 +280,9 @@ class SourceRunner:
             or not {*decision.prune, *(snapshot.stack_names() - owned.keys())} <= waiting_stacks
         )
         if decision.deploy and (force or has_changes):
-            reply, self._waits = await self._deployer.deploy(self.name, snapshot, decision.prune, now, adopt=adopt)
+            reply, self._waits = await self._deployer.deploy(
+                self.name, snapshot, decision.prune, now, adopt=adopt, abandoned=abandoned
+            )
             is_waiting = isinstance(reply, Rejected) and reply.code in DEFERRAL_CODES
             self._waiting = snapshot.label if is_waiting and self._waits else ""
             if isinstance(reply, Rejected) and is_waiting:
@@ -360,7 +377,9 @@ class SourceRunners:
         """Return the time at which each GitOps source was last polled, by name."""
         return {name: runner.polled_at for name, runner in self._runners.items() if runner.polled_at}
 
-    async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool = False, force: bool = True) -> None:
+    async def sync_now(
+        self, source: str, *, approve_prune: bool, adopt: bool = False, force: bool = True, abandoned: Collection[str] = ()
+    ) -> None:
         """Poll the GitOps source named `source` and deploy its stacks now. "" selects all sources.
 
         Raises NotFound, or the error with which the sync failed. With several sources, the first error is raised after all have
@@ -371,7 +390,7 @@ class SourceRunners:
         errors: list[StackdError] = []
         for runner in [self._runners[source]] if source else list(self._runners.values()):
             try:
-                await runner.sync_now(approve_prune=approve_prune, adopt=adopt, force=force)
+                await runner.sync_now(approve_prune=approve_prune, adopt=adopt, force=force, abandoned=abandoned)
             except StackdError as error:
                 errors.append(error)
         if errors:

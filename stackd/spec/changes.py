@@ -28,6 +28,7 @@ _SECTIONS = {
     "placement": "deploy.placement",
     "each_deploy": "x-stackd.run",
     "backup": "x-stackd.backup",
+    "pin_image": "x-stackd.pin_image",
     "routes": "x-stackd.route",
     "docker_socket": "x-stackd.docker_socket",
     "exposed_ports": "expose",

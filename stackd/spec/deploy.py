@@ -81,6 +81,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         when_lost=enum_or_default(WhenLost, extension.when_lost, WhenLost.WAIT),
         each_deploy=extension.run == "each-deploy",
         backup=extension.backup,
+        pin_image=bool(extension.pin_image),
         routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),
     )
 

@@ -222,6 +222,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
 
     executor: str = ""
     fence: bool | None = None
+    pin_image: bool | None = None
     drain: str = ""
     drain_time: Duration | None = None
     when_lost: str = ""

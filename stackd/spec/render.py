@@ -131,6 +131,7 @@ def _extension(section: Extension) -> dict[str, Any]:
     keys = {
         "executor": section.executor,
         "fence": section.fence,
+        "pin_image": section.pin_image,
         "drain": section.drain,
         "drain_time": None if section.drain_time is None else duration_text(section.drain_time),
         "docker_socket": section.docker_socket,

@@ -456,6 +456,7 @@ class ServiceSettings(Record):
     - `drain_start_first`: start a task's replacement before stopping it on a drained node.
     - `each_deploy`: rerun a job whenever anything else in its stack is deployed.
     - `routes`: the host names that ingress nodes route to the service.
+    - `pin_image`: keep the digest of the image tag when anything but the image changes.
     - `exposed_ports`: the TCP ports that the service's `expose` key lists.
     """
 
@@ -473,6 +474,7 @@ class ServiceSettings(Record):
     backup: Annotated[BackupSettings | None, since(5)] = None
     routes: Annotated[tuple[Route, ...], since(ROUTES_LEVEL)] = ()
     exposed_ports: Annotated[tuple[int, ...], since(6)] = ()
+    pin_image: Annotated[bool, since(6)] = False
 
 
 class KeyEffect(enum.StrEnum):

@@ -5,6 +5,7 @@ name: broken
 
 x-stackd:
   executor: auto   # with Docker, run the image; without, run the command on the node's own files
+  pin_image: true  # other changes don't update an image, even if its tag has moved
 
 services:
   web:

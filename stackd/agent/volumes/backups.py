@@ -67,23 +67,23 @@ class VolumeBackupRunner:
     async def back_up(self, restic: Restic, order: BackUp, report: ReportProgress) -> BackupResult:
         """Back up a volume. Raises StackdError, also if the pre-backup command fails."""
         with self._exclusive(order.volume):
-            folder, node = await self._folder(order.volume), f"{NODE_TAG_PREFIX}{self._hostname()}"
+            folder, tags = await self._folder(order.volume), (f"{NODE_TAG_PREFIX}{self._hostname()}", *order.tags)
             on_progress = _progress_callback(report, "reading the volume")
             if order.before:
                 report("running the pre-backup command")
                 await self._run_pre_backup_command(order)
                 made = await restic.back_up(
-                    folder, order.label, (node, CONSISTENT_TAG), order.parent, low_priority=True, on_progress=on_progress
+                    folder, order.label, (*tags, CONSISTENT_TAG), order.parent, low_priority=True, on_progress=on_progress
                 )
                 return _result(made, 0, 0.0)
-            first = await restic.back_up(folder, order.label, (node,), order.parent, low_priority=True, on_progress=on_progress)
+            first = await restic.back_up(folder, order.label, tags, order.parent, low_priority=True, on_progress=on_progress)
             if not first.changed:
                 return _result(first, 0, 0.0)
             begun = time.monotonic()
             async with self._quiesced(order, report):
                 try:
                     async with asyncio.timeout(FINAL_PASS_TIMEOUT_SECONDS):
-                        second = await restic.back_up(folder, order.label, (node, CONSISTENT_TAG), first.snapshot)
+                        second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
                 except TimeoutError:
                     reason = (
                         f"the final backup pass took longer than {FINAL_PASS_TIMEOUT_SECONDS:.0f} s, "
@@ -105,14 +105,14 @@ class VolumeBackupRunner:
         No local task uses the volume inside the block, or after the block is interrupted (see `TaskSet.lock_for_move`).
         """
         with self._exclusive(order.volume):
-            folder, node = await self._folder(order.volume), f"{NODE_TAG_PREFIX}{self._hostname()}"
+            folder, tags = await self._folder(order.volume), (f"{NODE_TAG_PREFIX}{self._hostname()}", *order.tags)
             on_progress = _progress_callback(report, "reading the volume")
-            first = await restic.back_up(folder, order.label, (node,), order.parent, low_priority=True, on_progress=on_progress)
+            first = await restic.back_up(folder, order.label, tags, order.parent, low_priority=True, on_progress=on_progress)
             begun = time.monotonic()
             async with self._tasks.lock_for_move(order.volume):
                 report("waiting for the volume's tasks to stop", stops=True)
                 await self._tasks.wait_unused(order.volume)
-                second = await restic.back_up(folder, order.label, (node, CONSISTENT_TAG), first.snapshot)
+                second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
                 yield _result(second, first.added_bytes, time.monotonic() - begun)
 
     async def _folder(self, volume: str) -> Path:

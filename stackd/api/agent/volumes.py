@@ -11,6 +11,9 @@ from stackd.spec.stack import Keep
 BACKUP_FEATURE = "backup:restic"
 """Feature flag by which a node tells managers that restic is installed, and that its agent can back up and restore volumes."""
 
+EXEMPT_FEATURE = "backup:exempt"
+"""Feature flag of an agent that exempts manual and restored snapshots from retention."""
+
 
 class OpenRepository(Record, tag="open-repository"):
     """Request to open the backup repository, creating it if necessary."""
@@ -27,7 +30,8 @@ class BackUp(Record, tag="back-up"):
 
     `parent` is the last snapshot known to be complete, or "". `before` is a shell command to run first in a task that uses the
     volume. Without it, the volume's tasks are paused during the final copy pass, or stopped if `stops` is set. `leaves` means
-    that the volume is moving to another node: its tasks are stopped, and none starts here until the request is ended.
+    that the volume is moving to another node: its tasks are stopped, and none starts here until the request is ended. `tags`
+    are added to the snapshot.
     """
 
     volume: str
@@ -36,6 +40,7 @@ class BackUp(Record, tag="back-up"):
     before: str = ""
     stops: bool = False
     leaves: bool = False
+    tags: tuple[str, ...] = ()
 
 
 class Restore(Record, tag="restore"):
@@ -50,13 +55,14 @@ class Restore(Record, tag="restore"):
 
 class ExpireSnapshots(Record, tag="tidy"):
     """Request to delete the backup snapshots with this label that the retention policy `keep` no longer covers, counting days
-    in `time_zone`. `prune` also frees their disk space, which takes longer.
+    in `time_zone`. `prune` also frees their disk space, which takes longer. The IDs in `exempt` are kept.
     """
 
     label: str
     keep: Keep
     time_zone: str = "UTC"
     prune: bool = False
+    exempt: tuple[str, ...] = ()
 
 
 class BackupResult(Record):

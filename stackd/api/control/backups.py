@@ -39,7 +39,8 @@ class TargetRequest(Message, frozen=True, kw_only=True):
 class BackupRequest(Message, frozen=True, kw_only=True):
     """Request to back up a volume. `to` names the backup repository; "" means the only one, or that of the last backup. `node`
     is required if several nodes have the volume. `before` is a shell command to run first in a task that uses the volume.
-    `stops` stops its tasks during the final copy pass instead of pausing them.
+    `stops` stops its tasks during the final copy pass instead of pausing them. Without either, the service's backup settings
+    apply.
     """
 
     volume: str
@@ -67,13 +68,16 @@ class SnapshotsRequest(Message, frozen=True, kw_only=True):
 
 
 class SnapshotView(View, frozen=True, kw_only=True):
-    """A snapshot of a volume. `node` is the node that had the volume at the time."""
+    """A snapshot of a volume. `node` is the node that had the volume at the time. `exempt` is manual or restored if no
+    retention policy deletes the snapshot.
+    """
 
     id: str
     volume: str
     target: str
     at: str | None
     node: str
+    exempt: str = ""
 
 
 class Snapshots(Message, frozen=True, kw_only=True):
@@ -96,7 +100,8 @@ class RestoreRequest(Message, frozen=True, kw_only=True):
 
 class RestoredView(View, frozen=True, kw_only=True):
     """The result of restoring a volume from a backup. `kept` names the volume that now has the data from before the restore, or
-    is "" if there was none.
+    is "" if there was none. `dump` is the path of the dump that a pre-backup command wrote, "" if that path is unknown, or None
+    if the snapshot has no dump. `backups_paused` means that the volume's scheduled backups wait to be resumed.
     """
 
     volume: str
@@ -104,6 +109,8 @@ class RestoredView(View, frozen=True, kw_only=True):
     snapshot: str
     at: str | None
     kept: str
+    dump: str | None = None
+    backups_paused: bool = False
 
 
 class RestoreProgress(Message, frozen=True, kw_only=True):
@@ -111,6 +118,12 @@ class RestoreProgress(Message, frozen=True, kw_only=True):
 
     step: str = ""
     restored: RestoredView | None = None
+
+
+class ResumeBackupsRequest(Message, frozen=True, kw_only=True):
+    """Request to resume the scheduled backups of a volume, which a restore or release has paused."""
+
+    volume: str
 
 
 class MoveRequest(Message, frozen=True, kw_only=True):
@@ -144,6 +157,7 @@ REMOVE_BACKUP_TARGET = Unary("Control.RemoveBackupTarget", TargetRequest, Empty)
 BACK_UP_VOLUME = Streaming("Control.BackUpVolume", BackupRequest, BackupProgress, needs=UserRole.DEPLOYER)
 SNAPSHOTS = Unary("Control.Snapshots", SnapshotsRequest, Snapshots, needs=UserRole.VIEWER)
 RESTORE_VOLUME = Streaming("Control.RestoreVolume", RestoreRequest, RestoreProgress, needs=UserRole.DEPLOYER)
+RESUME_BACKUPS = Unary("Control.ResumeBackups", ResumeBackupsRequest, Empty, needs=UserRole.DEPLOYER)
 MOVE_VOLUME = Streaming("Control.MoveVolume", MoveRequest, MoveProgress, needs=UserRole.DEPLOYER)
 
 BACKUP_METHODS = methods_in(globals())

@@ -81,7 +81,7 @@ class ApplyResponse(Message, frozen=True, kw_only=True):
 
 class PlanRequest(Message, frozen=True, kw_only=True):
     """Request for a dry run of a deploy. `brief` asks only for the spec changes, without simulating the rollout; an older
-    manager returns both.
+    manager returns both. With `as_written`, image tags are not resolved.
     """
 
     stacks: tuple[StackSpec, ...]
@@ -89,18 +89,21 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     adopt: bool = False
     override: bool = False
     brief: bool = False
+    as_written: bool = False
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):
     """Request to deploy from a watched git repository or directory now ("" for all of them). `approve_prune` approves stack
     removals that await approval, and `adopt` takes over stacks that were deployed from elsewhere. With `only_news`, manual
-    changes to services are kept if the files haven't changed.
+    changes to services are kept if the files haven't changed. `abandon_volumes` names volumes with data that the commit may
+    replace with empty ones.
     """
 
     source: str = ""
     approve_prune: bool = False
     adopt: bool = False
     only_news: bool = False
+    abandon_volumes: tuple[str, ...] = ()
 
 
 class EventsRequest(Message, frozen=True, kw_only=True):

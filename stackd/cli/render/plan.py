@@ -115,6 +115,8 @@ def _service_block(service: ServicePlanView, every_step: bool) -> str:
 
 def _service_details(service: ServicePlanView, every_step: bool) -> str:
     lines = _change_lines(service.changes)
+    if service.moved_tag:
+        lines.append(f"note       {service.moved_tag}")
     if service.placement:
         nodes = ", ".join(f"{node} {tasks}" for node, tasks in sorted(service.placement.items()))
         lines.append(f"placement  {nodes}")

@@ -210,7 +210,9 @@ class SourceController:
         finally:
             changed.cancel()
 
-    async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
+    async def sync_now(
+        self, source: str, *, approve_prune: bool, adopt: bool, insist: bool, abandoned: tuple[str, ...] = ()
+    ) -> None:
         """Check the git repository or directory `source` for changes now, and deploy them. Raises Refused("source.suspended")
         if a user has paused it, or the errors of `SourceRunners.sync_now`.
         """
@@ -221,7 +223,7 @@ class SourceController:
         if not await wait_event(self._started, START_TIMEOUT_SECONDS):
             raise Unavailable("source.starting", "this manager has not started polling sources yet", hint="try again")
         await self._reconcile_pollers(self._writer)
-        await self._sources.sync_now(source, approve_prune=approve_prune, adopt=adopt, force=insist)
+        await self._sources.sync_now(source, approve_prune=approve_prune, adopt=adopt, force=insist, abandoned=abandoned)
 
     def last_polls(self) -> Mapping[str, Instant]:
         return self._sources.last_polls()

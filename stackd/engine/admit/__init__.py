@@ -11,7 +11,14 @@ from typing import assert_never
 from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.admit.attached_containers import attach_container, detach_container
 from stackd.engine.admit.audit import audited, record_action
-from stackd.engine.admit.backups import move_volumes, record_restore, report_backup, restart_volume_users, set_backup_target
+from stackd.engine.admit.backups import (
+    move_volumes,
+    record_restore,
+    report_backup,
+    restart_volume_users,
+    resume_backups,
+    set_backup_target,
+)
 from stackd.engine.admit.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.certificates import put_certificates
 from stackd.engine.admit.cluster import add_file_key, put_user, raise_level, remove_user, update_cluster
@@ -69,6 +76,7 @@ from stackd.engine.admit.inputs import (
     ReportTasks,
     ReportVolumes,
     RestartVolumeUsers,
+    ResumeBackups,
     RollbackService,
     RotateRoot,
     RotateToken,
@@ -169,6 +177,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return report_backup(draft, given)
         case RecordRestore():
             return record_restore(draft, given)
+        case ResumeBackups():
+            return resume_backups(draft, given)
         case MoveVolumes():
             return move_volumes(draft, dirty, given)
         case RestartVolumeUsers():

@@ -6,20 +6,33 @@ import msgspec
 
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
-from stackd.engine.admit.inputs import Applied, MoveVolumes, RecordRestore, ReportBackup, RestartVolumeUsers, SetBackupTarget
+from stackd.engine.admit.inputs import (
+    Applied,
+    MoveVolumes,
+    RecordRestore,
+    ReportBackup,
+    RestartVolumeUsers,
+    ResumeBackups,
+    SetBackupTarget,
+)
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.backup_pauses import backup_pause, end_pause, pause_backups
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.task_state import is_terminal
+from stackd.engine.state.values import PauseReason
 
 TARGETS_MAX = 64
 """Maximum number of backup targets. They are stored in the cluster record, which is always rewritten as a whole."""
+
+RESTORED_MAX = 500
+"""Maximum number of restored snapshots per backup target that are exempt from retention. The oldest restore loses it first."""
 
 
 def set_backup_target(draft: Draft, given: SetBackupTarget) -> Applied:
@@ -33,7 +46,8 @@ def set_backup_target(draft: Draft, given: SetBackupTarget) -> Applied:
         raise Refusal("backup.target.unknown", f'no backup target named "{given.name}"', hint)
     if given.target is not None and len(others) >= TARGETS_MAX:
         raise Refusal("cluster.setting", f"a cluster can have at most {TARGETS_MAX} backup targets")
-    added = () if given.target is None else (given.target,)
+    restored = next((one.restored for one in cluster.backup_targets if one.name == given.name), ())
+    added = () if given.target is None else (msgspec.structs.replace(given.target, restored=restored),)
     draft.put(msgspec.structs.replace(cluster, backup_targets=(*others, *added)))
     text = f"backup target set to {added[0].location}" if added else "backup target removed"
     draft.event("backup.target", given.name, text, principal=given.principal)
@@ -78,6 +92,8 @@ def record_restore(draft: Draft, given: RecordRestore) -> Applied:
             draft.put(known or Volume(name=name, node_id=given.node, hostname=hostname, since=draft.now))
         elif known is not None and not known.holders and (given.stage == "failed" or name not in (given.name, given.kept)):
             draft.delete(Volume, known.key)
+    if not given.is_move:
+        _protect_restore(draft, given)
     if given.stage != "done":
         return Applied(changed=True, version=draft.next_version)
     for name, backup in ((given.name, given.backup), (given.kept, None)):
@@ -87,6 +103,38 @@ def record_restore(draft: Draft, given: RecordRestore) -> Applied:
     before = f"; the previous data is in {given.kept}" if given.kept else ""
     text = f"restored from snapshot {given.backup.snapshot} on {hostname}{before}"
     draft.event("volume.restored", given.name, text, principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def _protect_restore(draft: Draft, given: RecordRestore) -> None:
+    """Exempt the snapshot of a restore from retention, and pause the volume's scheduled backups.
+
+    Both begin when the restore starts, because its end may never be recorded. A restore that fails cleanly ends its own pause.
+    """
+    if given.stage == "failed":
+        if (pause := backup_pause(draft, given.name)) is not None and pause.reason is PauseReason.RESTORING:
+            end_pause(draft, given.name)
+        return
+    pause_backups(draft, given.name, PauseReason.RESTORED if given.stage == "done" else PauseReason.RESTORING)
+    if (cluster := draft.cluster) is not None:
+        snapshot = given.backup.snapshot
+        targets = tuple(
+            msgspec.structs.replace(one, restored=(*one.restored, snapshot)[-RESTORED_MAX:])
+            if one.name == given.backup.target and snapshot not in one.restored
+            else one
+            for one in cluster.backup_targets
+        )
+        draft.put(msgspec.structs.replace(cluster, backup_targets=targets))
+
+
+def resume_backups(draft: Draft, given: ResumeBackups) -> Applied:
+    """End the pause of a volume's scheduled backups. Nothing changes if they are not paused."""
+    if backup_pause(draft, given.name) is None:
+        if not draft.copies_of(given.name):
+            raise Refusal("volume.unknown", f'no volume named "{given.name}"', "run `stackd volume ls` to list the volumes")
+        return Applied(changed=False)
+    end_pause(draft, given.name)
+    draft.event("volume.backups_resumed", given.name, "scheduled backups resumed", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 

@@ -590,6 +590,7 @@ class RecordRestore(Record):
     """Report that a node restored `backup` into the volume `name`. `kept` is the volume with the previous data, or "".
 
     `created` names the volumes that the restore creates, some only temporarily. They are recorded when it has started.
+    `is_move` means that the data is the volume's latest, so the snapshot needs no protection and backups go on.
     """
 
     name: str
@@ -599,6 +600,14 @@ class RecordRestore(Record):
     kept: str = ""
     created: tuple[str, ...] = ()
     stage: Literal["started", "failed", "done"] = "done"
+    is_move: bool = False
+
+
+class ResumeBackups(Record):
+    """Command to resume the scheduled backups of a volume, which a restore or release has paused."""
+
+    name: str
+    principal: Principal
 
 
 class RestartVolumeUsers(Record):
@@ -697,6 +706,7 @@ Input = (
     | SetBackupTarget
     | ReportBackup
     | RecordRestore
+    | ResumeBackups
     | RestartVolumeUsers
     | PutCertificates
     | MoveVolumes

@@ -12,6 +12,7 @@ from stackd.engine.admit.inputs import Applied, ReleaseVolume, RemoveVolume, Rep
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.slots import is_lost
 from stackd.engine.slots.volumes import persistent_volumes, release_copy
+from stackd.engine.state.backup_pauses import pause_after_release
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Task
@@ -28,6 +29,8 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
     copies = [copy for copy in _copies(draft, given.name, or_none=bool(given.to)) if copy.node_id != given.to]
     for copy in copies:
         _check_idle(draft, copy)
+        if copy.holders:
+            pause_after_release(draft, copy)
         release_copy(draft, copy, *copy.holders)
     if given.to:
         message = f"the copy on {_pin_to_node(draft, given)} is used from now on"

@@ -16,6 +16,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live
+from stackd.engine.state.backup_pauses import pause_after_release
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
@@ -234,6 +235,7 @@ def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tup
     holder = _holder(service, task)
     for copy in [copy for name in volumes for copy in draft.copies_of(name) if holder in copy.holders]:
         if _is_node_lost(draft, copy.node_id):
+            pause_after_release(draft, copy)
             release_copy(draft, copy, holder)
             name, where = task_name(service, task), copy.hostname or copy.node_id
             draft.event(

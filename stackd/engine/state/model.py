@@ -38,6 +38,7 @@ from stackd.engine.state.values import (
     Approval,
     Attachment,
     Availability,
+    BackupPause,
     BackupTarget,
     Change,
     FailureEvidence,
@@ -95,6 +96,7 @@ class Cluster(Record, tag="cluster"):
     - `backup`, `last_backup`: the backup schedule for the cluster state, and the latest result.
     - `docker_settings`: opaque JSON that is stored for Docker clients.
     - `audit_days`: the retention of the audit log.
+    - `paused_backups`: the volumes whose scheduled backups wait for a user to resume them.
     - `notify`, `notified`, `notify_error`: the secrets with the cluster-wide notification targets, the notifications sent to
       them, and the last delivery error.
     - `pushed_image_retention_ns`: the age at which a pushed image that nothing needs is removed; 0 keeps all.
@@ -126,6 +128,7 @@ class Cluster(Record, tag="cluster"):
     notified: Annotated[tuple[SentNotification, ...], since(6)] = ()
     notify_error: Annotated[str, since(6)] = ""
     pushed_image_retention_ns: Annotated[Duration, since(6)] = Duration(0)
+    paused_backups: Annotated[tuple[BackupPause, ...], since(6)] = ()
 
 
 ENTRY_LABEL = "stackd.entry"

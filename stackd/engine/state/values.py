@@ -443,9 +443,27 @@ class BackupTarget(Record):
     sealed: bytes
     created_at: Instant
     parts: tuple[str, ...] = ()
+    restored: Annotated[tuple[str, ...], since(6)] = ()
+    """The IDs of the snapshots that were restored from it, oldest first. No retention policy deletes them."""
 
     def __repr__(self) -> str:
         return f"BackupTarget({self.name}: {self.location})"
+
+
+class PauseReason(enum.StrEnum):
+    RESTORING = "restoring"
+    RESTORED = "restored"
+    RELEASED = "released"
+
+
+class BackupPause(Record):
+    """The pause of a volume's scheduled backups (`backup_pauses`)."""
+
+    needs_level: ClassVar[int] = 6
+
+    volume: str
+    reason: PauseReason
+    at: Instant
 
 
 class Acme(Record):

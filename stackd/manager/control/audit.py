@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.control.service import EventsRequest, SyncRequest
+from stackd.base.truncation import truncate_middle
 from stackd.engine.admit.inputs import RecordAction
 from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.model import Event
@@ -23,6 +24,9 @@ def sync_actions(view: View, request: SyncRequest, principal: Principal) -> list
     A request that only looks for new commits, such as a webhook's, does what polling would do and is not recorded.
     """
     permissions = ["pruning approved"] * request.approve_prune + ["adoption of stacks allowed"] * request.adopt
+    permissions += (
+        [f"data of {truncate_middle(', '.join(request.abandon_volumes), 200)} abandoned"] if request.abandon_volumes else []
+    )
     if request.only_news and not permissions:
         return []
     message = "; ".join(["sync requested", *permissions])

@@ -20,9 +20,11 @@ from stackd.manager.core.writer import Writer
 class SourceControl(Protocol):
     """Interface through which RPC handlers control this manager's polling of git and directory sources."""
 
-    async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
+    async def sync_now(
+        self, source: str, *, approve_prune: bool, adopt: bool, insist: bool, abandoned: tuple[str, ...] = ()
+    ) -> None:
         """Poll a git or directory source ("" for all) and submit its stacks. With `insist`, submit them even if they are
-        unchanged.
+        unchanged. The volumes in `abandoned` may be replaced with empty ones.
 
         Raises NotFound, or the source's own error.
         """

@@ -95,7 +95,11 @@ class StatusHandlers:
         if actions := sync_actions(self._view, request, caller.principal):
             await self._writer.execute(*actions)
         await self._sources.sync_now(
-            request.source, approve_prune=request.approve_prune, adopt=request.adopt, insist=not request.only_news
+            request.source,
+            approve_prune=request.approve_prune,
+            adopt=request.adopt,
+            insist=not request.only_news,
+            abandoned=request.abandon_volumes,
         )
         return self.current()
 

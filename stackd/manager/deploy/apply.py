@@ -115,7 +115,7 @@ class DeployHandlers:
         prepared, ignored_keys, refusal = self._prepare(request.stacks, owners)
         if refusal is not None:
             return plan.refused_plan(self._view, refusal)
-        prepared = self._tags.pin_known(prepared)
+        prepared = self._tags.pin_known(prepared) if request.as_written else await self._tags.pin_deployed(prepared)
         command = msgspec.structs.replace(self._deployment(prepared, caller, adopt=request.adopt), ignored_keys=ignored_keys)
         async with self._planning:
             before, copy = self._writer.store.freeze().view, self._writer.store.fork()

@@ -1,8 +1,8 @@
 """Resolution of image tags to digests.
 
 A tag is resolved once, when a service is created or changed, so that all its tasks run the same image and unrelated deployments
-do not replace them. The leader periodically checks for newer images. Registry lookups time out quickly: an unresolved image
-runs by its tag, using the node's cached or pulled copy.
+do not replace them. With `pin_image`, it is resolved again only when the tag changes. The leader periodically checks for newer
+images. Registry lookups time out quickly: a new tag that is not resolved runs as it is, using the node's cached or pulled copy.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
 from stackd.manager.core.controller import Controller
+from stackd.manager.deploy.moved_tags import deployed_digest
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import CONTAINER, TaskSpec
@@ -64,27 +65,31 @@ class TagResolver:
     # Pinning digests at deployment
 
     def pin_known(self, prepared: PreparedStacks) -> PreparedStacks:
-        """Return the stacks to deploy, with each unchanged service pinned to the image digest that it already has. No registry
-        is contacted.
-        """
-        return _with_digests(prepared, self._unchanged_digests(prepared))
+        """Return the stacks to deploy, with the image digests that their services keep. No registry is contacted."""
+        return _with_digests(prepared, self._kept_digests(prepared))
 
     async def pin_all(self, prepared: PreparedStacks) -> PreparedStacks:
-        """Pin unchanged services to the image digests that they already have, and resolve the image tags of new and changed
-        services.
+        """Return the stacks to deploy, with the image tags of new and changed services resolved, and the other digests kept."""
+        return await self._pin(prepared, only_deployed=False)
+
+    async def pin_deployed(self, prepared: PreparedStacks) -> PreparedStacks:
+        """Do what `pin_all` does, but only for the tags that the services run already. A plan needs no more to tell which tags
+        have moved, and so a viewer cannot make the manager contact other hosts.
         """
-        view, kept = self._get_view(), self._unchanged_digests(prepared)
+        return await self._pin(prepared, only_deployed=True)
+
+    async def _pin(self, prepared: PreparedStacks, *, only_deployed: bool) -> PreparedStacks:
+        """Resolve the tags of the services that keep no digest. If a lookup fails, the service stays on its current image."""
+        view, kept = self._get_view(), self._kept_digests(prepared)
         specs = {row.digest: row.spec for row in prepared.specs}
         unresolved = {
-            (stack.name, one.name): specs[one.spec].container.image
+            (stack.name, one.name): (specs[one.spec].container.image, deployed_digest(view, stack, one, specs[one.spec]))
             for stack in prepared.manifests
             for one in stack.services
             if (stack.name, one.name) not in kept and _has_tag(view, specs[one.spec])
         }
-        found = await self._resolve_all(unresolved.values())
-        return _with_digests(
-            prepared, kept | {key: digest for key, image in unresolved.items() if (digest := found.get(image))}
-        )
+        found = await self._resolve_all(image for image, known in unresolved.values() if known or not only_deployed)
+        return _with_digests(prepared, kept | {key: found.get(image) or known for key, (image, known) in unresolved.items()})
 
     async def digest_for_spec(self, spec: TaskSpec) -> str:
         """Look up the digest to pin for a task spec's image tag. Return "" if the lookup fails or the image is not one that
@@ -107,19 +112,21 @@ class TagResolver:
             return with_digest(_with_image(spec, name), digest)
         return with_digest(spec, await self.digest_for_spec(spec))
 
-    def _unchanged_digests(self, prepared: PreparedStacks) -> dict[tuple[str, str], str]:
-        """Return the currently pinned image digest, possibly "", of each service that this deployment leaves unchanged, by
-        stack and service name.
+    def _kept_digests(self, prepared: PreparedStacks) -> dict[tuple[str, str], str]:
+        """Return the image digests that this deployment keeps, by stack and service name: those of unchanged services, possibly
+        "", and those of services with `pin_image` whose tag is unchanged.
         """
         view = self._get_view()
         specs = {row.digest: row.spec for row in prepared.specs}
         kept = {}
         for stack in prepared.manifests:
             for one in stack.services:
-                service = view.service_named(f"{stack.name}_{one.name}")
+                service, spec = view.service_named(f"{stack.name}_{one.name}"), specs[one.spec]
                 row = view.specs.get(service.submitted.spec) if service is not None else None
-                if row is not None and (row.digest == one.spec or is_same_spec(row.spec, specs[one.spec])):
+                if row is not None and (row.digest == one.spec or is_same_spec(row.spec, spec)):
                     kept[stack.name, one.name] = row.spec.container.digest
+                elif one.settings.pin_image and _has_tag(view, spec) and (known := deployed_digest(view, stack, one, spec)):
+                    kept[stack.name, one.name] = known
         return kept
 
     async def _resolve_all(self, images: Iterable[str]) -> dict[str, str]:

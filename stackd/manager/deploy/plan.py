@@ -22,6 +22,8 @@ from stackd.engine.state.store import Store, View
 from stackd.engine.state.task_state import TaskState
 from stackd.manager import views
 from stackd.manager.core.lookup import node_name
+from stackd.manager.deploy.moved_tags import moved_tag_warnings, moved_tags
+from stackd.manager.deploy.orphaned_volumes import orphan_warnings, orphaned_volumes
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
@@ -69,16 +71,24 @@ def make_plan(
             return refused_plan(before, refusal, command.prune)
         case None:
             stacks = {stack.name for stack in command.stacks} | set(command.prune)
-            services = tuple(_service_plans(before, result, stacks, asked))
+            moved = {one.service: one for one in moved_tags(before, prepared)}
+            orphans = orphaned_volumes(before, prepared, command.prune)
+            services = tuple(
+                msgspec.structs.replace(one, moved_tag=moved[one.name].description) if one.name in moved else one
+                for one in _service_plans(before, result, stacks, asked)
+            )
             return PlanView(
                 base_version=base_version(before),
                 changes=any(plan.action != "unchanged" for plan in services),
                 services=services,
                 prune=command.prune,
                 warnings=(
+                    *orphan_warnings(orphans),
+                    *moved_tag_warnings(moved.values()),
                     *(one for stack in command.stacks for one in warnings_of(result.view, stack.name)),
                     *_new_seeded_volumes(before, result.view, stacks),
                 ),
+                replaced_volumes=tuple(one.old.volume for one in orphans if one.replacement is not None),
             )
 
 

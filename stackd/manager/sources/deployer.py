@@ -19,6 +19,7 @@ from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.orphaned_volumes import contest_refusal, contested_volumes, orphan_refusal, orphaned_volumes
 from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
 from stackd.manager.sources.approvals import DeployablePart, deployable_part, deployed_manifests
@@ -82,7 +83,14 @@ class SourceDeployer:
         return row is not None and row.moved
 
     async def deploy(
-        self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
+        self,
+        source: str,
+        snapshot: SourceSnapshot,
+        prune: tuple[str, ...],
+        now: Instant,
+        *,
+        adopt: bool = False,
+        abandoned: Collection[str] = (),
     ) -> DeployResult:
         if code := deferral_code(self._writer.view.sources.get(source), snapshot.label):
             waits = (Wait(stack="", reason=WaitReason.APPROVAL),) if code == UNAPPROVED else ()
@@ -99,6 +107,8 @@ class SourceDeployer:
             return DeployResult(_waiting(WAITING), part)
         # A skipped stack is included in its deployed version, so that a rollback to this revision doesn't remove it.
         kept, deployed = sorted(snapshot.kept_stacks(self.owned_stacks(source))), deployed_manifests(view, source)
+        if (held := self._hold_for_data(source, prepared, part, kept, abandoned)) is not None:
+            return held
         command = DeployRevision(
             label=snapshot.label,
             source=source,
@@ -143,6 +153,25 @@ class SourceDeployer:
         )
         refused = await self._off_loop(refused_stacks, self._writer.store.fork(), prepared, command)
         return problems | {name: _problem_of(refusal, snapshot) for name, refusal in refused.items()}
+
+    def _hold_for_data(
+        self, source: str, prepared: PreparedStacks, part: DeployablePart, skipped: Collection[str], abandoned: Collection[str]
+    ) -> DeployResult | None:
+        """Return the result of a commit that is held back because it would replace a volume with an empty one, or run two
+        stacks on one volume. Return None if `part` of it may be deployed.
+
+        A stack that the commit lacks counts as removed even if its removal has to wait, because nothing is checked later. The
+        `skipped` stacks stay as they are.
+        """
+        view = self._writer.view
+        lacking = self.owned_stacks(source).keys() - {stack.name for stack in prepared.manifests} - set(skipped)
+        if (refusal := orphan_refusal(orphaned_volumes(view, prepared, lacking), source, abandoned)) is not None:
+            return DeployResult(refusal)
+        for old, new in contested_volumes(view, prepared, lacking - set(part.prune)):
+            if any(wait.stack == old.stack for wait in part.waits):
+                return DeployResult(_waiting(WAITING), part.waits)
+            return DeployResult(contest_refusal(old, new, source))
+        return None
 
     def _level(self) -> int:
         cluster = self._writer.view.cluster

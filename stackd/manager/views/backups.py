@@ -1,4 +1,4 @@
-"""API representations of scheduled backups, and the problems that `stackd status` lists for failed and overdue ones."""
+"""API representations of scheduled backups, and the problems that `stackd status` lists for failed, overdue and paused ones."""
 
 from __future__ import annotations
 
@@ -6,13 +6,21 @@ from collections.abc import Iterator
 
 from stackd.api.views import BackupView, ProblemView, rfc3339
 from stackd.base.time import HOUR, Instant
+from stackd.engine.state.model import Service
 from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.values import BackupPause, PauseReason
 from stackd.engine.state.view import View
-from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, scheduled_backups
+from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, pause_of, scheduled_backups
 from stackd.manager.volumes.views import backup_view
 
 OVERDUE_NS = HOUR
 """Time after its scheduled start by which a backup must have finished."""
+
+_PAUSE_REASONS = {
+    PauseReason.RESTORING: "a restore of the volume is in progress or was interrupted",
+    PauseReason.RESTORED: "the volume was restored",
+    PauseReason.RELEASED: "the volume was released from its node",
+}
 
 
 def backup_views(view: View) -> tuple[BackupView, ...]:
@@ -23,19 +31,38 @@ def backup_views(view: View) -> tuple[BackupView, ...]:
 
 
 def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
-    """Yield a problem for the cluster state and for each volume in use if its last backup failed or its next one is overdue."""
+    """Yield a problem for the cluster state and for each volume in use whose last backup failed, or whose next is late or
+    paused.
+    """
     if view.cluster is not None and view.cluster.backup is not None:
         last = view.cluster.last_backup
         due = next_due(view.cluster.backup, last.at, None) if last is not None and last.at else None
         retry = "the backup will be retried; run `stackd cluster backup FILE` to write one to a file now"
         yield from _problem("cluster", "the cluster state", last, due, now, retry)
-    schedules = {one.copy.key: one for one in scheduled_backups(view)}
+    scheduled = [(one, pause_of(view, one)) for one in scheduled_backups(view)]
+    yield from {pause.volume: _pause_problem(pause, one.service) for one, pause in scheduled if pause is not None}.values()
+    schedules = {one.copy.key: one for one, pause in scheduled if pause is None}
     for copy in view.volumes.values():
         if copy.holders:
             due = _scheduled_at(schedules[copy.key]) if copy.key in schedules and copy.since else None
             service = view.service_named(copy.holders[0].service)
             name, retry = f"the volume {copy.name} on {copy.hostname}", f"run `stackd volume backup {copy.name}` to retry"
             yield from _problem(copy.name, name, copy.backup, due, now, retry, service.stack if service is not None else "")
+
+
+def _pause_problem(pause: BackupPause, service: Service) -> ProblemView:
+    return ProblemView(
+        level="act",
+        kind="backup-paused",
+        subject=pause.volume,
+        stack=service.stack,
+        since=rfc3339(pause.at),
+        what=f"the scheduled backups of {pause.volume} are paused",
+        why=f"{_PAUSE_REASONS[pause.reason]}, and a backup could overwrite the dump or replace a good snapshot",
+        effect=f"no volume of {service.name} is backed up",
+        next=f"check the data, then run `stackd backup resume {pause.volume}`",
+        remind_daily=True,
+    )
 
 
 def _scheduled_at(scheduled: ScheduledBackup) -> Instant | None:

@@ -403,6 +403,9 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         if source.error_code.startswith("spec."):
             then = "fix the error in the source; run `stackd validate` to list all errors"
         what, effect = f"source {source.name} cannot be synced", "running services are not affected"
+        if source.error_code.startswith("volume."):
+            what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is held back to protect data"
+            then = "push a commit that keeps the data, or run the command in the message"
         yield problem("source", ACT, what, source.error, then, source.error_code, effect=effect)
     if source.hold is not None:
         what = f"source {source.name} is held at {source.label[:COMMIT_DIGITS]}"

@@ -15,18 +15,22 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
 from stackd.backup.repository import Repository, check_repository
-from stackd.backup.snapshots import short_id
+from stackd.backup.snapshots import MANUAL_TAG, Snapshot, short_id
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.engine.admit.effects import check_restore
-from stackd.engine.admit.inputs import SetBackupTarget
+from stackd.engine.admit.inputs import ResumeBackups, SetBackupTarget
+from stackd.engine.admit.volumes import task_using
+from stackd.engine.state.backup_pauses import backup_pause
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import find_node, node_name
+from stackd.manager.volumes.backup_policy import scheduled_backups, settings_of
 from stackd.manager.volumes.backups import VolumeBackups, sealing_label, snapshot_label
+from stackd.manager.volumes.dumps import dump_of
 from stackd.manager.volumes.moves import VolumeMover, check_move, volume_group
 from stackd.manager.volumes.views import backup_view
 
@@ -126,14 +130,23 @@ class BackupHandlers:
             hint = "omit the command, or set it in the stack file"
             raise Refused("api.access.denied", "only admins may run a command in tasks before a manual backup", hint=hint)
         copy = self._copy(request.volume, request.node)
-        target = self._backups.target(request.to, copy.backup)
-        steps = self._backups.back_up(copy, target, caller.principal, before=request.before, stops=request.stops)
+        settings = settings_of(self._view, copy)
+        target = self._backups.target(request.to or (settings.to if settings is not None else ""), copy.backup)
+        before, stops = request.before, request.stops
+        if settings is not None and not (before or stops) and task_using(self._view, copy) is not None:
+            before, stops = settings.before, settings.stops
+        steps = self._backups.back_up(copy, target, caller.principal, before=before, stops=stops, manual=True)
         async with aclosing(steps):
             async for step in steps:
                 if isinstance(step, str):
                     yield backups.BackupProgress(step=step)
                 else:
                     yield backups.BackupProgress(backup=backup_view(copy, step))
+
+    @handles(backups.RESUME_BACKUPS)
+    async def resume(self, request: backups.ResumeBackupsRequest, caller: Caller) -> Empty:
+        await self._command(ResumeBackups(name=request.volume, principal=caller.principal))
+        return Empty()
 
     @handles(backups.SNAPSHOTS)
     async def snapshots(self, request: backups.SnapshotsRequest, caller: Caller) -> backups.Snapshots:
@@ -149,7 +162,14 @@ class BackupHandlers:
         found = await self._backups.snapshots(target, label, here)
         return backups.Snapshots(
             items=tuple(
-                backups.SnapshotView(id=one.id, volume=request.volume, target=target.name, at=rfc3339(one.at), node=one.node)
+                backups.SnapshotView(
+                    id=one.id,
+                    volume=request.volume,
+                    target=target.name,
+                    at=rfc3339(one.at),
+                    node=one.node,
+                    exempt="restored" if one.id in target.restored else "manual" if MANUAL_TAG in one.tags else "",
+                )
                 for one in found
             )
         )
@@ -174,7 +194,7 @@ class BackupHandlers:
             raise NotFound(
                 "backup.snapshot.unknown", f"{what} in {target.name}", hint="run `stackd volume snapshots` to list snapshots"
             )
-        last = ""
+        dump, last = self._dump_in(snapshot, own), ""
         steps = self._backups.restore(request.volume, snapshot, target, node_id, caller.principal, request.name)
         async with aclosing(steps):
             async for step in steps:
@@ -187,6 +207,8 @@ class BackupHandlers:
             snapshot=snapshot.id,
             at=rfc3339(snapshot.at),
             kept=last,
+            dump=dump,
+            backups_paused=self._has_paused_schedule(request.name or request.volume),
         )
         yield backups.RestoreProgress(restored=restored)
 
@@ -209,6 +231,20 @@ class BackupHandlers:
                 yield backups.MoveProgress(step=step)
         names = tuple(one.name for one in copies)
         yield backups.MoveProgress(moved=backups.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
+
+    def _dump_in(self, snapshot: Snapshot, copy: Volume | None) -> str | None:
+        """Return the path of the dump in a snapshot, "" if it is unknown, or None if it has none.
+
+        Earlier releases recorded no dump, so a scheduled snapshot without that tag is judged by the service's current settings.
+        """
+        if snapshot.dump is not None or MANUAL_TAG in snapshot.tags or copy is None:
+            return snapshot.dump
+        settings = settings_of(self._view, copy)
+        return dump_of(self._view, copy, settings.before) if settings is not None and settings.before else None
+
+    def _has_paused_schedule(self, volume: str) -> bool:
+        is_scheduled = any(one.copy.name == volume for one in scheduled_backups(self._view))
+        return is_scheduled and backup_pause(self._view, volume) is not None
 
     def _destination(self, request: backups.RestoreRequest, copies: list[Volume]) -> NodeId:
         """Return the node to restore on: the requested node, the node that has the volume, or the only node."""

@@ -14,15 +14,17 @@ from stackd.api.views import WarningView
 from stackd.base.time import HOUR, MINUTE, Instant, after
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.backup_pauses import backup_pause
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.values import BackupPause
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.spec.cron import load_time_zone, next_after, parse_schedule
 from stackd.spec.stack import BackupSettings
 
-RETRY_NS = (5 * MINUTE, HOUR)
-"""Minimum and maximum retry delay after a failed backup."""
+RETRY_NS = (MINUTE, HOUR)
+"""Minimum and maximum retry delay after a failed backup. The next scheduled time is used if it is earlier."""
 
 
 class ScheduledBackup(NamedTuple):
@@ -49,6 +51,21 @@ def scheduled_backups(view: View) -> Iterator[ScheduledBackup]:
                     yield ScheduledBackup(copy, service, settings)
 
 
+def settings_of(view: View, copy: Volume) -> BackupSettings | None:
+    """Return the backup settings of the service that uses a volume on one node, or None if it has none."""
+    return next((one.settings for one in scheduled_backups(view) if one.copy.key == copy.key), None)
+
+
+def pause_of(view: View, backup: ScheduledBackup) -> BackupPause | None:
+    """Return the pause that keeps a scheduled backup from running, or None.
+
+    The pause of any volume of the service counts, because the pre-backup command may write its dump into that one.
+    """
+    row = view.specs.get(backup.service.spec)
+    names = (backup.copy.name, *(persistent_volumes(row.spec) if row is not None else ()))
+    return next(filter(None, (backup_pause(view, name) for name in names)), None)
+
+
 def due_at(copy: Volume, settings: BackupSettings) -> Instant | None:
     """Return when a volume's next backup is due, or None if it has no data yet. Failed backups are retried with backoff."""
     return next_due(settings, copy.since, copy.backup) if copy.since else None
@@ -57,12 +74,14 @@ def due_at(copy: Volume, settings: BackupSettings) -> Instant | None:
 def next_due(settings: BackupSettings, since: Instant, backup: VolumeBackup | None) -> Instant | None:
     """Return when the next backup is due for data that has existed since `since`, or None if the schedule never fires."""
     last = max(since, backup.at) if backup is not None else since
-    due = next_after(parse_schedule(settings.schedule), load_time_zone(settings.time_zone), last)
+    schedule, zone = parse_schedule(settings.schedule), load_time_zone(settings.time_zone)
+    due = next_after(schedule, zone, last)
     if due is None or backup is None or backup.failed_at <= last:
         return due
     shortest, longest = RETRY_NS
     pause = min(max(backup.failed_at - due, shortest), longest)
-    return max(due, after(backup.failed_at, pause))
+    retry = after(backup.failed_at, pause)
+    return max(due, min(retry, next_after(schedule, zone, backup.failed_at) or retry))
 
 
 def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:

@@ -7,14 +7,16 @@ from collections import Counter, defaultdict
 from datetime import UTC, datetime
 from functools import partial
 
-from stackd.api.agent.volumes import ExpireSnapshots
+import msgspec
+
+from stackd.api.agent.volumes import EXEMPT_FEATURE, ExpireSnapshots
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
-from stackd.manager.volumes.backup_policy import ScheduledBackup, due_at, scheduled_backups
+from stackd.manager.volumes.backup_policy import ScheduledBackup, due_at, pause_of, scheduled_backups
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
 
 log = logging.getLogger(__name__)
@@ -49,8 +51,8 @@ class VolumeBackupScheduler:
             self.controller.start_job(backup.copy.key, partial(self._run_backup, backup))
 
     def _due(self) -> list[ScheduledBackup]:
-        """Return the scheduled volume backups to start now: those that are due, whose node is ready and whose destination is
-        not being pruned, up to the concurrency limit.
+        """Return the scheduled volume backups to start now: those that are due and not paused, whose node is ready and whose
+        destination is not being pruned, up to the concurrency limit.
         """
         view, now = self._writer.view, self._clock.now()
         found = []
@@ -59,7 +61,7 @@ class VolumeBackupScheduler:
             is_there = status is not None and status.state is NodeState.READY
             if is_there and backup.copy.key not in self.controller.jobs and self._target_name(backup) not in self._pruning:
                 due = self._due_at(backup)
-                if due is not None and due <= now:
+                if due is not None and due <= now and pause_of(view, backup) is None:
                     found.append(backup)
         running = len(self.controller.jobs) - len(self._pruning)  # a job that only removes old snapshots doesn't count
         return found[: max(0, MAX_CONCURRENT_BACKUPS - running)]
@@ -115,8 +117,13 @@ class VolumeBackupScheduler:
         self._pruning.add(target_name)
         try:
             for copy, work in requests.values():
-                repository = self._backups.unseal(self._backups.target(target_name, copy.backup))
-                await self._backups.operations(copy.node_id).result(repository, work)
+                target = self._backups.target(target_name, copy.backup)
+                status = self._writer.view.node_statuses.get(copy.node_id)
+                if target.restored and (status is None or EXEMPT_FEATURE not in status.description.features):
+                    log.warning("keeping all snapshots until the node is upgraded: volume=%s node=%s", copy.name, copy.hostname)
+                    continue
+                work = msgspec.structs.replace(work, exempt=target.restored)
+                await self._backups.operations(copy.node_id).result(self._backups.unseal(target), work)
         except StackdError as error:  # retried after the next backup
             log.info("failed to remove old snapshots: target=%s error=%s", target_name, error.message)
         finally:

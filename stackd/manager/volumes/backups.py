@@ -14,7 +14,7 @@ import msgspec
 
 from stackd.api.agent.volumes import BACKUP_FEATURE, BackUp, BackupResult, ListSnapshots, Restore, VolumeReport
 from stackd.backup.repository import Repository
-from stackd.backup.snapshots import Snapshot, restorable_snapshots, short_id
+from stackd.backup.snapshots import MANUAL_TAG, Snapshot, dump_tag, restorable_snapshots, short_id
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import decoder
@@ -27,6 +27,7 @@ from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
+from stackd.manager.volumes.dumps import dump_of
 
 _read_repository = decoder(Repository)
 
@@ -128,9 +129,20 @@ class VolumeBackups:
         return opened
 
     async def back_up(
-        self, copy: Volume, target: BackupTarget, principal: Principal, *, before: str = "", stops: bool = False
+        self,
+        copy: Volume,
+        target: BackupTarget,
+        principal: Principal,
+        *,
+        before: str = "",
+        stops: bool = False,
+        manual: bool = False,
     ) -> AsyncGenerator[str | VolumeBackup]:
-        """Back up a volume, yielding progress messages and finally the backup record. The outcome is stored."""
+        """Back up a volume, yielding progress messages and finally the backup record. The outcome is stored.
+
+        A `manual` snapshot is exempt from retention.
+        """
+        tags = (*([MANUAL_TAG] if manual else ()), *([dump_tag(dump_of(self._view, copy, before))] if before else ()))
         known = copy.backup
         is_same = known is not None and known.target == target.name
         operation = BackUp(
@@ -139,6 +151,7 @@ class VolumeBackups:
             parent=known.snapshot if known is not None and is_same else "",
             before=before,
             stops=stops,
+            tags=tags,
         )
         try:
             made: BackupResult | None = None

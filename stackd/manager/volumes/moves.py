@@ -127,7 +127,7 @@ class VolumeMover:
         same name, its data is kept under another name.
         """
         backup = VolumeBackup(target=target.name, at=view.now, snapshot=made.snapshot, size_bytes=made.size_bytes)
-        record = RecordRestore(name=name, node=to, backup=backup, principal=principal)
+        record = RecordRestore(name=name, node=to, backup=backup, principal=principal, is_move=True)
         async for _ in self._backups.run_restore(record, target, replaces=True):
             pass
 

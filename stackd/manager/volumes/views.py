@@ -4,22 +4,31 @@ from __future__ import annotations
 
 from stackd.api.views import BackupView, VolumeView, rfc3339
 from stackd.base.time import SECOND
+from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.view import View
 
 
 def volume_view(view: View, copy: Volume) -> VolumeView:
     status = view.node_statuses.get(copy.node_id)
+    users = [holder for holder in copy.holders if _mounts(view, holder.service, copy.name)]
     return VolumeView(
         name=copy.name,
         node=copy.hostname or copy.node_id,
         node_id=copy.node_id,
         node_state=status.state if status is not None else "removed",
-        state="removing" if copy.removing else "current" if copy.holders else "stale",
-        used_by=tuple(f"{one.service}.{one.slot}" if one.slot else one.service for one in copy.holders),
+        state="removing" if copy.removing else "current" if users else "orphaned" if copy.holders else "stale",
+        used_by=tuple(f"{one.service}.{one.slot}" if one.slot else one.service for one in users),
         since=rfc3339(copy.since),
         backup=backup_view(copy, copy.backup) if copy.backup is not None else None,
     )
+
+
+def _mounts(view: View, name: str, volume: str) -> bool:
+    """Return True if the service `name` exists and mounts the volume. A volume also remembers services that no longer do."""
+    service = view.service_named(name)
+    row = view.specs.get(service.spec) if service is not None else None
+    return row is not None and volume in persistent_volumes(row.spec)
 
 
 def backup_view(copy: Volume | None, backup: VolumeBackup) -> BackupView:

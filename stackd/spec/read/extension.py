@@ -54,6 +54,7 @@ def _common(fields: Fields) -> Extension:
     return Extension(
         executor=fields.read("executor", lambda field: field.choice(EXECUTORS), ""),
         fence=fields.read("fence", Value.boolean, None),
+        pin_image=fields.read("pin_image", Value.boolean, None),
         drain=fields.read("drain", lambda field: field.choice(_DRAIN_ORDERS), ""),
         drain_time=fields.read("drain_time", duration, None),
         docker_socket=fields.read("docker_socket", lambda field: field.choice(DOCKER_SOCKETS), ""),

@@ -133,7 +133,7 @@ _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condi
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
 STACK_EXTENSION = _keys(
-    "executor fence drain drain_time docker_socket env_file volumes",
+    "executor fence pin_image drain drain_time docker_socket env_file volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
     hooks=_JOBS,
@@ -142,7 +142,7 @@ STACK_EXTENSION = _keys(
 )
 
 SERVICE_EXTENSION = _keys(
-    "executor fence drain drain_time docker_socket volumes update run backup confirm route",
+    "executor fence pin_image drain drain_time docker_socket volumes update run backup confirm route",
     moved_from="remove it: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,

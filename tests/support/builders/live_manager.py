@@ -70,7 +70,9 @@ class MemorySources:
         self.stopped = False
         self.polls: dict[str, Instant] = {}
 
-    async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
+    async def sync_now(
+        self, source: str, *, approve_prune: bool, adopt: bool, insist: bool, abandoned: tuple[str, ...] = ()
+    ) -> None:
         self.synced.append((source, approve_prune))
 
     def last_polls(self) -> dict[str, Instant]:

@@ -68,7 +68,14 @@ class MemoryCluster:
         return self.moved
 
     async def deploy(
-        self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
+        self,
+        source: str,
+        snapshot: SourceSnapshot,
+        prune: tuple[str, ...],
+        now: Instant,
+        *,
+        adopt: bool = False,
+        abandoned: object = (),
     ) -> DeployResult:
         if self.refuse is not None:
             return DeployResult(self.refuse, self.waits)

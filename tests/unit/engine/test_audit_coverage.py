@@ -100,6 +100,7 @@ def _volume_commands(cluster: ToyCluster) -> Iterator[Command]:
     copy, backup = {"name": "shop_data", "node": node}, VolumeBackup(target="b", snapshot="5f3a")
     yield inputs.ReportBackup, {**copy, "backup": backup}
     yield inputs.RecordRestore, {**copy, "backup": backup}
+    yield inputs.ResumeBackups, {"name": "shop_data"}
     yield inputs.RestartVolumeUsers, {**copy, "reason": "restored"}
     cluster.settle()
     yield inputs.MoveVolumes, {"names": ("shop_data",), "node": node, "to": other}

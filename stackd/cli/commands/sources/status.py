@@ -38,12 +38,27 @@ def status(invocation: Invocation) -> None:
 @click.argument("source", default="")
 @click.option("--approve-prune", is_flag=True, help="Approve stack removals that were held back.")
 @click.option("--adopt", is_flag=True, help="Take over stacks that belong to another source or to no source.")
+@click.option(
+    "--abandon-volume",
+    "abandoned",
+    multiple=True,
+    metavar="VOLUME",
+    help="Deploy a commit that was held back because it replaces this volume with an empty one. The volume is not deleted.",
+)
 @click.option("--wait", is_flag=True, help="Wait until the services converge, or fail with the reason.")
 @timeout_option
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def sync(invocation: Invocation, source: str, approve_prune: bool, adopt: bool, wait: bool, timeout: Duration) -> None:
+def sync(
+    invocation: Invocation,
+    source: str,
+    approve_prune: bool,
+    adopt: bool,
+    abandoned: tuple[str, ...],
+    wait: bool,
+    timeout: Duration,
+) -> None:
     """Sync sources now instead of at the next poll.
 
     SOURCE is a name from `stackd status`. Without it, all sources are synced.
@@ -52,7 +67,9 @@ def sync(invocation: Invocation, source: str, approve_prune: bool, adopt: bool, 
         raise click.UsageError("--adopt requires a source name")
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest()).items if wait else ()
-        found = daemon.call(SYNC, SyncRequest(source=source, approve_prune=approve_prune, adopt=adopt))
+        found = daemon.call(
+            SYNC, SyncRequest(source=source, approve_prune=approve_prune, adopt=adopt, abandon_volumes=abandoned)
+        )
         if wait:
             wait_for_sources(daemon, invocation, source, earlier, timeout)
             found = daemon.call(STATUS, Empty())

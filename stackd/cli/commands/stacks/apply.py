@@ -29,6 +29,7 @@ from stackd.base.time import Duration
 from stackd.cli.commands.stacks.build import build_images, push_images
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
+from stackd.cli.core.confirm import confirm
 from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import (
@@ -98,7 +99,7 @@ def apply(
     started = time.monotonic()
     with invocation.daemon() as daemon:
         push_images(invocation, daemon, images)
-        plan = _plan(daemon, files, adopt=adopt)
+        plan = _plan(daemon, files, adopt=adopt, as_written=in_place or resolve_image == "never")
         containers = containers_in_place(daemon, files, plan) if in_place else ()
         migration = SwarmMigration(daemon, files) if in_place else None
         if migration and detach:
@@ -108,6 +109,13 @@ def apply(
         present = (*containers, *(migration.containers if migration else ()))
         for line in in_place_lines(present, invocation.now()):
             click.echo(line, err=True)
+        for line in (
+            *warning_lines(plan.warnings),
+            *(f"{one.name}: {one.moved_tag}" for one in plan.services if one.moved_tag),
+        ):
+            click.echo(line, err=True)
+        if plan.replaced_volumes:
+            confirm(invocation, f"Go on without the data in {', '.join(plan.replaced_volumes)}?", yes=yes)
         confirmed = _confirm(daemon, invocation, files, plan, replaced_names(present), adopt=adopt, yes=yes)
         names = tuple(f"{file.spec.name}_{service.name}" for file in files for service in file.spec.services)
         earlier = daemon.call(SERVICES, ListRequest(names=names)).items
@@ -128,8 +136,6 @@ def apply(
         ):
             response = daemon.call(APPLY, request)
         _print_summary(response, plan)
-        for line in warning_lines(plan.warnings):
-            click.echo(line, err=True)
         if not detach:
             expectation = RolloutExpectation(
                 services=response.services,
@@ -151,12 +157,12 @@ def apply(
     _print_result(invocation, response, waited=None if detach else time.monotonic() - started)
 
 
-def _plan(daemon: Daemon, files: tuple[StackFile, ...], *, adopt: bool) -> PlanView:
+def _plan(daemon: Daemon, files: tuple[StackFile, ...], *, adopt: bool, as_written: bool) -> PlanView:
     """Request a dry run of the deployment, so that service removals are known in advance. Raises Refused if the cluster would
     reject the files.
     """
     stacks, paths = tuple(file.spec for file in files), tuple(file.path for file in files)
-    request = PlanRequest(stacks=stacks, files=paths, adopt=adopt, brief=True)
+    request = PlanRequest(stacks=stacks, files=paths, adopt=adopt, brief=True, as_written=as_written)
     plan = daemon.call(PLAN, request)
     if (refused := refusal_error(plan, files, "apply.refused")) is not None:
         raise refused

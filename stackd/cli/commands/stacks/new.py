@@ -23,6 +23,7 @@ name: {name}
 
 x-stackd:
   executor: auto                   # a node without Docker uses its own python3; `container` always runs the image
+  pin_image: true                  # other changes don't update an image, even if its tag has moved
 
 services:
   web:

@@ -1,4 +1,4 @@
-"""`stackd backup target`: manage the storage locations for volume backups. Credentials are never printed."""
+"""`stackd backup`: manage the storage locations for volume backups, and resume schedules. Credentials are never printed."""
 
 from __future__ import annotations
 
@@ -7,7 +7,15 @@ import sys
 
 import click
 
-from stackd.api.control.backups import ADD_BACKUP_TARGET, BACKUP_TARGETS, REMOVE_BACKUP_TARGET, AddTargetRequest, TargetRequest
+from stackd.api.control.backups import (
+    ADD_BACKUP_TARGET,
+    BACKUP_TARGETS,
+    REMOVE_BACKUP_TARGET,
+    RESUME_BACKUPS,
+    AddTargetRequest,
+    ResumeBackupsRequest,
+    TargetRequest,
+)
 from stackd.api.rpc.method import Empty
 from stackd.backup.repository import KEY, KEY_ID, PASSWORD, Repository
 from stackd.base.records import pairs
@@ -24,10 +32,26 @@ from stackd.cli.render.lists import print_list
     cls=Group, epilog=example("stackd backup target add nas /mnt/nas/backups", "stackd volume backup shop_data --to nas")
 )
 def backup() -> None:
-    """Manage backup targets.
+    """Manage backup targets and schedules.
 
     Use `stackd volume backup` to back up a volume, and `stackd cluster backup` to back up the cluster state.
     """
+
+
+@backup.command(epilog=example("stackd backup resume shop_data"))
+@click.argument("volumes", metavar="VOLUME...", nargs=-1, required=True)
+@host_option
+@pass_invocation
+def resume(invocation: Invocation, volumes: tuple[str, ...]) -> None:
+    """Resume the scheduled backups of volumes.
+
+    A restore or release pauses them, so that they don't overwrite the dump or replace good snapshots. Resume them once you have
+    checked the data. A backup that was missed meanwhile is made at once.
+    """
+    with invocation.daemon() as daemon:
+        for name in volumes:
+            daemon.call(RESUME_BACKUPS, ResumeBackupsRequest(volume=name))
+            click.echo(name)
 
 
 @backup.group(cls=Group, epilog=example("stackd backup target add nas /mnt/nas/backups", "stackd backup target ls"))

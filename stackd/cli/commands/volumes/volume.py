@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import partial
 
 import click
@@ -13,6 +14,7 @@ from stackd.api.control.backups import (
     SNAPSHOTS,
     BackupRequest,
     MoveRequest,
+    RestoredView,
     RestoreRequest,
     SnapshotsRequest,
 )
@@ -87,7 +89,7 @@ def release(invocation: Invocation, name: str, to: str) -> None:
     """Release a volume from its node.
 
     Use this if the node is permanently lost. The service then starts with an empty volume, or with the copy given by --to. The
-    old copy is kept but is no longer mounted.
+    old copy is kept but is no longer mounted. Scheduled backups pause until `stackd backup resume`.
     """
     with invocation.daemon() as daemon:
         daemon.call(RELEASE_VOLUME, ReleaseVolumeRequest(name=name, to=to))
@@ -115,7 +117,10 @@ def rm(invocation: Invocation, name: str, node: str) -> None:
 )
 @click.argument("name")
 @click.option(
-    "--to", default="", metavar="TARGET", help="Backup target (default: that of the last backup, or the only target)."
+    "--to",
+    default="",
+    metavar="TARGET",
+    help="Backup target (default: the service's, that of the last backup, or the only one).",
 )
 @click.option("--node", default="", metavar="NODE", help="Node whose copy to back up; required if there are several.")
 @click.option(
@@ -132,7 +137,8 @@ def backup(invocation: Invocation, name: str, to: str, node: str, before: str, s
     """Back up a volume while its service is running.
 
     The volume is first read while the service runs. The service is then paused for a few seconds while the changes are read. If
-    the volume hasn't changed since its last backup, the service isn't paused.
+    the volume hasn't changed since its last backup, the service isn't paused. Without --before or --stop, the `before` and
+    `hold` of the service's backup settings apply. The snapshot is exempt from `keep`.
     """
     if before and stop:
         raise click.UsageError("--before cannot be combined with --stop")
@@ -189,8 +195,8 @@ def snapshots(invocation: Invocation, name: str, source: str, node: str) -> None
     """List the snapshots of a volume, newest first."""
     with invocation.daemon() as daemon:
         found = daemon.call(SNAPSHOTS, SnapshotsRequest(volume=name, source=source, node=node)).items
-    rows = [(one.id, ago(one.at, invocation.now()), one.node, one.target) for one in found]
-    headers = ("SNAPSHOT", "MADE", "NODE", "TARGET")
+    rows = [(one.id, ago(one.at, invocation.now()), one.node, one.target, one.exempt) for one in found]
+    headers = ("SNAPSHOT", "MADE", "NODE", "TARGET", "ALWAYS KEPT")
     print_list(invocation, "SnapshotList", found, lambda wide: table(headers, rows), (one.id for one in found))
 
 
@@ -229,7 +235,8 @@ def restore(
     """Restore a volume from a snapshot.
 
     The service is stopped briefly after the data has been downloaded. The previous content is kept as a separate volume. With
-    --to, the service moves to that node.
+    --to, the service moves to that node. Scheduled backups pause until `stackd backup resume`, and the snapshot is exempt from
+    `keep`.
     """
     request = RestoreRequest(volume=name, source=source, snapshot=snapshot, to=to, name=new_name)
     with invocation.daemon() as daemon:
@@ -238,6 +245,8 @@ def restore(
             _print_step(invocation, update.step)
             restored = update.restored or restored
         assert restored is not None
+        for line in _restore_notes(restored):  # before the wait, which may fail on the restored files
+            click.echo(line, err=True)
         if not (new_name or detach):
             _wait_for_services(invocation, daemon, name, timeout)
     if invocation.as_json:
@@ -248,6 +257,15 @@ def restore(
         click.echo(
             f"The previous content is kept in {restored.kept}; run `stackd volume rm {restored.kept}` to delete it.", err=True
         )
+
+
+def _restore_notes(restored: RestoredView) -> Iterator[str]:
+    """Yield what a user has to do after a restore: load the dump, and resume the backups."""
+    if restored.dump is not None:
+        dump = f"the dump {restored.dump}" if restored.dump else "the dump that its `before` command wrote"
+        yield f"The service kept writing during this backup, so only {dump} is sure to be consistent: load it."
+    if restored.backups_paused:
+        yield f"Scheduled backups are paused; once you have checked the data, run `stackd backup resume {restored.volume}`."
 
 
 @volume.command(

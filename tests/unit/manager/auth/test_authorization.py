@@ -96,6 +96,7 @@ DEPLOYER = f"""{VIEWER}
     Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork CreateConfig
     Control: CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack Pause
     Control: PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
+    Control: ResumeBackups
     Content: Send
 """
 ADMIN = f"""{DEPLOYER}

@@ -10,9 +10,10 @@ from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerReque
 from stackd.api.control.service import STATUS, UPDATE, UpdateRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.levels import FEATURE_LEVEL
+from stackd.cli.render.plan import plan_text
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.deploy.image_tags import TagResolver, with_digest
-from stackd.spec.stack import CONTAINER, ContainerSpec, ServiceSpec, StackSpec, TaskSpec
+from stackd.spec.stack import CONTAINER, ContainerSpec, Mount, MountType, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.live_manager import ANN, LiveManager, play
 
 OLD, NEW = ("sha256:" + letter * 64 for letter in "ab")
@@ -105,3 +106,54 @@ def test_with_digest_returns_a_new_spec_only_if_the_digest_differs() -> None:
     spec = a_service().task
     assert with_digest(spec, "") is spec
     assert with_digest(spec, OLD).container == msgspec.structs.replace(spec.container, digest=OLD)
+
+
+def a_database(name: str = "web", image: str = "nginx:1", *, pin: bool = False, env: str = "A=1") -> ServiceSpec:
+    service = a_service(name, image, env=(env,), mounts=(Mount(type=MountType.VOLUME, source="data", target="/data"),))
+    return msgspec.structs.replace(service, settings=ServiceSettings(pin_image=pin))
+
+
+def test_plan_says_when_a_change_also_updates_the_image_and_warns_for_a_volume() -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        await manager.apply(shop(a_database(), a_service("proxy")))
+        changed = shop(a_database(env="A=2"), a_service("proxy", env=("A=2",)))
+        plan = await manager.plan(changed)
+        assert [([one.field for one in service.changes], service.moved_tag) for service in plan.services] == [
+            (["container.env"], "")
+        ] * 2
+        manager.registry["nginx:1"] = NEW
+        plan = await manager.plan(changed)
+        assert plan_text(plan).count("note       the tag nginx:1 has moved to a newer image") == 2
+        assert [one.message.split()[0] for one in plan.warnings if "pin_image" in one.hint] == ["shop_web"]
+
+    play(story)
+
+
+def test_pinned_service_keeps_its_digest_until_the_image_changes_or_the_user_asks() -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        await manager.apply(shop(a_database()))
+        manager.registry = {"nginx:1": NEW, "nginx:2": OLD}
+        await manager.apply(shop(a_database(pin=True, env="A=2")))
+        assert digest(manager) == OLD
+        await manager.apply(shop(a_database("renamed", pin=True)))
+        assert digest(manager, "shop_renamed") == OLD
+        await manager.calls.call(UPDATE, UpdateRequest(name="shop_renamed", image="nginx:1"), ANN)
+        await manager.apply(shop(a_database("renamed", pin=True, env="A=3")))
+        assert digest(manager, "shop_renamed") == NEW
+        await manager.apply(shop(a_database("renamed", "nginx:2", pin=True)))
+        assert digest(manager, "shop_renamed") == OLD
+
+    play(story)
+
+
+def test_changed_service_keeps_its_digest_while_the_registry_is_unreachable() -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        await manager.apply(shop())
+        manager.registry = {}
+        await manager.apply(shop(a_service(env=("A=1",))))
+        assert digest(manager) == OLD
+
+    play(story)

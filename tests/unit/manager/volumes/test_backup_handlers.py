@@ -148,8 +148,8 @@ def test_volume_backup_uses_the_last_snapshot_as_parent_and_records_failures() -
         await back_up()
         await back_up()
         assert node.asked[1:] == [
-            BackUp(volume="shop_data", label="shop_data"),
-            BackUp(volume="shop_data", label="shop_data", parent="dddd"),
+            BackUp(volume="shop_data", label="shop_data", tags=("manual",)),
+            BackUp(volume="shop_data", label="shop_data", parent="dddd", tags=("manual",)),
         ]
         node.failure = "no route to host"
         with pytest.raises(StackdError, match="no route"):

@@ -40,7 +40,13 @@ def test_failed_backup_is_retried_with_increasing_delays() -> None:
         assert again is not None
         pauses.append((again - failed) // MINUTE)
         failed = again
-    assert pauses == [5, 6, 12, 24, 48, 60, 60, 60]
+    assert pauses == [1, 2, 4, 8, 16, 32, 60, 60]
+
+
+def test_retry_of_a_failed_backup_is_no_later_than_the_next_scheduled_time() -> None:
+    failed = MONDAY + 5 * HOUR + MINUTE
+    often = BackupSettings(schedule="*/2 * * * *")
+    assert due_at(a_copy(failed_at=failed, error="no route to host"), often) == failed + MINUTE
 
 
 def a_shop(backup: BackupSettings = AT_THREE, *mounts: str) -> ToyCluster:

@@ -1,0 +1,76 @@
+"""Pure functions that find the services which a deployment would move to another image under an unchanged tag."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from stackd.api.views import WarningView
+from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.view import View
+from stackd.manager.deploy.staging import PreparedStacks
+from stackd.spec.stack import TaskSpec
+
+_SHORT_DIGEST = len("sha256:") + 12
+
+
+class MovedTag(NamedTuple):
+    """A service whose `image` is unchanged, but would run the digest `after` instead of `before`. `after` is "" if each node
+    would look up the tag by itself. `volumes` are the service's persistent volumes.
+    """
+
+    service: str
+    image: str
+    before: str
+    after: str
+    volumes: tuple[str, ...]
+
+    @property
+    def description(self) -> str:
+        if not self.after:
+            return f"the tag {self.image} is no longer pinned, so this change may also update the image"
+        digests = f"{self.before[:_SHORT_DIGEST]} -> {self.after[:_SHORT_DIGEST]}"
+        return f"the tag {self.image} has moved to a newer image, so this change also updates the image ({digests})"
+
+
+def moved_tags(view: View, prepared: PreparedStacks) -> list[MovedTag]:
+    """Return the services that `prepared`, whose tags are resolved already, moves to another image under the same tag."""
+    specs = {row.digest: row.spec for row in prepared.specs}
+    found = []
+    for stack in prepared.manifests:
+        for one in stack.services:
+            spec = specs[one.spec]
+            before, after = deployed_digest(view, stack, one, spec), spec.container.digest
+            if before and before != after:
+                name = view.full_service_name(stack.name, one.name)
+                found.append(MovedTag(name, spec.container.image, before, after, persistent_volumes(spec)))
+    return found
+
+
+def deployed_digest(view: View, stack: StackManifest, one: ServiceManifest, spec: TaskSpec) -> str:
+    """Return the digest with which a service runs the image tag of its new `spec` now, or "" if it has another tag or no
+    digest.
+
+    A new service may be a renamed one. It has the digest of a service with the same tag that uses one of its volumes, or that
+    leaves its stack.
+    """
+    if (service := view.service_named(f"{stack.name}_{one.name}")) is not None:
+        candidates = [service]
+    else:
+        holders = (held for name in persistent_volumes(spec) for copy in view.copies_of(name) for held in copy.holders)
+        staying = {f"{stack.name}_{other.name}" for other in stack.services}
+        candidates = [row for held in holders if (row := view.service_named(held.service)) is not None]
+        candidates += [row for row in view.services_of_stack(stack.name) if row.name not in staying and not row.removing]
+    containers = (row.spec.container for other in candidates if (row := view.specs.get(other.submitted.spec)) is not None)
+    return next((known.digest for known in containers if known.image == spec.container.image), "")
+
+
+def moved_tag_warnings(moved: Iterable[MovedTag]) -> Iterator[WarningView]:
+    """Yield a warning for each service with a volume, because a newer image may convert its data for good."""
+    for one in moved:
+        if one.volumes:
+            yield WarningView(
+                message=f"{one.service} keeps data in {', '.join(one.volumes)}, and {one.description}",
+                hint="set `x-stackd: {pin_image: true}` to keep the current image, or back up the volume first",
+            )

@@ -1,0 +1,178 @@
+"""Pure functions that find the data which a deployment would leave behind, as a renamed stack, service or volume does.
+
+A volume's name comes from its stack and its key in the file, so after a rename the service starts on a new, empty volume.
+Nothing records that a rename was meant. The new volume is recognized by what its service has in common with the old one
+(design/025).
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
+
+from stackd.api.views import WarningView
+from stackd.engine.admit.inputs import Rejected
+from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.model import Service
+from stackd.engine.state.view import View
+from stackd.manager.deploy.staging import PreparedStacks
+from stackd.spec.stack import TaskSpec
+
+_SERVICE_NAME = re.compile(r"\{\{\s*\.Service\.Name\s*\}\}")
+
+
+class VolumeUse(NamedTuple):
+    """The mount of a persistent volume by a service.
+
+    `volume` is the volume's name with the service's name filled in, and `template` is the name as written, by which the cluster
+    records it. `repository` is the service's image without tag or digest.
+    """
+
+    volume: str
+    template: str
+    target: str
+    stack: str
+    service: str
+    repository: str
+    file: str = ""
+
+
+class OrphanedVolume(NamedTuple):
+    """A volume with data on `nodes` that no service would mount any more, and the empty one that takes its place, if any."""
+
+    old: VolumeUse
+    nodes: tuple[str, ...]
+    replacement: VolumeUse | None
+
+    @property
+    def description(self) -> str:
+        left = f"the data in volume {self.old.volume} on {', '.join(self.nodes)} would be left behind"
+        new = self.replacement
+        return f"{new.service} would start with the empty volume {new.volume}, and {left}" if new else left
+
+    @property
+    def remedy(self) -> str:
+        """Return the change to the stack file that keeps the data, or "" if no volume takes its place."""
+        new = self.replacement
+        if new is None:
+            return ""
+        name = f'"{self.old.volume}"' if "{{" in self.old.volume else self.old.volume
+        return f"set `name: {name}` under `volumes:` in {new.file}, for the volume that {new.service} mounts at {new.target}"
+
+
+def orphaned_volumes(view: View, prepared: PreparedStacks, removed: Collection[str] = ()) -> list[OrphanedVolume]:
+    """Return the volumes with data that no service would mount after deploying `prepared` and removing the stacks `removed`."""
+    affected = {*removed, *(stack.name for stack in prepared.manifests)}
+    present = list(_present_uses(view, view.services.values()))
+    wanted = list(_wanted_uses(view, prepared))
+    mounted = {use.volume for use in wanted} | {use.volume for use in present if use.stack not in affected}
+    known = {use.volume for use in present}
+    empty = [use for use in wanted if use.volume not in known and not _nodes_with_data(view, use)]
+    left: defaultdict[str, list[VolumeUse]] = defaultdict(list)
+    for use in present:
+        if use.volume not in mounted and _nodes_with_data(view, use):
+            left[use.volume].append(use)
+    return [_orphan(view, left[name], empty) for name in sorted(left)]
+
+
+def contested_volumes(view: View, prepared: PreparedStacks, lingering: Collection[str]) -> list[tuple[VolumeUse, VolumeUse]]:
+    """Return the (old, new) uses of each volume that `prepared` starts to mount while a stack in `lingering` still runs on it.
+
+    That happens if a renamed stack keeps its volume, but the removal of the old stack has to wait.
+    """
+    if not lingering:
+        return []
+    present = list(_present_uses(view, view.services.values()))
+    held = {use.volume: use for use in present if use.stack in lingering}
+    known = {(use.service, use.volume) for use in present}
+    new = (use for use in _wanted_uses(view, prepared) if (use.service, use.volume) not in known)
+    return [(held[use.volume], use) for use in new if use.volume in held]
+
+
+def orphan_refusal(orphans: Iterable[OrphanedVolume], source: str, abandoned: Collection[str]) -> Rejected | None:
+    """Return the refusal of a commit that replaces volumes with empty ones, or None if the user has `abandoned` them all."""
+    replaced = [one for one in orphans if one.replacement is not None]
+    if all(one.old.volume in abandoned for one in replaced):
+        return None
+    options = " ".join(f"--abandon-volume {shlex.quote(one.old.volume)}" for one in replaced)
+    return Rejected(
+        code="volume.orphaned",
+        message=f"the commit is held back: {'; '.join(one.description for one in replaced)}",
+        hint=(
+            f"to keep the data, {'; '.join(one.remedy for one in replaced)}; "
+            f"to go on without it, run `stackd sync {source} {options}`"
+        ),
+    )
+
+
+def contest_refusal(old: VolumeUse, new: VolumeUse, source: str) -> Rejected:
+    """Return the refusal of a commit that would run a service on the volume of a stack whose removal is held back."""
+    return Rejected(
+        code="volume.in_use",
+        message=f"the commit is held back: {new.service} would use volume {new.volume} while {old.service} still runs on it",
+        hint=f"run `stackd sync {source} --approve-prune` to remove the stack {old.stack} in the same deployment",
+    )
+
+
+def orphan_warnings(orphans: Iterable[OrphanedVolume]) -> Iterator[WarningView]:
+    """Yield the warnings of a plan about the data that it leaves behind."""
+    for one in orphans:
+        hint = f"to keep the data, {one.remedy}" if one.remedy else "the volume is kept; `stackd volume ls` lists it"
+        yield WarningView(message=one.description, hint=hint)
+
+
+def _orphan(view: View, uses: list[VolumeUse], empty: list[VolumeUse]) -> OrphanedVolume:
+    """Describe a volume that loses all its `uses`, with the most similar of the `empty` volumes as its replacement."""
+    pairs = [(old, new) for old in uses for new in empty if _likeness(old, new)]
+    old, new = max(pairs, key=lambda pair: _likeness(*pair)) if pairs else (uses[0], None)
+    return OrphanedVolume(old, _nodes_with_data(view, old), new)
+
+
+def _likeness(old: VolumeUse, new: VolumeUse) -> int:
+    """Return how much a new mount resembles an old one, or 0 if it is unrelated.
+
+    It is related if it is in the same service, or if it has the same path or image and something else in common. The same path
+    alone is not enough, because many images use `/data`.
+    """
+    strong = (old.target == new.target, old.repository == new.repository)
+    weak = (
+        old.stack == new.stack,
+        old.service.removeprefix(f"{old.stack}_") == new.service.removeprefix(f"{new.stack}_"),
+        old.volume.removeprefix(f"{old.stack}_") == new.volume.removeprefix(f"{new.stack}_"),
+    )
+    is_related = old.service == new.service or all(strong) or (any(strong) and any(weak))
+    return 2 * sum(strong) + sum(weak) if is_related else 0
+
+
+def _nodes_with_data(view: View, use: VolumeUse) -> tuple[str, ...]:
+    """Return the nodes on which a task has written to the volume, unless that copy is being deleted."""
+    copies = [copy for name in {use.template, use.volume} for copy in view.copies_of(name) if copy.since and not copy.removing]
+    if use.volume != use.template:  # each service has its own volume under this template
+        copies = [one for one in copies if one.name == use.volume or any(held.service == use.service for held in one.holders)]
+    return tuple(sorted({copy.hostname or copy.node_id for copy in copies}))
+
+
+def _present_uses(view: View, services: Iterable[Service]) -> Iterator[VolumeUse]:
+    for service in services:
+        if not service.removing and (row := view.specs.get(service.submitted.spec)) is not None:
+            yield from _uses(row.spec, service.stack, service.name)
+
+
+def _wanted_uses(view: View, prepared: PreparedStacks) -> Iterator[VolumeUse]:
+    specs = {row.digest: row for row in prepared.specs}
+    for stack in prepared.manifests:
+        for one in stack.services:
+            if (row := specs.get(one.spec) or view.specs.get(one.spec)) is not None:
+                yield from _uses(row.spec, stack.name, view.full_service_name(stack.name, one.name), stack.owner.file)
+
+
+def _uses(spec: TaskSpec, stack: str, service: str, file: str = "") -> Iterator[VolumeUse]:
+    persistent = persistent_volumes(spec)
+    for mount in spec.container.mounts:
+        if mount.source in persistent:
+            repository = re.sub(r"(:[^:/]*)?(@.*)?$", "", spec.container.image, count=1)
+            volume = _SERVICE_NAME.sub(service, mount.source)
+            yield VolumeUse(volume, mount.source, mount.target, stack, service, repository, file)

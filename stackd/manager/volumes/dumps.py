@@ -1,0 +1,51 @@
+"""Pure functions that find the dump which a pre-backup command writes, so that a restore can name it.
+
+The path is read from the command, which is any shell line, so it may be unknown. It is stored as a tag of the snapshot.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import shlex
+from itertools import pairwise
+from string import Template
+
+from stackd.engine.state.status import Volume
+from stackd.engine.state.view import View
+from stackd.spec.stack import ContainerSpec
+
+_OUTPUT_WORDS = (">", ">>", "-f", "-o", "--file", "--out", "--output", "--result-file", "--archive", "--rdb", ".backup")
+
+
+def dump_of(view: View, copy: Volume, command: str) -> str:
+    """Return the path inside the tasks to which `command` writes a dump in the volume `copy`, or "" if it is unknown."""
+    services = filter(None, (view.service_named(holder.service) for holder in copy.holders))
+    rows = filter(None, (view.specs.get(service.spec) for service in services))
+    return next(filter(None, (dump_path(command, row.spec.container, copy.name) for row in rows)), "")
+
+
+def dump_path(command: str, container: ContainerSpec, volume: str) -> str:
+    """Return the last path in `command` that is inside the container's mount of `volume`. If there is none, return the last
+    word that follows a redirection or an output option and is no path elsewhere, as it is written. Otherwise return "".
+    """
+    words = _words(command)
+    roots = tuple(f"{mount.target.rstrip('/')}/" for mount in container.mounts if mount.source == volume)
+    environment = dict(entry.partition("=")[::2] for entry in container.env)
+    # Only variables that hold a path in the volume are expanded: the others may be passwords.
+    folders = {name: value for name, value in environment.items() if f"{value}/".startswith(roots)}
+    expanded = (Template(word).safe_substitute(folders) for word in words)
+    if inside := [word for word in expanded if posixpath.normpath(word).startswith(roots)]:
+        return inside[-1]
+    outputs = [word for option, word in pairwise(words) if option in _OUTPUT_WORDS and not word.startswith(("/", "-"))]
+    return outputs[-1] if outputs else ""
+
+
+def _words(command: str) -> list[str]:
+    """Split a shell line into words, also inside quoted subcommands and at the `=` of an option."""
+    lexer = shlex.shlex(command, posix=True, punctuation_chars=";&|<>")
+    lexer.whitespace_split = True
+    try:
+        words = list(lexer)
+    except ValueError:  # unbalanced quotes
+        words = command.split()
+    return [part.strip("'\"") for word in words for part in word.replace("=", " ").split()]

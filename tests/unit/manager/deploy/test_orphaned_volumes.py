@@ -1,0 +1,148 @@
+"""Tests that a deployment does not replace a volume with an empty one unnoticed."""
+
+from __future__ import annotations
+
+import dataclasses
+
+import msgspec
+import pytest
+
+from stackd.api.control.service import STATUS, VOLUMES
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import Refused
+from stackd.gitops.runner import SourceRunner
+from stackd.gitops.settings import NO_SETTINGS
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.sources.deployer import SourceDeployer
+from stackd.simulation.loop import VirtualClock
+from stackd.spec.files import DictFiles
+from stackd.spec.load import LoadedStack, load_stack
+from stackd.spec.load_context import LoadContext
+from stackd.spec.source_map import SourceMap
+from stackd.spec.stack import StackSpec
+from tests.support.builders.commits import Repository
+from tests.support.builders.live_manager import ANN, play
+
+
+def a_stack(name="shop", service="db", volume="data", target="/data", image="postgres:15", options="{}"):
+    mounts = f"volumes: ['{volume}:{target}']" if volume else ""
+    text = f"services: {{{service}: {{image: '{image}', {mounts}}}}}\n" + (
+        f"volumes: {{{volume}: {options}}}" if volume else ""
+    )
+    return load_stack(text.encode(), LoadContext(f"{name}.yaml", name, DictFiles({}), {}))
+
+
+async def push(manager, *stacks, settings=NO_SETTINGS, **options):
+    repository = Repository(manager)
+    repository.commit = SourceSnapshot(label=f"commit{manager.view.version}", stacks=stacks, settings=settings)
+    runner = SourceRunner("main", repository, SourceDeployer(manager.writer, manager.key), VirtualClock())
+    await runner.sync_now(**options)
+    await manager.settle()
+
+
+def with_database(story, *first):
+    async def main(manager):
+        await Repository(manager).follow()
+        await push(manager, *(first or (a_stack(),)))
+        await story(manager)
+
+    play(main)
+
+
+@pytest.mark.parametrize(
+    "renamed",
+    [
+        {"name": "store"},
+        {"volume": "pgdata"},
+        {"options": "{name: other}"},
+        {"service": "postgres", "volume": "pgdata"},
+        {"name": "store", "service": "postgres", "volume": "pgdata"},
+        {"volume": "pgdata", "target": "/var/lib/postgresql", "image": "postgres:18"},
+    ],
+    ids=str,
+)
+def test_rename_is_held_back_until_the_new_volume_has_the_old_name(renamed):
+    async def story(manager):
+        before = manager.service("shop_db")
+        with pytest.raises(Refused) as held:
+            await push(manager, a_stack(**renamed))
+        assert "`name: shop_data`" in held.value.hint
+        assert "`stackd sync main --abandon-volume shop_data`" in held.value.hint
+        assert manager.service("shop_db") == before
+        (problem,) = (await manager.calls.call(STATUS, Empty(), ANN)).problems
+        assert (problem.level, "held back" in problem.what, "shop_data" in problem.why) == ("act", True, True)
+
+        await push(manager, a_stack(**renamed | {"options": "{name: shop_data}"}))
+        assert [copy.name for copy in manager.view.volumes.values()] == ["shop_data"]
+
+    with_database(story)
+
+
+def test_renamed_service_is_held_back_if_its_volume_is_named_after_it():
+    def templated(service):
+        stack = a_stack(service=service)
+        spec = msgspec.json.encode(stack.spec).replace(b"shop_data", b"{{.Service.Name}}-data")
+        return LoadedStack(msgspec.json.decode(spec, type=StackSpec), SourceMap(), (), stack.file, ())
+
+    async def story(manager):
+        with pytest.raises(Refused) as held:
+            await push(manager, templated("postgres"))
+        assert "`name: shop_db-data`" in held.value.hint
+        await push(manager, a_stack(service="postgres", options="{name: shop_db-data}"))
+
+    with_database(story, templated("db"))
+
+
+def test_abandoning_the_volume_by_name_deploys_the_commit_and_keeps_the_old_data():
+    async def story(manager):
+        with pytest.raises(Refused):
+            await push(manager, a_stack("store"), abandoned=("another",))
+        await push(manager, a_stack("store"), abandoned=("shop_data",))
+        await push(manager, a_stack("store", image="postgres:16"))
+        shown = (await manager.calls.call(VOLUMES, Empty(), ANN)).items
+        assert [(one.name, one.state, one.used_by) for one in shown] == [
+            ("shop_data", "orphaned", ()),
+            ("store_data", "current", ("store_db.1",)),
+        ]
+        await push(manager, a_stack())  # the old volume is not empty
+
+    with_database(story)
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [{"service": "postgres"}, {"volume": ""}, {"name": "files", "service": "s3", "volume": "blobs", "image": "minio"}],
+)
+def test_change_that_starts_nothing_empty_in_place_of_the_data_is_deployed(changed):
+    async def story(manager):
+        stack = a_stack(**changed).spec
+        await push(manager, a_stack(**changed))
+        assert manager.service(f"{stack.name}_{stack.services[0].name}")
+
+    with_database(story)
+
+
+def test_rename_is_held_back_while_the_removal_of_the_old_stack_waits():
+    careful = dataclasses.replace(NO_SETTINGS, prune_limit=0)
+
+    async def story(manager):
+        with pytest.raises(Refused, match="empty volume"):
+            await push(manager, a_stack("store"), settings=careful)
+        kept = a_stack("store", options="{name: shop_data}")
+        with pytest.raises(Refused, match="shop_db still runs on it"):
+            await push(manager, kept, settings=careful)
+        await push(manager, kept, settings=careful, approve_prune=True)
+        assert [stack.name for stack in manager.view.stacks.values()] == ["store"]
+
+    with_database(story)
+
+
+def test_plan_warns_of_a_replaced_volume_and_of_one_that_is_only_dropped():
+    async def story(manager):
+        plan = await manager.plan(a_stack(volume="pgdata").spec)
+        assert plan.replaced_volumes == ("shop_data",)
+        assert plan.warnings[0].message.startswith("shop_db would start with the empty volume shop_pgdata")
+        plan = await manager.plan(a_stack(volume="").spec)
+        assert (plan.replaced_volumes, "left behind" in plan.warnings[0].message) == ((), True)
+
+    with_database(story)

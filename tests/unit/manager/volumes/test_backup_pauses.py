@@ -1,0 +1,145 @@
+"""Tests that a restore or release pauses scheduled backups, and that restored and manual snapshots are kept."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+import pytest
+
+from stackd.api.agent.volumes import BACKUP_FEATURE, EXEMPT_FEATURE, BackUp, ExpireSnapshots
+from stackd.api.control.backups import (
+    ADD_BACKUP_TARGET,
+    BACK_UP_VOLUME,
+    RESTORE_VOLUME,
+    RESUME_BACKUPS,
+    AddTargetRequest,
+    BackupRequest,
+    RestoreRequest,
+    ResumeBackupsRequest,
+)
+from stackd.backup.snapshots import CONSISTENT_TAG, MANUAL_TAG, Snapshot, select_expired_snapshots
+from stackd.base.errors import StackdError
+from stackd.base.time import HOUR
+from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, ReleaseVolume, RemoveVolume
+from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.values import SYSTEM
+from stackd.manager.views.backups import backup_problems
+from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
+from stackd.manager.volumes.backups import VolumeBackups
+from stackd.simulation.loop import VirtualClock
+from stackd.spec.stack import BackupSettings, Keep, ServiceSettings, WhenLost
+from tests.support.builders.engine import ToyCluster, settings
+from tests.support.builders.live_manager import ANN
+from tests.unit.engine.test_backup_records import a_database
+from tests.unit.manager.volumes.test_backup_handlers import NAS, SHOP, beside
+
+SCHEDULE = BackupSettings(schedule="* * * * *", keep=Keep(daily=7), before="pg_dump -f /data/app.dump")
+
+
+def paused(view):
+    return [one.subject for one in backup_problems(view, view.now) if one.kind == "backup-paused" and one.remind_daily]
+
+
+async def schedule(manager, *features):
+    registration = manager.registration()
+    described = msgspec.structs.replace(registration.description, features=(BACKUP_FEATURE, *features))
+    await manager.submit(msgspec.structs.replace(registration, description=described))
+    service = msgspec.structs.replace(SHOP.services[0], settings=ServiceSettings(backup=SCHEDULE))
+    await manager.apply(msgspec.structs.replace(SHOP, services=(service,)))
+
+
+async def restore(manager, **fields):
+    updates = [one async for one in manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data", **fields), ANN)]
+    return updates[-1].restored
+
+
+async def scheduled_work(manager, node):
+    """Run the backup scheduler for three minutes, and return what it asked of the node."""
+    node.asked.clear()
+    backups = VolumeBackups(lambda: manager.view, manager.writer.execute, manager.key, manager.logs.session)
+    scheduler = asyncio.create_task(VolumeBackupScheduler(manager.writer, backups, VirtualClock()).controller.run())
+    await asyncio.sleep(180)
+    scheduler.cancel()
+    return node.asked
+
+
+@pytest.mark.parametrize(("features", "exempt"), [((EXEMPT_FEATURE,), {("bbbb",)}), ((), set())], ids=["current", "old-node"])
+def test_restore_names_the_dump_and_pauses_the_schedule_until_it_is_resumed(features, exempt):
+    async def story(manager, node):
+        await schedule(manager, *features)
+        restored = await restore(manager)
+        assert (restored.dump, restored.backups_paused) == ("/data/app.dump", True)
+        assert (await scheduled_work(manager, node), paused(manager.view)) == ([], ["shop_data"])
+
+        await manager.calls.call(ADD_BACKUP_TARGET, AddTargetRequest(name="nas", repository=NAS), ANN)
+        await manager.calls.call(RESUME_BACKUPS, ResumeBackupsRequest(volume="shop_data"), ANN)
+        work = await scheduled_work(manager, node)
+        assert {one.tags for one in work if isinstance(one, BackUp)} == {("dump:/data/app.dump",)}
+        assert {one.exempt for one in work if isinstance(one, ExpireSnapshots)} == exempt
+        assert paused(manager.view) == []
+
+    beside(story)
+
+
+def test_failed_restore_and_one_into_another_volume_leave_the_schedule_running():
+    async def story(manager, node):
+        await schedule(manager)
+        await restore(manager, name="look")
+        node.restore_errors.append("backup.repository.failed")
+        with pytest.raises(StackdError):
+            await restore(manager)
+        assert (paused(manager.view), manager.view.cluster.backup_targets[0].restored) == ([], ("bbbb",))
+
+    beside(story)
+
+
+@pytest.mark.parametrize(("options", "before"), [({}, SCHEDULE.before), ({"before": "sync"}, "sync"), ({"stops": True}, "")])
+def test_manual_backup_uses_the_command_of_the_service_unless_told_otherwise(options, before):
+    async def story(manager, node):
+        await schedule(manager)
+        async for _ in manager.calls.stream(BACK_UP_VOLUME, BackupRequest(volume="shop_data", **options), ANN):
+            pass
+        assert (node.asked[-1].before, MANUAL_TAG in node.asked[-1].tags) == (before, True)
+
+    beside(story)
+
+
+def test_manual_and_restored_snapshots_are_kept_and_take_no_place_of_the_policy():
+    def snapshot(hour, *tags):
+        return Snapshot(id=f"s{hour}", at=hour * HOUR, tree=str(hour), tags=(CONSISTENT_TAG, *tags))
+
+    found = [snapshot(1), snapshot(2), snapshot(3), snapshot(4, MANUAL_TAG)]
+    assert select_expired_snapshots(found, Keep(daily=7), 5 * HOUR, exempt=("s1",)) == ["s2"]
+
+
+def a_cluster(**fields):
+    cluster = ToyCluster(nodes=1)
+    cluster.run(a_database(), settings(backup=SCHEDULE, **fields))
+    cluster.settle()
+    cluster.join(2)
+    return cluster
+
+
+def test_pause_after_a_release_outlives_the_old_copy():
+    cluster = a_cluster()
+    cluster.remove_node(1)
+    cluster.submit(ReleaseVolume(name="shop_data", principal=SYSTEM))
+    cluster.submit(RemoveVolume(name="shop_data", node="node1", principal=SYSTEM))
+    cluster.settle()
+    assert paused(cluster.view) == ["shop_data"]
+
+
+def test_service_that_starts_empty_by_itself_pauses_its_backups():
+    cluster = a_cluster(when_lost=WhenLost.EMPTY)
+    cluster.crash(1)
+    cluster.settle()
+    assert paused(cluster.view) == ["shop_data"]
+
+
+def test_move_pauses_nothing():
+    cluster = a_cluster()
+    backup = VolumeBackup(target="nas", snapshot="aaaa")
+    cluster.submit(RecordRestore(name="shop_data", node="node2", backup=backup, principal=SYSTEM, is_move=True))
+    cluster.submit(MoveVolumes(names=("shop_data",), node="node1", to="node2", principal=SYSTEM))
+    assert paused(cluster.view) == []
