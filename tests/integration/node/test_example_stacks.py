@@ -17,7 +17,7 @@ SERVICES = ("agent_probe", "broken_web", "hello_web", "notes_migrate", "notes_we
 
 def _install_examples(node: RunningNode, changes: dict[str, str]) -> None:
     """Copy the examples into the node's source with text replacements, because their usual ports may be in use."""
-    for example in sorted(EXAMPLES.iterdir()):
+    for example in sorted(set(EXAMPLES.iterdir()) - {EXAMPLES / "shop"}):  # test_shop_example.py builds its images
         text = (example / "stack.yaml").read_text()
         for before, after in changes.items():
             text = text.replace(before, after)
