@@ -32,6 +32,7 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.host_policy import HostAccess
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Network, Service
+from stackd.engine.state.ownership import expand_volume_name, may_reach_volume
 from stackd.engine.state.values import Principal, UserRole
 from stackd.engine.state.view import View
 from stackd.spec.shorthand import image_with_tag
@@ -54,7 +55,7 @@ def with_checked_effects(view: View, given: Input, apply: Callable[[], Applied])
         case DeployRevision():
             _check_revision(view, rights, given)
         case SetSpec() | CreateService():
-            effects.service(view.service_named(given.name), given.spec, given.settings)
+            effects.service(given.name, view.service_named(given.name), given.spec, given.settings)
         case CreateFile() | UpdateFile():
             effects.file(given.kind, given.file)
         case CreateNetwork():
@@ -67,12 +68,12 @@ def with_checked_effects(view: View, given: Input, apply: Callable[[], Applied])
     return applied
 
 
-def check_restore(view: View, principal: Principal, role: UserRole, volume: str) -> None:
-    """Raise Refused if the volume to restore from a backup is mounted by a service with host resources or privileges that the
-    caller is not allowed.
+def check_volume_change(view: View, principal: Principal, role: UserRole, volume: str, verb: str = "restore") -> None:
+    """Raise Refused if the volume to restore from a backup, or to move, is mounted by a service with host resources or
+    privileges that the caller is not allowed.
     """
     rights = HostAccessChecker(view, principal, role)
-    _Effects(view, rights).volumes("restore", {volume})
+    _Effects(view, rights).volumes(verb, {volume})
     try:
         rights.check()
     except Refusal as refusal:
@@ -93,7 +94,8 @@ def _check_revision(view: View, rights: HostAccessChecker, given: DeployRevision
         present = {row.name: row for row in view.services_of_stack(stack.name) if not row.removing}
         for one in stack.services:
             standalone = present.get(one.name) if one.name == stack.name else None
-            effects.service(present.get(f"{stack.name}_{one.name}", standalone), one.spec, one.settings)
+            name = f"{stack.name}_{one.name}"
+            effects.service(name, present.get(name, standalone), one.spec, one.settings)
 
 
 class _Effects:
@@ -107,7 +109,7 @@ class _Effects:
         self._stack = stack
         self._source = source
 
-    def service(self, present: Service | None, digest: SpecDigest, settings: ServiceSettings) -> None:
+    def service(self, name: str, present: Service | None, digest: SpecDigest, settings: ServiceSettings) -> None:
         """Check that the sender does not gain host privileges through a service's new settings, pre-backup command or writable
         volumes. The sender must be allowed the privileges of every service that these reach.
         """
@@ -120,11 +122,14 @@ class _Effects:
             expands = settings.labels != before[0].labels and any(_has_templates(one.spec) for one in known)
             same = (one for one in known if _unresolved(one.spec) == _unresolved(row.spec))
             self._require("change the service's settings", same, with_node_files=expands)
-        writable = _volumes(row.spec, writable=True)
-        self.volumes("write to", writable.difference(*(_volumes(one.spec, writable=True) for one in known)), but=present)
+        named = (present.name, present.id) if present is not None else (name, "")
+        writable = _volumes(row.spec, *named, writable=True)
+        self.volumes(
+            "write to", writable.difference(*(_volumes(one.spec, *named, writable=True) for one in known)), but=present
+        )
         if hook := _hook(settings):
             is_new = hook not in map(_hook, before)
-            reached = _volumes(row.spec).difference(*(_volumes(one.spec) for one in known if not is_new))
+            reached = _volumes(row.spec, *named).difference(*(_volumes(one.spec, *named) for one in known if not is_new))
             # A node runs the hook in any task that mounts the volume, which may be an old one or another service's.
             own = granted_specs(self._view, present, tasks=True) if present is not None and is_new else ()
             others = self._mounting(reached, but=present)
@@ -179,7 +184,8 @@ class _Effects:
 
     def _mounting(self, volumes: set[str], but: Service | None) -> Iterator[GrantedSpec]:
         for one in self._specs(whole=True) if volumes else ():
-            if one.service != but and volumes & _volumes(one.spec):
+            used = _volumes(one.spec, one.service.name, one.service.id)
+            if one.service != but and any(may_reach_volume(name, other) for name in volumes for other in used):
                 yield one
 
     def _require(self, action: str, specs: Iterable[GrantedSpec], *, with_node_files: bool) -> None:
@@ -212,9 +218,10 @@ def _hook(settings: ServiceSettings) -> str:
     return settings.backup.before if settings.backup is not None else ""
 
 
-def _volumes(spec: TaskSpec, *, writable: bool = False) -> set[str]:
+def _volumes(spec: TaskSpec, service: str, service_id: str, *, writable: bool = False) -> set[str]:
+    """Return the names of a service's volumes. They may contain templates that only a node can expand."""
     named = (mount for mount in spec.container.mounts if mount.type is MountType.VOLUME and mount.source)
-    return {mount.source for mount in named if not (writable and mount.read_only)}
+    return {expand_volume_name(mount.source, service, service_id) for mount in named if not (writable and mount.read_only)}
 
 
 def _image_keys(reference: str) -> set[str]:

@@ -20,6 +20,7 @@ from stackd.engine.state.ownership import (
     RouteClaim,
     VolumeClaim,
     describe_source,
+    former_source,
     namesake_stack,
     route_claims,
     source_of,
@@ -114,7 +115,16 @@ class _Owners:
         self._leaving = Claims(view, (row for row in others if row.removing and row.stack in view.stacks))
         self._pruned = {stack for stack in stacks if stack and stack not in view.stacks}
 
-    def foreign_holder(self, claim: RouteClaim | VolumeClaim) -> str | None:
+    def foreign_owner(self, claim: RouteClaim | VolumeClaim) -> str:
+        """Describe the other GitOps source that owns the claimed volume or host name, or return ""."""
+        view = self._view
+        if (holder := self._foreign_holder(claim)) is not None:
+            return describe_source(source_of(view, holder)) + (f' (stack "{holder}")' if holder else "")
+        is_unused = isinstance(claim, VolumeClaim) and not any(self._claims.on_volume(claim.name))
+        former = former_source(view, claim.name) if isinstance(claim, VolumeClaim) and is_unused else ""
+        return f"{describe_source(former)} (a removed service)" if former not in ("", source_of(view, claim.stack)) else ""
+
+    def _foreign_holder(self, claim: RouteClaim | VolumeClaim) -> str | None:
         """Return the stack of another GitOps source that owns the claimed volume or host name, or None. "" means a service
         without a stack.
         """
@@ -136,9 +146,9 @@ class _Owners:
 
 def _check_owners(owners: _Owners, view: View, given: ServiceCommand, new: list[RouteClaim | VolumeClaim]) -> None:
     violations = tuple(
-        _violation(view, claim, holder)
+        _violation(claim, owner)
         for claim in new
-        if not _may_share(view, given, claim.stack) and (holder := owners.foreign_holder(claim)) is not None
+        if not _may_share(view, given, claim.stack) and (owner := owners.foreign_owner(claim))
     )
     if violations:
         first, more = violations[0], len(violations) - 1
@@ -156,7 +166,7 @@ def _may_share(view: View, given: ServiceCommand, stack: str) -> bool:
     return may_share(view, given.principal, given.role, source=source)
 
 
-def _violation(view: View, claim: RouteClaim | VolumeClaim, holder: str) -> Violation:
+def _violation(claim: RouteClaim | VolumeClaim, owner: str) -> Violation:
     if isinstance(claim, RouteClaim):
         code = "policy.route"
         what, name = "host name", claim.route.host
@@ -164,7 +174,6 @@ def _violation(view: View, claim: RouteClaim | VolumeClaim, holder: str) -> Viol
     else:
         code = "policy.volume"
         what, name, key = "volume", claim.name, f"volumes.{claim.target}"
-    owner = describe_source(source_of(view, holder)) + (f' (stack "{holder}")' if holder else "")
     return Violation(
         code=code,
         message=f'{claim.service} uses the {what} "{name}", which belongs to {owner}',

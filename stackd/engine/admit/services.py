@@ -15,9 +15,11 @@ from stackd.engine.admit.inputs import Applied, ForceUpdate, RollbackService, Sc
 from stackd.engine.admit.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
 from stackd.engine.slots.rollout import next_iteration, present_as_previous, roll_back
+from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, SpecRow
+from stackd.engine.state.ownership import source_of
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, Principal
 from stackd.engine.state.view import View
@@ -109,6 +111,9 @@ def _describe_change(view: View, before: Service, after: Service) -> str:
 
 def drop_service(draft: Draft, dirty: Dirty, service: Service, why: str) -> None:
     """Mark a service for removal. Its name is freed at once, and its record is deleted after its last task."""
+    row = draft.specs.get(service.spec)
+    for copy in [copy for name in (persistent_volumes(row.spec) if row is not None else ()) for copy in draft.copies_of(name)]:
+        draft.put(msgspec.structs.replace(copy, left_by=source_of(draft, service.stack)))
     draft.put(msgspec.structs.replace(service, removing=True, frozen="", version=draft.next_version, updated_at=draft.now), why)
     dirty.mark([service.id])
 

@@ -1,9 +1,10 @@
-"""Ownership of secrets, volumes and host names by GitOps sources. It is derived from the state and never stored.
+"""Ownership of secrets, volumes and host names by GitOps sources. It is derived from the state.
 
 All manually deployed stacks and services count as one source, named "", because any deployer may change all of them.
 
 - A secret belongs to the source of the stack that defines it. Manually created secrets are shared.
-- A volume belongs to the sources whose services mount it. An unused name `STACK_...` belongs to the source of that stack.
+- A volume belongs to the sources whose services mount it. An unused name `STACK_...` belongs to the source of that stack,
+  and the data of a removed service stays with its source (`Volume.left_by`, which is the only stored part).
 - A host name, with all its paths, belongs to the sources whose services route it. A wildcard covers the names right below it.
 - A network is shared: only one stack can define it (`admit.stack_objects`), and others join it with `external: true`.
 
@@ -101,14 +102,40 @@ def route_claims(view: View, service: Service) -> list[RouteClaim]:
 def volume_claims(view: View, service: Service) -> list[VolumeClaim]:
     """Return the named volumes that one version of a service mounts, except those that are new for each task."""
     row = view.specs.get(service.spec)
-    fields = {"Service.Name": service.name, "Service.ID": service.id, "Task.Name": f"{service.name}.{{{{.Task.ID}}}}"}
     claims = []
     for mount in row.spec.container.mounts if row is not None else ():
-        name = _SERVICE_FIELD.sub(lambda match: fields[match[1]], mount.source)
+        name = expand_volume_name(mount.source, service.name, service.id)
         is_per_task = _TASK_ID.search(name) and "{{" not in _SLOT.sub("", _TASK_ID.sub("", name))
         if mount.type in (MountType.VOLUME, MountType.CLUSTER) and name and not is_per_task:
             claims.append(VolumeClaim(name, mount.target, service.name, service.stack))
     return claims
+
+
+def expand_volume_name(template: str, service: str, service_id: str = "") -> str:
+    """Return a volume name with the template fields filled in that depend only on its service. `service_id` is "" for a service
+    that is yet to be created.
+    """
+    fields = {
+        "Service.Name": service,
+        "Service.ID": service_id or "{{.Service.ID}}",
+        "Task.Name": f"{service}.{{{{.Task.ID}}}}",
+    }
+    return _SERVICE_FIELD.sub(lambda match: fields[match[1]], template)
+
+
+def may_reach_volume(name: str, used: str) -> bool:
+    """Return True if a new mount of the volume `name` may get the volume that a service uses as `used`. Both may be templates.
+
+    A `used` template without a fixed beginning matches only itself, or it would block all names.
+    """
+    return name == used or (not used.startswith("{{") and _may_be_equal(name, used))
+
+
+def former_source(view: View, volume: str) -> str:
+    """Return the existing GitOps source whose removed service left data in a volume, or ""."""
+    copies = view.volumes.values() if "{{" in volume else view.copies_of(volume)
+    left = (copy for copy in copies if copy.left_by and copy.since and may_reach_volume(volume, copy.name))
+    return next((copy.left_by for copy in left if copy.left_by in view.sources), "")
 
 
 class Claims:

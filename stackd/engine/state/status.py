@@ -169,6 +169,7 @@ class Volume(Record, tag="volume"):
     - `hostname`: the node's name, which outlives the node.
     - `removing`: the node should delete the copy.
     - `backup`: None before the first backup.
+    - `left_by`: the GitOps source of the last removed service that used it. It owns the data while no service mounts it.
     """
 
     needs_level: ClassVar[int] = 2
@@ -180,6 +181,7 @@ class Volume(Record, tag="volume"):
     since: Instant = Instant(0)
     removing: bool = False
     backup: Annotated[VolumeBackup | None, since(BACKUPS_LEVEL)] = None
+    left_by: Annotated[str, since(6)] = ""
 
     @property
     def key(self) -> str:

@@ -19,7 +19,7 @@ from stackd.backup.snapshots import MANUAL_TAG, Snapshot, short_id
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
-from stackd.engine.admit.effects import check_restore
+from stackd.engine.admit.effects import check_volume_change
 from stackd.engine.admit.inputs import ResumeBackups, SetBackupTarget
 from stackd.engine.admit.volumes import task_using
 from stackd.engine.state.backup_pauses import backup_pause
@@ -180,7 +180,7 @@ class BackupHandlers:
             if not _VOLUME.fullmatch(name):
                 raise Refused("volume.name", f'invalid volume name "{name}"', hint="use letters, digits, - _ and .")
         copies = self._copies(request.volume, "")
-        check_restore(self._view, caller.principal, caller.role, request.name or request.volume)
+        check_volume_change(self._view, caller.principal, caller.role, request.name or request.volume)
         node_id = self._destination(request, copies)
         known = next((copy.backup for copy in copies if copy.backup is not None), None)
         target = self._backups.target(request.source, known)
@@ -222,6 +222,8 @@ class BackupHandlers:
                 hint="run `stackd volume restore --to` to restore a backup on another node",
             )
         copies, services = volume_group(self._view, copy)
+        for one in copies:
+            check_volume_change(self._view, caller.principal, caller.role, one.name, "move")
         check_move(self._view, copies, services, to)
         self._backups.operations(to)  # fail now, before the service is stopped
         target = self._backups.target(request.through, copy.backup)

@@ -17,6 +17,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import VolumeView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
+from stackd.engine.admit.effects import check_volume_change
 from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
@@ -41,6 +42,8 @@ class VolumeHandlers:
     @handles(RELEASE_VOLUME)
     async def release_volume(self, request: ReleaseVolumeRequest, caller: Caller) -> Empty:
         to = find_node(self._view(), request.to).id if request.to else NodeId("")
+        if to:  # the services would run on other data, or on another node
+            check_volume_change(self._view(), caller.principal, caller.role, request.name, "switch the copy of")
         await self._command(ReleaseVolume(name=request.name, principal=caller.principal, to=to))
         return Empty()
 

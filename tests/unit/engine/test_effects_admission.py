@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from stackd.base.errors import Refused
-from stackd.engine.admit.effects import check_restore
+from stackd.engine.admit.effects import check_volume_change
 from stackd.engine.admit.inputs import (
     Applied,
     CreateFile,
@@ -163,9 +163,19 @@ def test_content_update_by_an_admin_with_a_deployer_certificate_is_refused(clust
 
 def test_restore_by_a_deployer_is_refused_only_for_the_volume_of_a_privileged_service(cluster: ToyCluster) -> None:
     deploy(cluster, ROOT, an_agent(privileged=True))
-    check_restore(cluster.view, ANN, UserRole.DEPLOYER, "copy")
+    check_volume_change(cluster.view, ANN, UserRole.DEPLOYER, "copy")
     with pytest.raises(Refused, match='cannot restore the volume "data": shop_web requests privileged mode'):
-        check_restore(cluster.view, ANN, UserRole.DEPLOYER, "data")
+        check_volume_change(cluster.view, ANN, UserRole.DEPLOYER, "data")
+
+
+@pytest.mark.parametrize(
+    ("template", "reply"),
+    [('{{"data"}}', Rejected), ("d{{.Node.Hostname}}", Rejected), ("{{.Service.Name}}", Applied), ("x{{.Task.Slot}}", Applied)],
+)
+def test_deployer_cannot_reach_the_volume_of_a_privileged_service_by_a_template(cluster, template, reply) -> None:
+    deploy(cluster, ROOT, an_agent(privileged=True))
+    mounts = (Mount(type=MountType.VOLUME, source=template, target="/data"),)
+    assert isinstance(deploy(cluster, ANN, plain(mounts=mounts), stack="mine"), reply)
 
 
 def test_reverting_a_service_of_a_deployer_keeps_its_restricted_host_path_allowlist(cluster: ToyCluster) -> None:

@@ -14,6 +14,7 @@ from stackd.engine.admit.inputs import (
     PutSource,
     PutUser,
     Rejected,
+    RemoveSource,
     Reply,
     RollbackService,
     SetSpec,
@@ -216,3 +217,19 @@ def test_network_from_another_git_source_can_be_joined_as_external_but_not_defin
     assert cluster.view.networks.get(FRONT.name).removing
     assert code(push(cluster, "b", "blog", spec, objects=defined)) == "deploy.object.owned"
     assert code(push(cluster, "a", "admin", spec, objects=defined)) == ""
+
+
+@pytest.mark.parametrize("name", ["shop_data", "shop_{{.Node.Hostname}}"])
+def test_data_of_a_removed_stack_stays_with_its_source_until_that_is_removed(cluster: ToyCluster, name: str) -> None:
+    push(cluster, "a", "shop", a_task("shop_data"))
+    cluster.settle()
+    push(cluster, "a", "blog", prune=("shop",))
+    cluster.until(lambda: len(cluster.services()) == 1)
+    refused = push(cluster, "b", "other", a_task(name))
+    assert isinstance(refused, Rejected)
+    assert 'belongs to source "a" (a removed service)' in refused.message
+    assert isinstance(push(cluster, "a", "store", a_task("shop_data")), Applied)
+    push(cluster, "a", "blog", prune=("store",))
+    cluster.submit(RemoveSource(name="a", principal=TEST_USER))
+    cluster.rounds(5)
+    assert isinstance(push(cluster, "b", "other", a_task(name)), Applied)

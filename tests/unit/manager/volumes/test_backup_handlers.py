@@ -30,7 +30,7 @@ from stackd.api.control.backups import (
     RestoreRequest,
     TargetRequest,
 )
-from stackd.api.control.service import VOLUMES
+from stackd.api.control.service import RELEASE_VOLUME, VOLUMES, ReleaseVolumeRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.backup.repository import Repository
 from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot
@@ -39,9 +39,10 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import Duration, Instant
-from stackd.engine.admit.inputs import RaiseLevel, RegisterNode
+from stackd.engine.admit.inputs import PutUser, RaiseLevel, RegisterNode, UpdateCluster
+from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.store import Store
-from stackd.engine.state.values import UserRole
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.stack import ContainerSpec, Mount, MountType, ServiceSpec, StackSpec, TaskSpec
@@ -271,5 +272,21 @@ def test_restore_under_a_name_already_in_use_does_not_record_the_existing_volume
         with pytest.raises(StackdError):
             await restore(manager, "foreign")
         assert listed(manager) == {"shop_data"}
+
+    beside(story)
+
+
+def test_deployer_cannot_move_or_switch_the_volume_of_a_privileged_service() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        await manager.submit(UpdateCluster(principal=SYSTEM, disallow=EVERYTHING))
+        await manager.submit(PutUser(name="bob", role=UserRole.DEPLOYER, principal=SYSTEM))
+        task = TaskSpec(container=ContainerSpec(image="a:1", mounts=MOUNTS, privileged=True))
+        await manager.apply(StackSpec(name="shop", services=(ServiceSpec(name="web", task=task),)))
+        principal = Principal(kind=PrincipalKind.CERTIFICATE, name="bob")
+        bob = msgspec.structs.replace(ANN, principal=principal, role=UserRole.DEPLOYER)
+        with pytest.raises(Refused, match='cannot move the volume "shop_data"'):
+            await anext(manager.calls.stream(MOVE_VOLUME, MoveRequest(volume="shop_data", to="host1"), bob))
+        with pytest.raises(Refused, match="cannot switch the copy"):
+            await manager.calls.call(RELEASE_VOLUME, ReleaseVolumeRequest(name="shop_data", to="host1"), bob)
 
     beside(story)
