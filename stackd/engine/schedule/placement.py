@@ -30,7 +30,7 @@ class TaskGroup:
     there.
 
     `network_drivers` are the drivers of their networks, and `avoids` the nodes that store outdated data under the name of one
-    of their volumes.
+    of their volumes. `beside` has the node of the old task for each start-first replacement in an update.
     """
 
     service: Service
@@ -38,6 +38,7 @@ class TaskGroup:
     tasks: Sequence[Task]
     network_drivers: Sequence[str] = ()
     avoids: frozenset[NodeId] = frozenset()
+    beside: Mapping[TaskId, NodeId] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +89,7 @@ class _GroupPlacer:
         self._spread = group.spec.placement.spread
         self._filters = applicable_filters(self._requirements)
         self._nodes = nodes
+        self._beside = group.beside
         self._tree: SpreadTree | None = None
         self._exhausted: PlacementFailure | None = None
 
@@ -110,9 +112,21 @@ class _GroupPlacer:
         if own is not None and (best is None or tree.score(own) <= tree.score(best)):
             self._assign(task, own, reusable)
         elif best is not None:
-            self._assign(task, best, None)
+            self._assign(task, self._old_node_if_as_good(task, best), None)
         else:
             self.result.unplaced[task.id] = self._failure_on_all_nodes()
+
+    def _old_node_if_as_good(self, task: Task, best: NodeInfo) -> NodeInfo:
+        """Return the node of the task that `task` replaces start-first, if it has room for both and is as good as `best` once
+        the old task has stopped. Otherwise return `best`.
+        """
+        own = self._nodes.get(self._beside[task.id]) if task.id in self._beside else None
+        if own is None or self._failed_filter(own) is not None:
+            return best
+        own_groups, (failures, of_service, _) = self._spread_tree().score(own)
+        best_groups, best_rank = self._spread_tree().score(best)
+        is_as_good = all(mine <= theirs + 1 for mine, theirs in zip(own_groups, best_groups, strict=True))
+        return own if is_as_good and (failures, of_service - 1) <= best_rank[:2] else best
 
     def _confirm(self, task: Task, reusable: ReusableResources | None) -> None:
         info = self._nodes.get(task.node_id)

@@ -93,6 +93,11 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
             tasks=[pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked],
             network_drivers=network_drivers(draft, spec),
             avoids=nodes_with_stale_copies(draft, volumes),
+            beside={
+                task.id: old.node_id
+                for task in batch
+                if task.order is None and task.id not in discounts and (old := draft.tasks.get(task.replaces)) and is_live(old)
+            },
         )
         placements = place(group, nodes, discounts)
         placements.unplaced |= blocked

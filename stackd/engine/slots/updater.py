@@ -146,7 +146,7 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
     the update's `delay` for each.
     """
     draft, config = slots.draft, update_config_of(slots.service, rollout)
-    done: list[Task] = []
+    done = 0
     for update_slot in update_slots:
         for task in list(update_slot.slot.tasks):
             if not task.replaces or is_move_replacement(task):
@@ -155,17 +155,13 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
             if has_completed or task.id in rollout.failed or _has_stayed_up(slots, update_slot.slot, task):
                 slots.change(task, replaces="", order=None)
                 counted = update_slot.slot.key in rollout.failed_slots and task.id not in rollout.failed
-                done += [task] if task.rollout == rollout.generation and not counted else []
+                done += task.rollout == rollout.generation and not counted
     if not done:
         return rollout
-    delays = tuple(at for at in (*rollout.not_before, *(_delay_end(draft, config, task) for task in done)) if at > draft.now)
-    return put_rollout(draft, rollout, done=rollout.done + len(done), not_before=delays, progress_at=draft.now)
-
-
-def _delay_end(view: View, config: UpdateConfig, new: Task) -> Instant:
-    """Return the time at which the slot of a task that has just been updated stops counting against the parallelism."""
-    started = view.status_of(new.id).running_at if _runs(view, new) else view.now
-    return max(after(view.now, config.delay_ns), after(started, min(config.monitor_ns, EARLY_FAILURE_WINDOW)))
+    delays = tuple(at for at in rollout.not_before if at > draft.now)
+    if rest := max(config.delay_ns, min(config.monitor_ns, EARLY_FAILURE_WINDOW)):
+        delays += (after(draft.now, rest),) * done
+    return put_rollout(draft, rollout, done=rollout.done + done, not_before=delays, progress_at=draft.now)
 
 
 def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> None:

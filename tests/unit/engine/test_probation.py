@@ -97,3 +97,13 @@ def test_task_on_a_drained_node_stays_if_its_replacement_ends_at_once():
     assert old in cluster.live()
     cluster.settle()
     assert [task.node_id for task in cluster.running()] == ["node2"]
+
+
+@pytest.mark.parametrize("replicas", [3, 6])
+def test_start_first_update_keeps_the_tasks_spread_over_the_nodes(replicas):
+    cluster = running(start_first(replicas), nodes=3)
+    cluster.deploy(("other", a_spec(), settings(2)), stack="blog")
+    before = [task.node_id for task in cluster.running()]
+    cluster.run(a_spec("v2"), start_first(replicas))
+    cluster.settle()
+    assert [task.node_id for task in cluster.running()] == before
