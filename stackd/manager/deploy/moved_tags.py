@@ -6,9 +6,12 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from stackd.api.views import WarningView
+from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.view import View
+from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.stack import TaskSpec
 
@@ -17,7 +20,8 @@ _SHORT_DIGEST = len("sha256:") + 12
 
 class MovedTag(NamedTuple):
     """A service whose `image` is unchanged, but would run the digest `after` instead of `before`. `after` is "" if each node
-    would look up the tag by itself. `volumes` are the service's persistent volumes.
+    would look up the tag by itself. `before` is "" for an image that was pushed to the cluster, which has no digest. `volumes`
+    are the service's persistent volumes.
     """
 
     service: str
@@ -28,6 +32,8 @@ class MovedTag(NamedTuple):
 
     @property
     def description(self) -> str:
+        if not self.before:
+            return f"the tag {self.image} was pushed again after the tasks started, so this change also updates the image"
         if not self.after:
             return f"the tag {self.image} is no longer pinned, so this change may also update the image"
         digests = f"{self.before[:_SHORT_DIGEST]} -> {self.after[:_SHORT_DIGEST]}"
@@ -42,10 +48,21 @@ def moved_tags(view: View, prepared: PreparedStacks) -> list[MovedTag]:
         for one in stack.services:
             spec = specs[one.spec]
             before, after = deployed_digest(view, stack, one, spec), spec.container.digest
-            if before and before != after:
+            if (before and before != after) or _was_pushed_again(view, stack, one, spec):
                 name = view.full_service_name(stack.name, one.name)
                 found.append(MovedTag(name, spec.container.image, before, after, persistent_volumes(spec)))
     return found
+
+
+def _was_pushed_again(view: View, stack: StackManifest, one: ServiceManifest, spec: TaskSpec) -> bool:
+    """Return True if `spec` replaces tasks of a service that are older than the image pushed to the cluster under their tag."""
+    service, image = view.service_named(f"{stack.name}_{one.name}"), spec.container.image
+    row = view.specs.get(service.submitted.spec) if service is not None else None
+    if service is None or row is None or row.spec.container.image != image or is_same_spec(row.spec, spec):
+        return False
+    pushed = view.cluster.images if view.cluster is not None else ()
+    at = next((other.pushed_at for other in pushed if other.name == normalize_image_name(image)), 0)
+    return any(is_live(task) and task.created_at < at for task in view.each_task_of_service(service.id))
 
 
 def deployed_digest(view: View, stack: StackManifest, one: ServiceManifest, spec: TaskSpec) -> str:
@@ -60,7 +77,7 @@ def deployed_digest(view: View, stack: StackManifest, one: ServiceManifest, spec
     else:
         holders = (held for name in persistent_volumes(spec) for copy in view.copies_of(name) for held in copy.holders)
         staying = {f"{stack.name}_{other.name}" for other in stack.services}
-        candidates = [row for held in holders if (row := view.service_named(held.service)) is not None]
+        candidates = [user for held in holders if (user := view.service_named(held.service)) is not None]
         candidates += [row for row in view.services_of_stack(stack.name) if row.name not in staying and not row.removing]
     containers = (row.spec.container for other in candidates if (row := view.specs.get(other.submitted.spec)) is not None)
     return next((known.digest for known in containers if known.image == spec.container.image), "")
@@ -68,9 +85,10 @@ def deployed_digest(view: View, stack: StackManifest, one: ServiceManifest, spec
 
 def moved_tag_warnings(moved: Iterable[MovedTag]) -> Iterator[WarningView]:
     """Yield a warning for each service with a volume, because a newer image may convert its data for good."""
+    pin = ", or set `x-stackd: {pin_image: true}` to keep the current image"
     for one in moved:
         if one.volumes:
             yield WarningView(
                 message=f"{one.service} keeps data in {', '.join(one.volumes)}, and {one.description}",
-                hint="set `x-stackd: {pin_image: true}` to keep the current image, or back up the volume first",
+                hint=f"back up the volume first{pin if one.before else ''}",
             )

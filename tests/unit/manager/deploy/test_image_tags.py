@@ -11,7 +11,9 @@ from stackd.api.control.service import STATUS, UPDATE, UpdateRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.cli.render.plan import plan_text
-from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.admit.inputs import RaiseLevel, SetImages
+from stackd.engine.state.values import PushedImage
+from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.stack import CONTAINER, ContainerSpec, Mount, MountType, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.live_manager import ANN, LiveManager, play
@@ -155,5 +157,24 @@ def test_changed_service_keeps_its_digest_while_the_registry_is_unreachable() ->
         manager.registry = {}
         await manager.apply(shop(a_service(env=("A=1",))))
         assert digest(manager) == OLD
+
+    play(story)
+
+
+def test_plan_warns_when_a_change_picks_up_an_image_that_was_pushed_again() -> None:
+    async def story(manager: LiveManager) -> None:
+        async def push() -> None:
+            image = PushedImage(name=normalize_image_name("db:1"), content="c", size_bytes=1, pushed_at=manager.writer.now)
+            await manager.submit(SetImages(images=(image,), principal=ANN.principal))
+
+        await ready(manager)
+        await push()
+        await manager.apply(shop(a_database(image="db:1")))
+        await manager.settle()
+        changed = shop(a_database(image="db:1", env="A=2"))
+        assert (await manager.plan(changed)).services[0].moved_tag == ""
+        await push()
+        assert (await manager.plan(shop(a_database(image="db:1")))).services[0].moved_tag == ""
+        assert any("db:1 was pushed again" in one.message for one in (await manager.plan(changed)).warnings)
 
     play(story)
