@@ -10,7 +10,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import BackupPause, PauseReason
 from stackd.engine.state.view import View
-from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, pause_of, scheduled_backups
+from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, pause_of, paused_schedules, scheduled_backups
 from stackd.manager.volumes.views import backup_view
 
 OVERDUE_NS = HOUR
@@ -39,9 +39,8 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
         due = next_due(view.cluster.backup, last.at, None) if last is not None and last.at else None
         retry = "the backup will be retried; run `stackd cluster backup FILE` to write one to a file now"
         yield from _problem("cluster", "the cluster state", last, due, now, retry)
-    scheduled = [(one, pause_of(view, one)) for one in scheduled_backups(view)]
-    yield from {pause.volume: _pause_problem(pause, one.service) for one, pause in scheduled if pause is not None}.values()
-    schedules = {one.copy.key: one for one, pause in scheduled if pause is None}
+    yield from (_pause_problem(pause, service) for pause, service in paused_schedules(view).values())
+    schedules = {one.copy.key: one for one in scheduled_backups(view) if pause_of(view, one) is None}
     for copy in view.volumes.values():
         if copy.holders:
             due = _scheduled_at(schedules[copy.key]) if copy.key in schedules and copy.since else None

@@ -22,13 +22,12 @@ from stackd.base.records import encode
 from stackd.engine.admit.effects import check_volume_change
 from stackd.engine.admit.inputs import ResumeBackups, SetBackupTarget
 from stackd.engine.admit.volumes import task_using
-from stackd.engine.state.backup_pauses import backup_pause
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import find_node, node_name
-from stackd.manager.volumes.backup_policy import scheduled_backups, settings_of
+from stackd.manager.volumes.backup_policy import paused_schedules, settings_of
 from stackd.manager.volumes.backups import VolumeBackups, sealing_label, snapshot_label
 from stackd.manager.volumes.dumps import dump_of
 from stackd.manager.volumes.moves import VolumeMover, check_move, volume_group
@@ -208,7 +207,7 @@ class BackupHandlers:
             at=rfc3339(snapshot.at),
             kept=last,
             dump=dump,
-            backups_paused=self._has_paused_schedule(request.name or request.volume),
+            backups_paused=(request.name or request.volume) in paused_schedules(self._view),
         )
         yield backups.RestoreProgress(restored=restored)
 
@@ -243,10 +242,6 @@ class BackupHandlers:
             return snapshot.dump
         settings = settings_of(self._view, copy)
         return dump_of(self._view, copy, settings.before) if settings is not None and settings.before else None
-
-    def _has_paused_schedule(self, volume: str) -> bool:
-        is_scheduled = any(one.copy.name == volume for one in scheduled_backups(self._view))
-        return is_scheduled and backup_pause(self._view, volume) is not None
 
     def _destination(self, request: backups.RestoreRequest, copies: list[Volume]) -> NodeId:
         """Return the node to restore on: the requested node, the node that has the volume, or the only node."""

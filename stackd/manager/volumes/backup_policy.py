@@ -66,6 +66,19 @@ def pause_of(view: View, backup: ScheduledBackup) -> BackupPause | None:
     return next(filter(None, (backup_pause(view, name) for name in names)), None)
 
 
+def paused_schedules(view: View) -> dict[str, tuple[BackupPause, Service]]:
+    """Return the pause of each volume that a service with a backup schedule mounts, and that service, by volume name. The
+    volume need not have a copy, as after a release.
+    """
+    found = {}
+    for service in view.services.values() if view.cluster is not None and view.cluster.paused_backups else ():
+        row = view.specs.get(service.spec)
+        if row is not None and service.settings.backup is not None and not service.removing:
+            pauses = filter(None, (backup_pause(view, name) for name in persistent_volumes(row.spec)))
+            found.update({pause.volume: (pause, service) for pause in pauses})
+    return found
+
+
 def due_at(copy: Volume, settings: BackupSettings) -> Instant | None:
     """Return when a volume's next backup is due, or None if it has no data yet. Failed backups are retried with backoff."""
     return next_due(settings, copy.since, copy.backup) if copy.since else None

@@ -22,6 +22,7 @@ from stackd.api.control.service import (
     RELEASE_VOLUME,
     REMOVE_VOLUME,
     SERVICES,
+    STATUS,
     VOLUMES,
     ListRequest,
     ReleaseVolumeRequest,
@@ -93,7 +94,10 @@ def release(invocation: Invocation, name: str, to: str) -> None:
     """
     with invocation.daemon() as daemon:
         daemon.call(RELEASE_VOLUME, ReleaseVolumeRequest(name=name, to=to))
+        problems = daemon.call(STATUS, Empty()).problems or ()
     click.echo(name)
+    if any((one.kind, one.subject) == ("backup-paused", name) for one in problems):
+        click.echo(_pause_note(name), err=True)
 
 
 @volume.command(epilog=example("stackd volume rm shop_data --node east"))
@@ -265,7 +269,11 @@ def _restore_notes(restored: RestoredView) -> Iterator[str]:
         dump = f"the dump {restored.dump}" if restored.dump else "the dump that its `before` command wrote"
         yield f"The service kept writing during this backup, so only {dump} is sure to be consistent: load it."
     if restored.backups_paused:
-        yield f"Scheduled backups are paused; once you have checked the data, run `stackd backup resume {restored.volume}`."
+        yield _pause_note(restored.volume)
+
+
+def _pause_note(name: str) -> str:
+    return f"Scheduled backups are paused; once you have checked the data, run `stackd backup resume {name}`."
 
 
 @volume.command(

@@ -130,6 +130,14 @@ def test_pause_after_a_release_outlives_the_old_copy():
     assert paused(cluster.view) == ["shop_data"]
 
 
+def test_pause_is_a_problem_while_the_service_is_scaled_to_zero():
+    cluster = a_cluster()
+    cluster.run(a_database(), settings(0, backup=SCHEDULE))
+    cluster.settle()
+    cluster.submit(ReleaseVolume(name="shop_data", principal=SYSTEM))
+    assert paused(cluster.view) == ["shop_data"]
+
+
 def test_service_that_starts_empty_by_itself_pauses_its_backups():
     cluster = a_cluster(when_lost=WhenLost.EMPTY)
     cluster.crash(1)
