@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from stackd.api.control.revisions import RevisionView
-from stackd.api.control.service import SERVICES, STATUS, ListRequest
+from stackd.api.control.service import HISTORY, SERVICES, STATUS, HistoryRequest, ListRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, SourceView, StatusView
 from stackd.base.time import Duration
@@ -38,7 +38,7 @@ def wait_for_sources(
                 raise_if_reverted(daemon, partial(_is_revision_of, one.name, one.seen))
         raise
     for one in _selected(daemon.call(STATUS, Empty()), source):
-        _raise_unless_converged(one)
+        _raise_unless_converged(daemon, one)
 
 
 def _selected(status: StatusView, source: str) -> list[SourceView]:
@@ -62,18 +62,27 @@ def _expectation(
     )
 
 
-def _raise_unless_converged(source: SourceView) -> None:
-    """Raise the error for the recorded result of a source's commit, if the commit has ended without converging."""
-    was_reverted = source.hold is not None and source.hold.commit == source.seen and source.hold.principal.startswith("system:")
-    commit = (source.seen if was_reverted else source.label)[:_COMMIT]
-    subject, hint = f"source {source.name}: {commit}", f"run `stackd history {commit}` for details"
-    if was_reverted or source.state == "rolled_back":
-        back = f", and the source was reverted to {source.label[:_COMMIT]}" if was_reverted else ""
-        raise RolledBack("rollout.rolled_back", f"{subject} was rolled back{back}", hint=hint)
-    if source.state == "failed":
-        raise RolloutFailed("rollout.failed", f"{subject} has failed", hint=hint)
-    if source.state == "superseded":
-        raise Superseded("rollout.superseded", f"{subject} was superseded before it converged", hint=hint)
+def _raise_unless_converged(daemon: Daemon, source: SourceView) -> None:
+    """Raise the error for the recorded result of a source's commit, if the commit has ended without converging.
+
+    After a rollback, the source's state is that of the earlier commit, so the result is looked up in the history.
+    """
+    commit, result, back = source.label, source.state, ""
+    if source.hold is not None and source.hold.commit == source.seen:
+        commit, back = source.seen, f", and the source was reverted to {source.label[:_COMMIT]}"
+        if source.hold.principal.startswith("system:"):
+            result = "rolled_back"
+        else:
+            history = daemon.call(HISTORY, HistoryRequest(source=source.name)).items
+            result = next((one.result for one in history if one.commit == commit), "")
+    subject, hint = f"source {source.name}: {commit[:_COMMIT]}", f"run `stackd history {commit[:_COMMIT]}` for details"
+    match result:
+        case "rolled_back":
+            raise RolledBack("rollout.rolled_back", f"{subject} was rolled back{back}", hint=hint)
+        case "failed":
+            raise RolloutFailed("rollout.failed", f"{subject} has failed{back}", hint=hint)
+        case "superseded":
+            raise Superseded("rollout.superseded", f"{subject} was superseded before it converged{back}", hint=hint)
 
 
 def _is_revision_of(source: str, commit: str, revision: RevisionView) -> bool:

@@ -33,6 +33,8 @@ from stackd.engine.state.view import View
 from stackd.gitops.sync import reason_to_hold
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.orphaned_volumes import orphaned_volumes
+from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.revisions import revision_view
 from stackd.spec.changes import changed_fields, summarize_change
 from stackd.spec.mounts import contents_of
@@ -84,7 +86,7 @@ class RevisionHandlers:
             latest=_latest_id(view, target.source),
             changes=tuple(_rollback_changes(view, manifests, gone)),
             skipped=tuple(revision_view(view, row) for row in later),
-            warnings=tuple(_rollback_warnings(view, target, manifests)),
+            warnings=tuple(_rollback_warnings(view, _Rollback(target, manifests, gone))),
         )
 
     @handles(ROLLBACK_REVISION)
@@ -183,8 +185,11 @@ def _rollback_changes(view: View, manifests: dict[str, StackManifest], gone: Seq
                 yield from () if has_definition(view, running, one) else _updates(view, name, now, one)
 
 
-def _rollback_warnings(view: View, target: Revision, manifests: dict[str, StackManifest]) -> Iterator[str]:
-    """Yield what a user should know before a rollback: that the target never ran, and which jobs are not undone."""
+def _rollback_warnings(view: View, rollback: _Rollback) -> Iterator[str]:
+    """Yield the risks of a rollback: a target that never ran, data that is left behind, and jobs that are not undone."""
+    target, manifests, gone = rollback
+    stored = PreparedStacks(manifests=tuple(manifests.values()), specs=(), blobs=())
+    yield from (one.description for one in orphaned_volumes(view, stored, gone))
     if not has_converged(view, target.source, target.label):
         result = f"{target.state.replace('_', ' ')}: {target.message}" if target.message else target.state
         yield f"{target.label[:12]} has never run as a whole ({result})"

@@ -54,7 +54,9 @@ def status_view(
         leader=leader,
         sync=_sync(sources, stacks),
         health=worst_health([*(stack.health for stack in stacks), *(DEGRADED for one in problems if _affects_health(one))]),
-        converged=all(stack.converged for stack in stacks) and not held_back,
+        converged=all(stack.converged for stack in stacks)
+        and not held_back
+        and all(one.state != "rolled_back" for one in sources),
         sources=sources,
         stacks=stacks,
         nodes=len(view.nodes),

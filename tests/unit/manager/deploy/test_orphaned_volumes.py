@@ -7,6 +7,7 @@ import dataclasses
 import msgspec
 import pytest
 
+from stackd.api.control.revisions import PREVIEW_ROLLBACK, RollbackRevisionRequest
 from stackd.api.control.service import STATUS, VOLUMES
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
@@ -104,6 +105,9 @@ def test_abandoning_the_volume_by_name_deploys_the_commit_and_keeps_the_old_data
             ("shop_data", "orphaned", ()),
             ("store_data", "current", ("store_db.1",)),
         ]
+        first = min(manager.view.revisions.values(), key=lambda row: row.created_at)
+        preview = await manager.calls.call(PREVIEW_ROLLBACK, RollbackRevisionRequest(revision=first.id), ANN)
+        assert preview.warnings == ("the data in volume store_data on host1 would be left behind",)
         await push(manager, a_stack())  # the old volume is not empty
 
     with_database(story)

@@ -129,6 +129,15 @@ def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: CliRunner) -> 
     assert "bad was rolled back, and the source was reverted to good" in ended.err
 
 
+@pytest.mark.parametrize(("result", "code"), [("failed", 5), ("converged", 0)])
+def test_sync_wait_after_a_manual_rollback_reports_the_result_of_the_newest_commit(stackd: CliRunner, result, code) -> None:
+    hold = HoldView(commit="new", principal="local-user:ann", at=None)
+    stackd.control.state = a_status(sources=(a_source(seen="new", label="old", hold=hold),))
+    stackd.control.revision_list = (a_revision(commit="old", back_from="new"), a_revision(commit="new", result=result))
+    stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
+    assert stackd("sync", "--wait").code == code
+
+
 def test_sync_fails_if_the_source_has_an_error(stackd: CliRunner) -> None:
     stackd.control.state = a_status(sources=(a_source(error="no such ref", error_code="git.ref.unknown"),))
     ended = stackd("sync")
