@@ -118,8 +118,8 @@ class RollbackRevisionResponse(Message, frozen=True, kw_only=True):
 
 
 class RollbackPreview(View, frozen=True, kw_only=True):
-    """What a rollback to the deployment `target` would change in the services as they are now. `latest` is the ID of the
-    source's latest deployment, and `skipped` lists the newer commits that are passed over, newest first.
+    """The changes that a rollback to the deployment `target` would make to the services as they are now. `latest` is the ID of
+    the source's latest deployment, and `skipped` lists the newer commits that are passed over, newest first.
     """
 
     target: RevisionView

@@ -1,5 +1,5 @@
 """Handover of host names: a service that a deployment removes keeps serving until the service that takes over its route has
-converged, as when a service or stack is renamed (design/025).
+converged, as when a service or stack is renamed (semantics 8.6).
 
 The other services that the deployment removes from the same stack stay too, because the routed one may need them, and stop
 after it. They all count as removed: their names are free, and they claim nothing. There is no handover if old and new services

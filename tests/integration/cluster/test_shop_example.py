@@ -176,7 +176,7 @@ def _lose_the_database_host(shop: Shop) -> None:
     dump = "/var/lib/postgresql/data/shop.dump"
     assert dump in restored.err
     assert "`stackd backup resume shop_pgdata`" in restored.err
-    shop.run("exec", "store_db", "pg_restore", "-U", "shop", "--clean", "--if-exists", "-d", "shop", dump)
+    shop.run("exec", "store_db", "pg_restore", "-U", "shop", "-c", "-d", "shop", dump)
     shop.until_page("release 2: 2 orders, 2 shipped")
 
     pause = "the scheduled backups of shop_pgdata are paused"
