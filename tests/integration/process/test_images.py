@@ -181,12 +181,11 @@ def test_concurrent_tasks_share_a_single_image_pull(tmp_path: Path) -> None:
             await bench.ended(in_container(image=f"{address}/shop/web:1", pull_policy=""))
             assert registry.requests == []
             await bench.ended(in_container(image=f"{address}/shop/web:1", pull_policy="always"))
-            assert [path for path, _, _ in registry.requests] == ["/v2/shop/web/manifests/1", f"/v2/shop/web/blobs/{settings}"]
+            assert [path for path, _, _ in registry.requests] == ["/v2/shop/web/manifests/1"], "the image is unchanged"
             with pytest.raises(TaskFault) as missing:
                 await bench.controller(in_container(image=f"{address}/shop/web:2", pull_policy="")).prepare()
             assert missing.value.code == "image.registry.missing"
 
-    settings = next(digest for digest, data in registry.blobs.items() if b"diff_ids" in data)
     drive(tmp_path, script)
 
 
