@@ -148,7 +148,9 @@ def _linked_paths(paths: list[str], links: Mapping[str, str]) -> tuple[dict[str,
     """Return the further paths that symlinks give to the files `paths`, each with the listed path, and those of them whose
     directory has several symlinks. One symlink is usually an alias such as `current`; several make instances of a template.
     """
-    linked, repeated, counts = {}, set(), Counter(links.values())
+    linked: dict[str, str] = {}
+    repeated: set[str] = set()
+    counts = Counter(links.values())
     for link, folder in links.items():
         if link != folder and folder and not link.startswith(f"{folder}/"):
             found = {link + path[len(folder) :]: path for path in paths if path.startswith(f"{folder}/")}

@@ -319,7 +319,7 @@ class _Assembler:
         joined: dict[str, str | None] = {}
         secrets: dict[str, Located[ReferenceDocument]] = {}
         for located in written.env_files:
-            joined |= self._env_file(located, file)
+            joined |= self._env_file(located, file, joined)
             secret = encrypted.secret_of(posixpath.join(file.context.folder, located.value.path))
             if secret in self.env_secrets:
                 secrets[secret] = Located(located.path, ReferenceDocument(source=secret), located.node)
@@ -336,13 +336,18 @@ class _Assembler:
         used = (*written.document.secrets, *secrets.values())
         return msgspec.structs.replace(written.document, environment=filled, env_file=env_file, secrets=used)
 
-    def _env_file(self, located: Located[EnvFileDocument], file: _File) -> dict[str, str]:
-        """Return the variables of an env file. A file shared by several services is parsed once."""
+    def _env_file(self, located: Located[EnvFileDocument], file: _File, earlier: Mapping[str, str | None]) -> dict[str, str]:
+        """Return the variables of an env file. A file shared by several services is parsed once, unless it may refer to the
+        variables of `earlier` files.
+        """
         path = posixpath.join(file.context.folder, located.value.path)
         data = self._optional(path) if not located.value.required else self._read(path, located)
         if data is None or not self._fits_env_limit(data, located):
             return {}
         as_compose = self._env_file_format == COMPOSE_FORMAT and located.value.format != "raw"
+        if as_compose and earlier and b"$" in data:
+            known = {name: value for name, value in earlier.items() if value is not None}
+            return self._variables(path, data, located, layered(file.context.environment, known), as_compose)
         key = (file.context.include_chain, path, as_compose)
         if key not in self._env_files:
             self._env_files[key] = self._variables(path, data, located, file.context.environment, as_compose)
@@ -374,10 +379,10 @@ class _Assembler:
         display_path = self._load_context.shown(path)
         try:
             if as_compose and not encrypted.is_encrypted(data):
-                return dotenv.parse(FileText(data, display_path), environment, self._problems, inherits=True)
+                return dotenv.parse(FileText(data, display_path), environment, self._problems, as_compose=True)
             if not encrypted.is_encrypted(data):
                 return variables.parse(FileText(data, display_path), environment, self._problems)
-            found = encrypted.variables(decoded(data, display_path), encrypted.secret_of(path))
+            found = encrypted.variables(decoded(data, display_path), encrypted.secret_of(path), as_compose=as_compose)
             self.env_secrets[encrypted.secret_of(path)] = FileObjectDocument(file=path)
             return found
         except StackdError as error:

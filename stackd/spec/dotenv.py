@@ -18,21 +18,23 @@ from stackd.base.errors import Position, StackdError
 from stackd.spec.decoding import decoded, lines_of
 from stackd.spec.encrypted import is_encrypted
 from stackd.spec.interpolate import Interpolation
-from stackd.spec.load_context import FileText, LoadContext, layered
+from stackd.spec.load_context import COMPOSE_FORMAT, FileText, LoadContext, layered
 from stackd.spec.nodes import Scalar, SourceText, shortened
 from stackd.spec.problems import Problems
 
 VARIABLES_FILE = ".env"
 
 _NOTHING = re.compile(r"[ \t]*(?:#.*)?")
-_NAME = re.compile(r"[ \t]*(?:export[ \t]+)?(?P<name>[A-Za-z_][A-Za-z0-9_.-]*)[ \t]*")
+_NAME = re.compile(r"[ \t]*(?:export[ \t]+)?(?P<name>[\w.\[\]-]+)[ \t]*", re.ASCII)
+_LITERAL_DOLLAR = re.compile(r"\$\$|\$(?![A-Za-z_{])")
 _COMMENT = re.compile(r"[ \t]#.*")
 _QUOTED = {
     '"': re.compile(r'"([^"\\]*(?:\\.[^"\\]*)*)"', re.DOTALL),
     "'": re.compile(r"'([^'\\]*(?:\\.[^'\\]*)*)'", re.DOTALL),
 }
 _ESCAPE = re.compile(r'\\([nrt\\"$])')
-_ESCAPED = {"n": "\n", "r": "\r", "t": "\t", "$": "$$"}
+_COMPOSE_ESCAPE = re.compile(r'\\([abfnrtv\\"$])')
+_ESCAPED = {"a": "\a", "b": "\b", "f": "\f", "v": "\v", "n": "\n", "r": "\r", "t": "\t", "$": "$$"}
 """Escape sequences in double quotes. An escaped dollar sign becomes `$$` because interpolation runs afterwards."""
 
 
@@ -48,13 +50,15 @@ def with_variable_files(
     texts, looked_for = _texts(around, problems)
     for text in texts:
         if not (skip_encrypted and looked_for and is_encrypted(text.text)):
-            found |= parse(text, layered(around.environment, found), problems)
+            found |= parse(
+                text, layered(around.environment, found), problems, as_compose=around.env_file_format == COMPOSE_FORMAT
+            )
     return layered(around.environment, found), looked_for
 
 
-def parse(text: FileText, environment: Mapping[str, str], problems: Problems, *, inherits: bool = False) -> dict[str, str]:
-    """Return the variables that a `.env` file sets, including those that are also in `environment`. With `inherits`, a name
-    without a value takes the one in `environment`.
+def parse(text: FileText, environment: Mapping[str, str], problems: Problems, *, as_compose: bool = False) -> dict[str, str]:
+    """Return the variables that a `.env` file sets, including those that are also in `environment`. With `as_compose`, a name
+    without a value takes the one in `environment`, and a `$` that starts no variable is literal rather than an error.
     """
     if is_encrypted(text.text):
         hint = "interpolated values are visible to other users: list the file under `env_file`, or use `secrets`"
@@ -73,7 +77,7 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems, *,
             "remove it: environment variables cannot contain NUL bytes",
         )
         return {}
-    return _Reader(source, environment if inherits else {}, environment, problems).read()
+    return _Reader(source, environment, problems, as_compose).read()
 
 
 def _texts(around: LoadContext, problems: Problems) -> tuple[list[FileText], frozenset[str]]:
@@ -92,10 +96,9 @@ def _texts(around: LoadContext, problems: Problems) -> tuple[list[FileText], fro
 class _Reader:
     """Parser for one `.env` file."""
 
-    def __init__(
-        self, source: SourceText, inherited: Mapping[str, str], environment: Mapping[str, str], problems: Problems
-    ) -> None:
-        self._inherited = inherited
+    def __init__(self, source: SourceText, environment: Mapping[str, str], problems: Problems, as_compose: bool) -> None:
+        self._as_compose = as_compose
+        self._inherited = environment if as_compose else {}
         self._source = source
         self._text = source.text
         self._problems = problems
@@ -148,11 +151,13 @@ class _Reader:
         if quote == "'":
             self._found[name] = found[1].replace("\\'", "'")
         else:
-            self._set(name, _ESCAPE.sub(lambda escape: _ESCAPED.get(escape[1], escape[1]), found[1]), at, found.end())
+            escapes = _COMPOSE_ESCAPE if self._as_compose else _ESCAPE
+            self._set(name, escapes.sub(lambda escape: _ESCAPED.get(escape[1], escape[1]), found[1]), at, found.end())
         return end
 
     def _set(self, name: str, value: str, start: int, end: int) -> None:
         """Interpolate a `.env` value, which spans `start` to `end` in the file, and assign it to its variable."""
+        value = _LITERAL_DOLLAR.sub("$$", value) if self._as_compose else value
         column = start - self._line_start
         last = self._line + self._text.count("\n", start, end)
         scalar = Scalar(self._source, self._line, column, max(len(value), 1), value, value, plain=True, end_line=last)

@@ -8,6 +8,7 @@ import re
 
 from stackd.base.errors import Position, StackdError
 from stackd.spec.decoding import lines_of
+from stackd.spec.load_context import COMPOSE_FORMAT
 
 _SOPS_MARKER = b"ENC[AES256_GCM,data:"
 _NAME = re.compile(r"[^\s\"\\\\{}=]+")
@@ -43,21 +44,24 @@ def reject_encrypted(text: str, file: str) -> None:
         raise StackdError("spec.yaml.encrypted", "the stack file is encrypted", position=Position(file), hint=hint)
 
 
-def variables(text: str, secret: str) -> dict[str, str]:
+def variables(text: str, secret: str, *, as_compose: bool = False) -> dict[str, str]:
     """Return the variables of a SOPS-encrypted env file without decrypting it. Each value is a Go template, which the task's
-    node fills in from `secret`, the secret that holds the decrypted file (semantics 25).
+    node fills in from `secret`, the secret that holds the decrypted file (semantics 25). With `as_compose`, the node reads the
+    values with Compose's syntax.
 
     Raises StackdError `spec.env_file.bad`, with a message that is meant to follow the file's name.
     """
     found: dict[str, str] = {}
+    syntax = f' "{COMPOSE_FORMAT}"' if as_compose else ""
     for number, line in enumerate(lines_of(text), 1):
         name, equals, _ = line.partition("=")
+        name = name.strip().removeprefix("export ").strip() if as_compose else name
         if not line.strip() or line.startswith("#") or name.startswith("sops_"):
             continue
         if not equals or not _NAME.fullmatch(name):
             hint = "encrypt a file that is named *.env and has one NAME=VALUE per line"
             raise StackdError("spec.env_file.bad", f"is encrypted, but line {number} is not of the form NAME=VALUE", hint=hint)
-        found[name] = f'{{{{ variable "{secret}" "{name}" }}}}'
+        found[name] = f'{{{{ variable "{secret}" "{name}"{syntax} }}}}'
     return found
 
 

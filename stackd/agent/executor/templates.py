@@ -17,7 +17,10 @@ from stackd.agent.executor.base import TaskContext, with_container
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.records import Pairs
 from stackd.engine.state.values import NodeDescription
+from stackd.spec import dotenv
 from stackd.spec.decoding import lines_of
+from stackd.spec.load_context import COMPOSE_FORMAT, FileText
+from stackd.spec.problems import Problems
 from stackd.spec.stack import SECRETS_FOLDER, FileRef, GenericResource, Mount
 from stackd.spec.template import FUNCTIONS, Function, TemplateError, parse, render
 from stackd.spec.template.functions import Value
@@ -116,8 +119,17 @@ class _TemplateFunctions:
         """Return a secret without the trailing newline that editors add."""
         return self._secret(target).removesuffix("\n").removesuffix("\r")
 
-    def _variable_in(self, target: Value, name: Value) -> str:
-        """Return one variable from a secret that is a decrypted env file. The value is literal, except for escaped newlines."""
+    def _variable_in(self, target: Value, name: Value, syntax: Value = "") -> str:
+        """Return one variable from a secret that is a decrypted env file. The value is literal, except for escaped newlines,
+        unless `syntax` is `compose`.
+        """
+        if syntax == COMPOSE_FORMAT:
+            found = dotenv.parse(
+                FileText(self._secret(target).encode(errors="surrogateescape"), ""), {}, Problems(), as_compose=True
+            )
+            if name not in found:
+                raise _UnknownError("the secret has no such variable, or its line is not valid Compose syntax")
+            return found[str(name)]
         for line in lines_of(self._secret(target)):
             known, equals, value = line.partition("=")
             if equals and known == name:

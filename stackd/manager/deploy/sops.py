@@ -24,6 +24,7 @@ from stackd.security.sops.env_warnings import env_file_warnings
 from stackd.security.sops.file import EncryptedFile
 from stackd.spec.encrypted import split_key
 from stackd.spec.files import MAX_SECRET_BYTES
+from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.nodes import nearest
 from stackd.spec.stack import ContainerSpec, SecretSpec, StackSpec
 
@@ -88,11 +89,20 @@ def encrypted_env_warnings(stacks: Iterable[StackSpec], decrypted: Iterable[Stac
     stacks after decryption.
     """
     for stack, plain in zip(stacks, decrypted, strict=True):
-        used = {name for service in stack.services for name in env_file_secrets(service.task.container)}
+        used = {
+            name
+            for service in stack.services
+            for name in env_file_secrets(service.task.container)
+            if not _reads_as_compose(service.task.container)
+        }
         for secret, opened in zip(stack.secrets, plain.secrets, strict=True):
             if secret.encrypted and secret.name in used:
                 for one in env_file_warnings(opened.data, secret.encrypted):
                     yield WarningView(message=f"{one.position}: {one.message}", hint=one.hint or "")
+
+
+def _reads_as_compose(container: ContainerSpec) -> bool:
+    return any(variable.endswith(f' "{COMPOSE_FORMAT}" }}}}') for variable in container.env)
 
 
 def env_file_secrets(container: ContainerSpec) -> set[str]:

@@ -10,10 +10,10 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.model import Service
 from stackd.engine.state.values import IgnoredKey
 from stackd.engine.state.view import View
-from stackd.manager.deploy.image_tags import is_same_spec
 from stackd.spec.stack import KeyEffect, Mount, ServiceSettings, TaskSpec
 
 

@@ -13,6 +13,7 @@ from stackd.agent.executor.templates import expand_templates, render_file
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.engine.state.values import NodeDescription
+from stackd.spec.encrypted import variables
 from stackd.spec.stack import ContainerSpec, FileRef, GenericResource, Mount, MountType, Port
 from tests.support.builders.docker import a_context
 
@@ -161,6 +162,12 @@ ENV_FILE = b"# of the shop\nPASSWORD=hunter2 = x\nKEY=a\\nb\n"
 def with_env_file(*env: str, files: bytes = ENV_FILE, **container: Any) -> TaskContext:
     ref = FileRef(source="shop_env", target="/run/secrets/env", digest=BlobDigest("env"))
     return a_task(files={"env": files} if files else {}, secrets=(ref,), env=env, **container)
+
+
+def test_encrypted_env_file_can_be_read_with_the_syntax_of_compose() -> None:
+    env = (f"{name}={value}" for name, value in variables("export A=ENC[x]\n", "env", as_compose=True).items())
+    task = with_env_file(*env, files=b'export A="hunter 2" # comment\n')
+    assert expand_templates(task, NODE).spec.container.env == ("A=hunter 2",)
 
 
 def test_environment_templates_can_read_values_from_secrets() -> None:
