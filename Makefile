@@ -124,7 +124,7 @@ lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the l
 bench: $(STAMP)  ## NAME=single-node: run a benchmark and print its figures as JSON lines
 	$(BIN)/python -m benchmarks.run $(NAME) $(ARGS)
 
-corpus: $(STAMP) ## CORPUS=FOLDER: compare how stackd and `docker stack deploy` read real stack files
+corpus: $(STAMP) ## CORPUS=FOLDER: compare how stackd, `docker stack deploy` and Compose read real stack files
 	CORPUS=$(abspath $(or $(CORPUS),../shared/corpus/dev)) $(BIN)/pytest -q -s tests/corpus $(ARGS)
 
 fuzz: $(STAMP)   ## N=200000 SEED=1: send odd input to the stack file loader, the manager's entry points and the parsers

@@ -68,14 +68,15 @@ NEWER = (
     "Additional property pids_limit is not allowed",
     "Configuration contains forbidden properties",
     "extends: Support for `extends` is not implemented yet",
+    "unsupported Compose file version: 2",
     "deploy.replicas must be a integer",
     "command must be a string",
     ":+",
     "depends_on must be a list",
     "must be a string, number or null",
 )
-"""Docker CLI errors for things that the newer Compose specification allows: new keys, `depends_on` with conditions, booleans as
-values of variables and labels, quoted numbers, an empty command, and `${NAME:+word}`.
+"""Docker CLI errors for things that the newer Compose specification allows: version 2.x, new keys, `depends_on` with
+conditions, booleans as values of variables and labels, quoted numbers, an empty command, and `${NAME:+word}`.
 """
 
 

@@ -97,6 +97,7 @@ _CHECKS = {
     "pebble": partial(_program, "pebble"),
     "ufw": partial(_program, "ufw"),
     "firewalld": partial(_program, "firewalld"),
+    "docker-compose": partial(_program, "docker-compose"),
     "traefik": partial(_program, "traefik"),
 }
 
