@@ -5,6 +5,7 @@ Settings inherited from the image are omitted. `name:` is never written, so that
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 
 from stackd.spec.resolve.references import DEFAULT_NETWORK
@@ -53,6 +54,7 @@ class _Writer:
         config, host, base = first.config, first.host_config, self._images.get(first.image, Config())
         return non_empty(
             image=config.image,
+            container_name=_own_name(first),
             hostname=config.hostname if not first.id.startswith(config.hostname) else None,
             **_process(config, base),
             labels={
@@ -90,8 +92,9 @@ class _Writer:
 
     def _networks(self, container: Container) -> Body:
         """Return the container's networks and aliases, omitting the aliases that every container gets."""
-        if container.host_config.network_mode in ("host", "none"):
-            return {"network_mode": container.host_config.network_mode}
+        mode = container.host_config.network_mode
+        if mode in ("host", "none") or mode.startswith("container:"):
+            return {"network_mode": mode}
         implicit_aliases = {container.service, container.name.removeprefix("/"), container.id[:12]}
         found: Body = {}
         for name, endpoint in sorted(container.network_settings.networks.items()):
@@ -110,6 +113,12 @@ class _Writer:
         elif key != DEFAULT_NETWORK:
             self.networks[key] = None
         return key
+
+
+def _own_name(container: Container) -> str | None:
+    """Return the container's name if `container_name` chose it, because other containers may connect to that name."""
+    name = container.name.removeprefix("/")
+    return None if re.fullmatch(rf"{re.escape(container.project)}[-_]{re.escape(container.service)}[-_][0-9]+", name) else name
 
 
 def _process(config: Config, base: Config) -> Body:
@@ -142,6 +151,10 @@ def _host_settings(host: HostConfig) -> Body:
         privileged=host.privileged or None,
         read_only=host.readonly_rootfs or None,
         init=host.init,
+        pid=host.pid_mode or None,
+        ipc=host.ipc_mode if host.ipc_mode not in ("", "private", "shareable") else None,
+        cpu_shares=host.cpu_shares or None,
+        cpuset=host.cpuset_cpus or None,
         cap_add=list(host.cap_add),
         cap_drop=list(host.cap_drop),
         group_add=list(host.group_add),

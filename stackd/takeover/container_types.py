@@ -58,6 +58,10 @@ class Device(ApiObject, frozen=True):
 
 class HostConfig(ApiObject, frozen=True):
     network_mode: str = ""
+    pid_mode: str = ""
+    ipc_mode: str = ""
+    cpu_shares: int = 0
+    cpuset_cpus: str = ""
     port_bindings: dict[str, tuple[Binding, ...]] = msgspec.field(default_factory=dict)
     restart_policy: RestartPolicy = RestartPolicy()
     log_config: LogConfig = LogConfig()

@@ -19,13 +19,15 @@ def validate_imported_file(text: bytes, name: str, file: str, files: Mapping[str
     """
     context = LoadContext(file, name, DictFiles(files), {})
     try:
-        return tuple(_plaintext_notes(load_stack(text, context).warnings))
+        loaded = load_stack(text, context)
+        errors, warnings = loaded.unsupported_keys(), loaded.warnings
     except SpecErrors as error:
-        unsupported = (
-            Note(f"line {one.position.line if one.position else 0}", f"not supported by stackd: {one.message}", one.hint or "")
-            for one in error.problems
-        )
-        return (*_plaintext_notes(error.warnings), *unsupported)
+        errors, warnings = error.problems, error.warnings
+    unsupported = (
+        Note(f"line {one.position.line if one.position else 0}", f"not supported by stackd: {one.message}", one.hint or "")
+        for one in errors
+    )
+    return (*_plaintext_notes(warnings), *unsupported)
 
 
 def _plaintext_notes(warnings: tuple[Problem, ...]) -> Iterator[Note]:

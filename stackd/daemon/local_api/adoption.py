@@ -15,6 +15,7 @@ from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
+from stackd.spec.compose_keys import effective_task
 from stackd.spec.stack import ServiceMode, StackSpec
 
 if TYPE_CHECKING:
@@ -93,7 +94,7 @@ def _tasks(stack: StackSpec) -> Iterator[TaskContext]:
                 desired=TaskState.RUNNING,
                 status=TaskStatus(id=task, state=TaskState.ASSIGNED, at=Instant(0)),
             )
-            yield TaskContext(assignment, service.task, {})
+            yield TaskContext(assignment, effective_task(service), {})
 
 
 def _view(match: ContainerMatch) -> ContainerView:
