@@ -87,7 +87,13 @@ def load_context(name: str, environment: Mapping[str, str]) -> Context:
     Raises NotFound("cli.context.unknown"), or StackdError with "cli.context.open" (other users can access the file) or
     "cli.context.damaged".
     """
-    return _decode_token(name) if is_token(name) else read_context(context_path(name, environment))
+    if is_token(name):
+        return _decode_token(name)
+    path = context_path(name, environment)
+    if "/" not in name and not os.path.lexists(path) and os.path.isfile(name):
+        hint = f"write --context ./{name} to use the file in the current directory"
+        raise NotFound("cli.context.unknown", f'no context named "{name}": {path} does not exist', hint=hint)
+    return read_context(path)
 
 
 def _decode_token(token: str) -> Context:
@@ -116,7 +122,9 @@ def read_context(path: Path) -> Context:
 
 
 def _validate_context(context: Context, origin: str) -> Context:
-    if context.kind != KIND or not context.managers:
+    if context.kind != KIND:
+        raise StackdError("cli.context.damaged", f'{origin} is not a valid context: its kind is "{context.kind}", not "{KIND}"')
+    if not context.managers:
         raise StackdError("cli.context.damaged", f"{origin} is not a valid context: it lists no managers")
     return context
 

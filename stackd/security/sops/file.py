@@ -172,6 +172,12 @@ class EncryptedFile:
             return stored, False
         if stored == "":
             return stored, True
+        if (
+            isinstance(stored, str)
+            and not is_encrypted_value(stored)
+            and is_encrypted_value(stored.partition("]")[0].strip() + "]")
+        ):
+            raise self._tampered_error(leaf, f'"{_dotted_path(leaf)}" has spaces or a comment next to its encrypted value')
         if not isinstance(stored, str) or not is_encrypted_value(stored):
             raise self._tampered_error(
                 leaf, f'"{_dotted_path(leaf)}" is not encrypted, but the file\'s SOPS rules require it to be'

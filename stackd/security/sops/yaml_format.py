@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from stackd.security.sops.cipher import Timestamp, Value, is_encrypted_comment
 from stackd.security.sops.document import LIST, MAP, MAX_DEPTH, PREFIX, Comment, FileFormat, Leaf, SopsDocument, damaged_error
+from stackd.spec import lookalikes
 from stackd.spec.load import scan
 from stackd.spec.nodes import SourceText
 from stackd.spec.scalars import resolve
@@ -120,7 +121,9 @@ class _Reader:
     def _scalar(self, event: Event, start: int) -> None:
         if not self._open:
             if event.text:
-                raise damaged_error(self._source, start, "a YAML file with secrets must be a mapping, not a single value")
+                at = lookalikes.find_in_syntax(event.text)
+                hint = None if at is None else lookalikes.hint_for(event.text, at)
+                raise damaged_error(self._source, start, "a YAML file with secrets must be a mapping, not a single value", hint)
             return
         parent = self._open[-1]
         end = self._end(event, start)

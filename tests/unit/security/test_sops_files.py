@@ -311,3 +311,14 @@ def test_comment_item_cannot_add_an_item_to_a_list() -> None:
     for forged in (value.replace(b"type:str", b"type:comment"), comment.replace(b"data:", b"data:AAAA")):
         with pytest.raises(StackdError, match="comment in a list was changed"):
             decrypted(data.replace(b"#" + comment, b"- " + forged), "a.yaml")
+
+
+def test_comment_after_an_encrypted_value_is_named_as_the_cause() -> None:
+    data = encrypted("a.env", b"TITLE=x\n").replace(b"]\n", b"] # checked\n", 1)
+    assert "has spaces or a comment next to its encrypted value" in decryption_error(data, "a.env").message
+
+
+def test_no_break_space_after_a_key_of_a_file_to_encrypt_is_named() -> None:
+    with pytest.raises(StackdError) as error:
+        encrypted("a.yaml", "title:\u00a0x\n".encode())
+    assert "no-break space" in (error.value.hint or "")

@@ -116,6 +116,19 @@ def test_load_context_rejects_a_missing_or_invalid_file(stackd: CliRunner, home:
         assert damaged.value.code == "cli.context.damaged"
 
 
+def test_context_errors_name_a_wrong_kind_and_a_file_in_the_current_directory(
+    stackd: CliRunner, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = context_path("shop", stackd.environment)
+    path.write_text(path.read_text().replace('"Context"', '"Stack"'))
+    with pytest.raises(StackdError, match='its kind is "Stack"'):
+        load_context("shop", stackd.environment)
+    monkeypatch.chdir(path.parent)
+    with pytest.raises(NotFound) as missing:
+        load_context("shop.json", stackd.environment)
+    assert "--context ./shop.json" in (missing.value.hint or "")
+
+
 def test_load_context_rejects_a_truncated_or_corrupt_user_token(ann: Context) -> None:
     token = encode_token(ann)
     assert load_context(f"{token}\n", {}) == ann
