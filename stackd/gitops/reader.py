@@ -138,7 +138,7 @@ class StackReader:
             problem = Problem(exc.code, exc.message, exc.position or Position(file.path), exc.hint)
             return _Parsed(None, (problem,), recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
         # `stackd validate` shows the other warnings
-        unset = tuple(one for one in stack.warnings if one.code == "spec.variable.unset")
+        unset = tuple(one for one in stack.warnings if one.code in ("spec.variable.unset", "spec.include.path"))
         return _Parsed(stack, unset, recorder.seen, frozenset(environment.names), recorder.packed, recorder.kinds)
 
     def _digest(self) -> str:

@@ -212,8 +212,26 @@ class _Assembler:
             root = self._tree(path, display_path, located)
             if root is not None:
                 upper = self._stack_of(root, display_path, place)
+                if stack is not None and not located.value.project_directory:
+                    self._warn_of_foreign_files(upper, path, folder)
                 stack = upper if stack is None else merge_stacks(self._apply_merge_tags(stack, root), upper)
         return None if stack is None else with_defaults(stack)
+
+    def _warn_of_foreign_files(self, upper: StackDocument, path: str, folder: str) -> None:
+        """Warn if the override file `path` names a secret or config in `folder`, the directory of the file that it overrides. A
+        staging override with `file: ./secrets.yaml` gets the production secrets.
+        """
+        own = posixpath.normpath(posixpath.dirname(path))
+        for section, items in (("secrets", upper.secrets), ("configs", upper.configs)):
+            for name, item in items.items():
+                file = posixpath.normpath(item.file)
+                if item.file and own != (folder or ".") and posixpath.dirname(file) == folder:
+                    key = f"{section}.{name}.file"
+                    message = (
+                        f"{key} is {self._load_context.shown(file)}: paths in an override start at the first file's directory"
+                    )
+                    hint = f"for a file next to {self._load_context.shown(path)}, write its path from that directory"
+                    self._problems.warning("spec.include.path", message, self.sources.position(key), hint)
 
     def _included_environment(self, located: Located[Include], file: _File, folder: str) -> Mapping[str, str]:
         """Return the variables for an included file.

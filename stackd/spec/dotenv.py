@@ -17,6 +17,7 @@ from collections.abc import Mapping
 from stackd.base.errors import Position, StackdError
 from stackd.spec.decoding import decoded, lines_of
 from stackd.spec.encrypted import is_encrypted
+from stackd.spec.environment import warn_of_lookalike
 from stackd.spec.interpolate import Interpolation
 from stackd.spec.load_context import COMPOSE_FORMAT, FileText, LoadContext, layered
 from stackd.spec.nodes import Scalar, SourceText, shortened
@@ -157,6 +158,8 @@ class _Reader:
 
     def _set(self, name: str, value: str, start: int, end: int) -> None:
         """Interpolate a `.env` value, which spans `start` to `end` in the file, and assign it to its variable."""
+        if self._as_compose:
+            warn_of_lookalike(name, value, Position(self._source.file, self._line + 1, 1), self._problems)
         value = _LITERAL_DOLLAR.sub("$$", value) if self._as_compose else value
         column = start - self._line_start
         last = self._line + self._text.count("\n", start, end)

@@ -47,9 +47,25 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems) ->
                 position = Position(text.file, number, 1)
                 hint = f"{hint}, or set `env_file: compose` in .stackd.yaml or x-stackd" if equals else hint
                 problems.warning("spec.env_file.literal", message.format(f"the value of {shortened(name)}"), position, hint)
+            warn_of_lookalike(name, value, Position(text.file, number, 1), problems)
             if equals or name in environment:
                 found[name] = value if equals else environment[name]
     return found
+
+
+def warn_of_lookalike(name: str, value: str, position: Position, problems: Problems) -> None:
+    """Warn if a value in an env file has an invisible or lookalike character, such as a no-break space. The value is
+    not shown.
+    """
+    if value.isascii():
+        return
+    from stackd.spec import lookalikes  # imported lazily: most files are ASCII
+
+    if (at := lookalikes.find_in_value(value)) is not None:
+        message = f"the value of {shortened(name)} contains a lookalike or invisible Unicode character at position {at + 1}"
+        problems.warning(
+            "spec.text.lookalike", message, position, lookalikes.hint_for(value[at], 0).replace(" at the start", "")
+        )
 
 
 def literal_value_warning(value: str) -> tuple[str, str] | None:

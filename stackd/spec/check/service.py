@@ -54,6 +54,10 @@ class _Checker:
             )
             self._problems.key_error("spec.image.missing", f"{self._path} has no image", self._path, hint)
 
+        if self._service.pull_policy == "build":
+            at, hint = f"{self._path}.pull_policy", "add a build section and use `stackd apply --build`, or remove the key"
+            self._problems.error("spec.value.choice", f"{at} is build, but nodes never build images", at, hint)
+
     def check_mode(self) -> None:
         deploy, mode = self._service.deploy, mode_of(self._service)
         if mode in GLOBAL_MODES and (deploy.replicas is not None or self._service.scale is not None):

@@ -40,7 +40,7 @@ from stackd.spec.read.resources import read_cpus, read_cpuset, read_gpus, read_m
 from stackd.spec.read.value import EXTENSION, Fields, Value
 from stackd.spec.stack import MAX_CPU_SHARES, REPLICAS_MAX, DependencyCondition
 
-_PULL_POLICIES = ("always", "missing", "never", "if_not_present")
+_PULL_POLICIES = ("always", "missing", "never", "if_not_present", "build")
 _ISOLATIONS = ("default", "process", "hyperv")
 _PROFILE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
@@ -284,7 +284,7 @@ def _profile(text: str) -> str:
 
 
 def _pull_policy(value: Value) -> str:
-    """Read `pull_policy`. Compose's `build` and periodic policies such as `daily` are not supported."""
+    """Read `pull_policy`. Compose's periodic policies such as `daily` are not supported."""
     return value.choice(_PULL_POLICIES)
 
 

@@ -100,3 +100,20 @@ def test_empty_yaml_documents_are_ignored_but_a_second_one_with_content_is_an_er
 
 def test_tab_after_a_dash_is_named():
     assert problem_of(service_file("ports:\n  -\t'80:80'")).code == "spec.yaml.tab"
+
+
+@pytest.mark.parametrize("header", ["", "x-stackd: {env_file: compose}\n"])
+def test_no_break_space_in_an_env_file_causes_a_warning_that_hides_the_value(header):
+    (warning,) = load(header + service_file("env_file: e"), files={"e": "A=hunter\u00a02\n".encode()}).warnings
+    assert "no-break space" in warning.hint
+    assert "hunter" not in repr(warning)
+
+
+def test_included_override_that_names_a_file_of_the_first_directory_causes_a_warning():
+    files = {
+        "shop/stack.yaml": b"services: {web: {image: a, secrets: [db]}}\nsecrets: {db: {file: db.txt}}\n",
+        "shop/db.txt": b"production",
+        "override.yaml": b"secrets: {db: {file: ./db.txt}}\n",
+    }
+    (warning,) = load("include: [{path: [shop/stack.yaml, override.yaml]}]", files=files).warnings
+    assert (warning.code, warning.position.file.endswith("override.yaml")) == ("spec.include.path", True)

@@ -469,7 +469,7 @@ HOST_PORT = "ports: [{target: 80, published: 80, mode: host}]"
 @pytest.mark.parametrize(
     ("settings", "code", "hint"),
     [
-        ("build: {context: ., whatever: 1}", "spec.key.ignored", "build and push the image"),
+        ("build: {context: ., whatever: 1}", "spec.key.ignored", "apply --build"),
         ("develop: {watch: []}", "spec.key.ignored", "docker compose watch"),
         ("deploy: {mode: replicated-job, update_config: {}}", "spec.key.ignored", "remove it"),
         ("environment: {DB_PASSWORD: hunter22}", "spec.environment.secret", "DB_PASSWORD_FILE"),
