@@ -137,7 +137,7 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
     (home.home / "slow").unlink()
     home.start()
     wait_for_writes(cluster, home)
-    assert not (home.data / "agent/paused").exists()
+    cluster.eventually(lambda: not (home.data / "agent/paused").exists(), "the agent has resumed the service")
     (kept,) = manager.cli("volume", "snapshots", "db_data", "-o", "json").json()["items"]
     assert kept["id"] == made.json()["snapshot"]
     assert "(last attempt failed)" in next(line for line in manager.cli("volume", "ls").out.splitlines() if "db_data" in line)
