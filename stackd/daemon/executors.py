@@ -45,7 +45,8 @@ def choose_executor(options: UpOptions, identity: Identity | None, tasks_known: 
         raise Refused(
             "daemon.executor.changed",
             f"this node runs tasks with the {identity.executor} executor",
-            hint=f"run `stackd down` first, or start it with --executor {identity.executor}",
+            hint=f"start it with --executor {identity.executor}; to change the executor, run `stackd down` or, in a cluster, "
+            "`stackd cluster leave` first",
         )
     return options.executor
 
@@ -104,9 +105,9 @@ def executor_warnings(options: UpOptions, identity: Identity) -> tuple[NodeWarni
     else:
         cause, first = f"this user has no permission to use {path}", "run `sudo usermod -aG docker $USER` and log in again"
     hint = (
-        f"to use Docker, {first}; back up the node's volumes, which do not move; remove its tasks (`stackd node update "
-        f"--availability drain {socket.gethostname()}`, or `stackd down` on a single node); and restart the daemon with "
-        "`--executor docker`. To keep processes, restart it once with `--executor process`"
+        f"to use Docker, {first}; back up the node's volumes, which do not move; remove its tasks with `stackd down` or, in a "
+        "cluster, `stackd cluster leave`; restart the daemon with `--executor docker`; and deploy or join again. To keep "
+        "processes, restart it once with `--executor process`"
     )
     effect = "it runs tasks as processes although Docker is installed"
     return (NodeWarning(code="daemon.executor.fallback", effect=effect, cause=cause, hint=hint),)
