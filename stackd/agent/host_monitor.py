@@ -49,6 +49,7 @@ class HostMonitor:
         self._more_warnings = more_warnings
         self._firewall = FirewallReconciler()
         self._state = _HostState()
+        self._dropped: tuple[NodeWarning, ...] = ()
         self._notify: Callable[[], object] = lambda: None
         self._prober = Prober(self._changed)
         self._thread = ReconcilerThread[None]("host", lambda _is_requested: self._check(), lambda: CHECK_INTERVAL_SECONDS)
@@ -86,7 +87,9 @@ class HostMonitor:
         host = HostInterfaces.read()
         self.repair_count += self._firewall.sync(host)
         ruleset = self._firewall.ruleset
-        warnings = (*ruleset.warnings(host, uses_docker=self._uses_docker), *self._more_warnings())
+        before, self._dropped = self._dropped, tuple(ruleset.warnings(host, uses_docker=self._uses_docker))
+        lasting = (one for one in self._dropped if one in before)  # a firewall that is just loading drops packets briefly
+        warnings = (*lasting, *self._more_warnings())
         state = _HostState(routes_feature(host.site_routes), ruleset.firewall, warnings, len(ruleset.base_chains))
         for warning in set(warnings) - set(self._state.warnings):
             log.warning("%s: cause=%s", warning.effect, warning.cause)

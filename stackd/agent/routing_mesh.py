@@ -87,27 +87,23 @@ class RoutingMeshNode:
 
     def add_features(self, description: NodeDescription) -> NodeDescription:
         """Add this host's IP addresses to the features in the node description, and the routing mesh feature if the node can
-        take part in the mesh.
+        take part in the mesh. If it can't, add a warning with the cause.
         """
         if self._mesh is not None or (self._owner is not None and OVERLAY_FEATURE in description.features):
             description = msgspec.structs.replace(description, features=(*description.features, address_feature()))
         if self._mesh is not None and SHARES_PORTS in description.features and ON_ONE_ADDRESS not in description.features:
             return msgspec.structs.replace(description, features=(*description.features, ROUTING_MESH_FEATURE))
-        if self._owner is None or OVERLAY_FEATURE not in description.features:
+        if OVERLAY_FEATURE not in description.features:
             return description  # the executor reports why its networks are limited
-        return msgspec.structs.replace(description, warnings=(*description.warnings, self._exclusion(description)))
-
-    def _exclusion(self, description: NodeDescription) -> NodeWarning:
-        """Return the warning for a node that has overlay networks, but is outside of the routing mesh."""
         if self._obstacle:
             cause, hint = self._obstacle, "remove the cause; the node then joins the routing mesh by itself"
         elif ON_ONE_ADDRESS in description.features:
             cause, hint = "Docker publishes ports on one address only", "remove `ip` from Docker's daemon.json and restart it"
         else:
-            cause = "Docker itself publishes the ports of containers that were taken over, or started by an earlier version"
-            hint = "replace those containers with `stackd service update --force SERVICE`"
+            return description
         effect = "its published ports lead only to its own tasks, outside of the routing mesh"
-        return NodeWarning(code="net.mode.no_mesh", effect=effect, cause=cause, hint=hint)
+        warning = NodeWarning(code="net.mode.no_mesh", effect=effect, cause=cause, hint=hint)
+        return msgspec.structs.replace(description, warnings=(*description.warnings, warning))
 
     def apply(self, message: NodeMeshPorts) -> None:
         """Apply the manager's list of ports that the routing mesh publishes on every node."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections import defaultdict
@@ -76,8 +77,8 @@ def read_filter(version: int, *, is_legacy: bool) -> IptablesFilter | None:
 
 def legacy_versions() -> list[int]:
     """Return the IP versions for which the kernel has a filter table of legacy iptables, which nftables can't see."""
-    paths = ((version, Path(name)) for version, name in _LEGACY_TABLE_NAMES.items())
-    return [version for version, path in paths if path.exists() and "filter" in path.read_text().split()]
+    paths = ((version, Path(name)) for version, name in _LEGACY_TABLE_NAMES.items() if os.access(name, os.R_OK))
+    return [version for version, path in paths if "filter" in path.read_text().split()]
 
 
 def parse_rule(line: str) -> Rule | None:

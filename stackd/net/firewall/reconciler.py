@@ -7,8 +7,10 @@ daemons can each call this without knowing of the others.
 from __future__ import annotations
 
 import logging
+import math
 import os
 import threading
+import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
@@ -26,6 +28,9 @@ from stackd.net.kernel.host_interfaces import HostInterfaces
 from stackd.net.kernel.nftables import NftFailed, RulesetWatcher, open_nft
 
 log = logging.getLogger(__name__)
+
+RETRY_SECONDS = 15.0
+"""Delay before a failed change of an unchanged firewall is tried again. Each try may start firewall-cmd, which is slow."""
 
 _DOCKER_BRIDGE = "docker0"
 
@@ -73,29 +78,33 @@ class FirewallReconciler:
         self.ruleset = HostRuleset()
         """The host's packet filters, as the last `sync` has left them."""
         self._synced: object = None
+        self._retry_at = math.inf
         self._is_first = True
         self._last_error = ""
 
     def sync(self, host: HostInterfaces) -> bool:
         """Bring the accept rules up to date with the host's devices and firewall, and return True if any rule was changed.
 
-        Nothing is read unless the devices or the ruleset have changed. Errors are logged, and the next call retries.
+        Nothing is read unless the devices or the ruleset have changed. Errors are logged, and retried after a while.
         """
-        has_changed = False
+        state = (_generation(), needed_rules(host), host.uplinks)
+        is_retry_due = time.monotonic() >= self._retry_at
+        if os.geteuid() != 0 or (state == self._synced and not is_retry_due and not iptables.legacy_versions()):
+            return False
+        self._synced, self._retry_at = state, math.inf
         try:
-            state = (_generation(), needed_rules(host), host.uplinks)
-            if os.geteuid() != 0 or (state == self._synced and not iptables.legacy_versions()):
-                return False
             with _lock:
                 self.ruleset = read_ruleset()
                 has_changed = _extend(self.ruleset, host, remove_old_rules=self._is_first)
                 if has_changed:
                     self.ruleset = read_ruleset()
-            self._synced, self._is_first, self._last_error = state, False, ""
         except (OSError, NftFailed) as error:
+            self._retry_at = time.monotonic() + RETRY_SECONDS
             if self._last_error != str(error):
                 self._last_error = str(error)
                 log.warning("failed to add stackd's rules to the host's firewall: error=%s", error)
+            return False
+        self._is_first, self._last_error = False, ""
         return has_changed
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -118,28 +119,41 @@ def test_cluster_reports_closed_ports_and_works_beside_ufw_and_after_a_flush(
     assert "stackd-docker-" in two.host_of.run("nft", "list", "tables")
 
 
-def test_node_leaves_the_relay_by_itself_once_nftables_is_installed() -> None:
+def start_without_nftables(node: ClusterNode) -> Callable[[], object]:
+    """Start a daemon that can't see libnftables and nft, and return the function that installs them for it."""
     libraries = Path("/usr/lib").glob("*/libnftables.so.1")
     hidden = [str(path.resolve()) for path in (*libraries, Path("/usr/sbin/nft"))]
-    with cluster_of(2, started=False) as cluster:
-        node, client = cluster[0], cluster[1].host_of
-        hide = "".join(f"mount --bind /dev/null {path}; " for path in hidden)
-        node.program = ("unshare", "--mount", "sh", "-ec", f'{hide}exec "$@"', "sh", *(program := node.program))
-        node.start_soon()
-        node.program = program
-        node.wait_started()
-        node.init()
-        deploy(node, node, replicas=2)
-        ((what, fix),) = cluster.eventually(lambda: problems(node), "the relay is reported").items()
-        assert "userspace relay" in what
-        assert "install nftables" in fix
-        assert "userspace relay" in node.cli("node", "ls").out
-        assert "userspace relay" in doctor(node)
+    hide = "".join(f"mount --bind /dev/null {path}; " for path in hidden)
+    node.program = ("unshare", "--mount", "sh", "-ec", f'{hide}exec "$@"', "sh", *(program := node.program))
+    node.start_soon()
+    node.program = program
+    node.wait_started()
+    return lambda: subprocess.run(["nsenter", f"--mount=/proc/{node.pid}/ns/mnt", "umount", *hidden], check=True)
 
-        subprocess.run(["nsenter", f"--mount=/proc/{node.pid}/ns/mnt", "umount", *hidden], check=True)
-        cluster.eventually(lambda: not problems(node), "the node uses nftables")
+
+@pytest.mark.parametrize(
+    "mode", ["userspace relay", pytest.param("Docker's networks", marks=pytest.mark.needs("docker"))], ids=["process", "docker"]
+)
+def test_node_leaves_its_reduced_mode_by_itself_once_nftables_is_installed(mode: str) -> None:
+    with ExitStack() as stack:
+        network = stack.enter_context(network_of_hosts(2))
+        client, engine = network.hosts.pop(), None
+        if "Docker" in mode:
+            engine = stack.enter_context(private_dockerd(namespace=network.hosts[0].namespace, hostname="node1", firewall=True))
+            engine.import_image("sample/busybox", busybox_archive())
+        (node,) = stack.enter_context(cluster_of(1, engines=[engine], network=network, started=False)).nodes
+        install = start_without_nftables(node)
+        node.init()
+        deploy(node, node, replicas=1 if engine else 2)
+        ((what, fix),) = node.eventually(lambda: problems(node), "the mode is reported").items()
+        assert "install nftables" in fix
+        assert all(mode in text for text in (what, node.cli("node", "ls").out, doctor(node)))
+
+        install()
+        node.eventually(lambda: not problems(node), "the node uses nftables")
+        node.eventually(lambda: not engine or "eth1" in in_task(node, node, "ip", "link"), "the container joins its network")
         assert fetch(client, node, 8081) == "on_node1"
         assert node.cli("service", "update", "--force", "site_on_node1", seconds=120).code == 0
-        assert "tcp . 8081" in node.host_of.run("nft", "list", "table", "ip", "stackd0")
+        assert "tcp . 8081" in node.host_of.run("nft", "list", "ruleset")
         assert fetch(client, node, 8081) == "on_node1"
         assert in_task(node, node, "wget", "-qO-", "on_node1") == "on_node1"

@@ -34,7 +34,7 @@ from stackd.agent.executor.docker.network.bridges import BridgeNetworks
 from stackd.agent.executor.docker.network.overlay import ContainerNetworks
 from stackd.agent.executor.docker.network.shared_ports import SharedPorts
 from stackd.agent.executor.docker.network_backend import DockerNetworkBackend
-from stackd.agent.executor.docker.network_limits import NetworkLimits
+from stackd.agent.executor.docker.network_limits import PORTS_HELD_BY_DOCKER, NetworkLimits
 from stackd.agent.executor.docker.orphans import describe_orphans
 from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.agent.executor.docker.secret_files import ContainerFiles, memory_directory
@@ -129,7 +129,8 @@ class DockerExecutor:
         if self._holds_ports is not False:
             self._holds_ports = await self._has_unshared_ports()
         await self._network_limits.recheck()
-        return msgspec.structs.replace(self._describe(), warnings=self._network_limits.warnings)
+        warnings = self._network_limits.warnings or ((PORTS_HELD_BY_DOCKER,) if self._holds_ports else ())
+        return msgspec.structs.replace(self._describe(), warnings=warnings)
 
     async def _has_unshared_ports(self) -> bool | None:
         """Return True if Docker itself publishes the ports of some running task, so that other replicas can't share them.

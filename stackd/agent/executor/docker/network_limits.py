@@ -3,14 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import Future
 from contextlib import suppress
 from pathlib import Path
 
-from stackd.agent.executor.docker.engine.client import PING_SECONDS, DockerApiError
+from stackd.agent.executor.docker.engine.client import DockerApiClient, DockerApiError
+from stackd.agent.executor.docker.engine.engine import Lane
 from stackd.agent.executor.docker.engine.host_network import docker_networks_warning, has_nat_rules
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.base.errors import TaskFault
 from stackd.engine.state.values import NodeWarning
+
+WAIT_SECONDS = 1.0
+"""Time for which a check of the container networks may delay the node's heartbeat."""
+
+PORTS_HELD_BY_DOCKER = NodeWarning(
+    code="net.mode.no_mesh",
+    effect="its published ports lead only to its own tasks, outside of the routing mesh",
+    cause="Docker itself publishes the ports of containers that were taken over, or started in a reduced mode",
+    hint="replace those containers with `stackd service update --force SERVICE`",
+)
 
 _RULES_MISSING = NodeWarning(
     code="net.docker.rules_missing",
@@ -28,6 +40,7 @@ class NetworkLimits:
         self._host = host
         self._state_dir = state_dir
         self._lacks_rules = False
+        self._inspection: Future[None] | None = None
 
     @property
     def warnings(self) -> tuple[NodeWarning, ...]:
@@ -40,16 +53,21 @@ class NetworkLimits:
         return (*reduced, *([_RULES_MISSING] if self._lacks_rules else []))
 
     async def recheck(self) -> None:
-        """Look at the Docker Engine and the host again, and move to stackd's networks if that has become possible. If Docker is
-        slow, the next call takes up the result.
+        """Look at the Docker Engine and the host again, and move to stackd's networks if that has become possible. If they are
+        slow to answer, the next call takes up the result.
         """
         engine, ports, networks = self._host.engine, self._host.ports, self._host.container_networks
         with suppress(DockerApiError, TaskFault, TimeoutError, RuntimeError):  # RuntimeError: no thread could be started
-            async with asyncio.timeout(PING_SECONDS):
-                if engine.network_obstacle:
-                    await asyncio.wrap_future(engine.detect_network(self._state_dir))
-                expects_rules = engine.network is not None and engine.network.masquerades
-                self._lacks_rules = expects_rules and await asyncio.to_thread(has_nat_rules) is False
+            if self._inspection is None or self._inspection.done():
+                self._inspection = engine.submit(Lane.CONTROL, self._inspect)
+            async with asyncio.timeout(WAIT_SECONDS):
+                await asyncio.wrap_future(self._inspection)
         if engine.available and engine.network is not None:
             ports.engine_network = engine.network
             await networks.retry()
+
+    def _inspect(self, client: DockerApiClient) -> None:
+        engine = self._host.engine
+        if engine.network_obstacle:
+            engine.detect_network(client, client.info(), self._state_dir)
+        self._lacks_rules = engine.network is not None and engine.network.masquerades and has_nat_rules() is False

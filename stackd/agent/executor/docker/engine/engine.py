@@ -164,13 +164,9 @@ class DockerEngine:
         """Check that dockerd responds within PING_SECONDS. With `thorough`, also check containerd, at ten times the cost."""
         return self.submit(Lane.PING, DockerApiClient.check_components if thorough else DockerApiClient.check_alive)
 
-    def detect_network(self, data_dir: Path) -> Future[None]:
-        """Determine `network` and `network_obstacle` again."""
-
-        def detect(client: DockerApiClient) -> None:
-            self.network, self.network_obstacle = detect_engine_network(self._base_url, client, client.info(), data_dir)
-
-        return self.submit(Lane.CONTROL, detect)
+    def detect_network(self, client: DockerApiClient, info: Body, data_dir: Path) -> None:
+        """Determine `network` and `network_obstacle`, given Docker's `GET /info` response. This blocks."""
+        self.network, self.network_obstacle = detect_engine_network(self._base_url, client, info, data_dir)
 
     @property
     def data_root(self) -> str:
@@ -343,7 +339,7 @@ class DockerEngine:
                 events = client.events(since=_seconds(parse_timestamp(info["SystemTime"])), filters=self._filters, decode=True)
                 self.root_owner = remapped_root(info)
                 self._root = info.get("DockerRootDir", "") if self._base_url.startswith("unix:") else ""
-                self.network, self.network_obstacle = detect_engine_network(self._base_url, client, info, data_dir)
+                self.detect_network(client, info, data_dir)
                 self._client = client
                 backoff.reset()
                 notify(listener.connected, parse_description(info))
