@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from fnmatch import fnmatchcase
 from typing import Any
 
-from stackd.net.firewall.accept_rules import COMMENT_PREFIX, AcceptRule, is_in_place, rules_for
+from stackd.net.firewall.accept_rules import COMMENT_PREFIX, AcceptRule, Traffic, is_in_place, rules_for
 from stackd.net.firewall.rules import BaseChain, Hook, Rule, Verdict
 
 Json = Mapping[str, Any]
@@ -52,6 +53,13 @@ class NftablesTable:
             name: tuple(parsed for rule in self._rules[name] for parsed in parse_rule(rule["expr"]))
             for name in (chain["name"] for chain in _objects(listing, "chain"))
         }
+        others = (rule for rule in _objects(listing, "rule") if not rule.get("comment", "").startswith(COMMENT_PREFIX))
+        self._administrators_accepts = [
+            parsed
+            for rule in others
+            for parsed in parse_rule(rule["expr"])
+            if parsed.verdict is Verdict.ACCEPT and all(states & {"new", "dnat"} for states in parsed.states)
+        ]
         self.base_chains = tuple(
             BaseChain(self.name, one["name"], Hook(one["hook"]), _VERSIONS[one["family"]], one.get("policy") == "drop", chains)
             for one in base_chains
@@ -63,8 +71,11 @@ class NftablesTable:
         return any(text in str(rule["expr"]) for rules in self._rules.values() for rule in rules)
 
     def plan(self, needed: Sequence[AcceptRule]) -> list[str]:
-        """Return the nft commands that leave exactly the `needed` rules at the end of the chains that drop by default."""
-        commands = []
+        """Return the nft commands that leave exactly the `needed` rules at the end of the chains that drop by default.
+
+        Traffic for which the administrator has accept rules of their own is left to those.
+        """
+        commands, needed = [], [rule for rule in needed if not self._is_replaced(rule)]
         for chain in self.base_chains:
             rules, wanted, where = self._rules[chain.name], rules_for(chain, needed), f"{self.name} {chain.name}"
             if not is_in_place([rule.get("comment", "") for rule in rules], wanted):
@@ -73,13 +84,28 @@ class NftablesTable:
                 commands += [f"add rule {where} {rule.for_nftables()}" for rule in wanted]
         return commands
 
+    def _is_replaced(self, needed: AcceptRule) -> bool:
+        """Return True if an accept rule of the administrator names the device of one of stackd's rules, or published ports.
+
+        Such a rule may admit only some clients and leave the others to the policy, which stackd's rule would override.
+        """
+        if needed.traffic not in (Traffic.ANY, Traffic.PUBLISHED):
+            return False
+        for rule in self._administrators_accepts:
+            patterns = rule.out_interfaces if needed.is_outgoing else rule.in_interfaces
+            is_for_dnat = needed.traffic is Traffic.PUBLISHED and frozenset({"dnat"}) in rule.states
+            if any(fnmatchcase(needed.device, name) and (name != "*" or is_for_dnat) for name in patterns):
+                return True
+        return False
+
 
 def parse_rule(statements: Sequence[Json], rule: Rule | None = None) -> Iterator[Rule]:
     """Yield the rules that the statements of one nftables rule amount to: none without a verdict, and one for each element of a
     verdict map. `rule` has the conditions of the statements before them.
     """
     rule = rule or Rule(Verdict.ACCEPT)
-    for kind, body in (item for statement in statements for item in statement.items()):
+    # Old versions of nftables list a statement that they can't convert as plain text.
+    for kind, body in (item for one in statements for item in (one.items() if isinstance(one, dict) else [("text", one)])):
         if kind in _VERDICTS:
             yield replace(rule, verdict=_VERDICTS[kind])
         elif kind in ("jump", "goto"):

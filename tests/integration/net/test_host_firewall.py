@@ -181,6 +181,15 @@ def test_accept_rules_are_appended_to_native_nftables_chains_after_each_reload(s
     assert site.passes("outbound")
 
 
+@pytest.mark.parametrize("match", ["oifname stackd0", "ct status dnat"])
+def test_nftables_chain_that_admits_only_some_clients_is_not_opened_to_all(site: Site, match: str) -> None:
+    site.node.run("nft", f"{NFTABLES_CONF}add rule inet filter forward {match} ip saddr 198.51.100.0/24 accept")
+    site.load_nat()
+    assert site.sync() == []
+    assert site.blocks("published")
+    assert site.passes("outbound")
+
+
 def test_documented_rule_restricts_a_published_port_before_nat(site: Site, tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs" / "firewalls.md").read_text()
     rules = next(block for block in page.split("```") if "table inet published_ports {" in block).replace("5432", "8080")
