@@ -1,7 +1,7 @@
-"""Derives routes for stackd's built-in HTTP proxy from a service's Traefik and caddy-docker-proxy labels.
+"""The basic reading of Traefik and caddy-docker-proxy labels: routers that have a port label and no middleware.
 
-Only labels with an exact equivalent in stackd are supported. A host name with any other label is not routed, because a
-middleware might require authentication. The unsupported label is reported.
+It applies to a service that has not changed since a release without rules deployed it, so that an upgrade alone serves no new
+host name. Its results must therefore never change. `routing.labels` reads the labels of all other services.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.numbers import whole_number
 from stackd.spec.ports import LARGEST_PORT
-from stackd.spec.read.routes import host_name, path_prefix
+from stackd.spec.routing.values import host_name, path_prefix
 from stackd.spec.stack import Route
 
 

@@ -146,8 +146,18 @@ def _extension(section: Extension) -> dict[str, Any]:
 
 
 def _route(route: Route) -> dict[str, Any]:
-    default = Route(host="", port=0)
-    return {name: getattr(route, name) for name in Route.__struct_fields__ if getattr(route, name) != getattr(default, name)}
+    default, auth = Route(host="", port=0), route.forward_auth
+    values = {name: getattr(route, name) for name in Route.__struct_fields__ if getattr(route, name) != getattr(default, name)}
+    values |= {
+        name: dict(value) if name == "headers" else list(value) for name, value in values.items() if isinstance(value, tuple)
+    }
+    if auth is not None:
+        values["forward_auth"] = {"url": auth.url, "headers": list(auth.headers)} | (
+            {"sign_in": auth.sign_in} if auth.sign_in else {}
+        )
+    if timeout := values.pop("timeout_ns", 0):
+        values["timeout"] = duration_text(timeout)
+    return values
 
 
 def _backup(section: BackupSettings) -> dict[str, Any]:

@@ -19,7 +19,7 @@ from stackd.spec.nodes import shortened
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
 from stackd.spec.proxy_labels import routes_in
 from stackd.spec.read.resources import cpu_list
-from stackd.spec.read.routes import host_name, path_prefix
+from stackd.spec.routing.validation import route_errors
 from stackd.spec.shorthand import TMPFS_OPTION
 from stackd.spec.stack import (
     ALL_DEVICES,
@@ -59,7 +59,7 @@ _RANGES: Mapping[tuple[type, str], tuple[int, int]] = {
     (Port, "target"): (1, LARGEST_PORT),
     (Resources, "cpu_shares"): (0, MAX_CPU_SHARES),
     (Resources, "memory_swap_bytes"): (-1, INT64_MAX),
-    (Route, "port"): (1, LARGEST_PORT),
+    (Route, "port"): (0, LARGEST_PORT),
     (ServiceSettings, "replicas"): (0, REPLICAS_MAX),
     (Ulimit, "hard"): (-1, INT64_MAX),
     (Ulimit, "soft"): (-1, INT64_MAX),
@@ -95,8 +95,7 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
     for text in spec.placement.constraints:
         yield from _parse_errors(constraints.parse, text)
     for route in settings.routes:
-        yield from _parse_errors(host_name, route.host)
-        yield from _parse_errors(path_prefix, route.path)
+        yield from (InvalidValue(error.code, error.message) for error in route_errors(route))
     if settings.backup is not None:
         yield from invalid_schedule(settings.backup)
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from stackd.spec.deploy import JOB_MODES, mode_of
 from stackd.spec.document import Located, ServiceDocument
 from stackd.spec.path_problems import PathProblems
+from stackd.spec.routing.rules import rules_of
 from stackd.spec.stack import Route
 
 
@@ -19,6 +20,11 @@ def check_routes(services: Iterable[ServiceDocument], problems: PathProblems) ->
             if first is not route:
                 message = f"{route.path}: {route.value} is already routed to the service {owner.name}"
                 problems.error_at("spec.route.duplicate", message, route, "use a different host name or path")
+            if rules_of(route.value).restricts_access and any(port.value.target == route.value.port for port in service.ports):
+                message = (
+                    f"{route.path}: port {route.value.port} is also published, and requests to it bypass the route's rules"
+                )
+                problems.key_warning("spec.route.published", message, route.path, "remove the port from `ports`")
         if mode_of(service) in JOB_MODES:
             path = f"{service.path}.x-stackd.route"
             message = f"{path} has no effect: jobs do not receive requests"

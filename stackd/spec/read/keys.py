@@ -154,12 +154,15 @@ SERVICE_EXTENSION = _keys(
 UPDATE_EXTENSION = _keys("progress_deadline")
 
 ROUTE = _keys(
-    "host path port tls http2",
+    "host path port tls http2 redirect strip_path allow users forward_auth hsts security_headers headers compress timeout"
+    " middlewares",
     elsewhere={
         "drain": "use drain_time, at the same level as route",
         "websocket": "remove it: WebSockets work without configuration",
     },
 )
+
+FORWARD_AUTH = _keys("url headers sign_in")
 
 VOLUMES_EXTENSION = _keys("when_lost")
 

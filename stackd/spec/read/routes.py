@@ -5,26 +5,33 @@ mapping, or a list of either.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
 from stackd.base.errors import StackdError
+from stackd.base.records import Pairs, pairs
+from stackd.base.time import Duration
 from stackd.spec.document import Located
 from stackd.spec.nodes import Scalar, shortened
 from stackd.spec.read import keys
+from stackd.spec.read.amounts import duration
 from stackd.spec.read.value import Value
-from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
+from stackd.spec.routing import values
+from stackd.spec.routing.validation import contradictions
+from stackd.spec.routing.values import host_name, path_prefix
+from stackd.spec.stack import TLS_AUTO, TLS_OFF, ForwardAuth, Route
 
 _SHORT = re.compile(r"(?P<host>[^/:]+)(?P<path>/[^:]*)?:(?P<port>\d{1,5})")
-_HOST = re.compile(r"(\*\.)?([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*")
-_PATH = re.compile(r"/[A-Za-z0-9._~!$&'()*+,;=@%/-]*")
 _SECRET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
-_ADDRESS = re.compile(r"[0-9.]+")
 
-MAX_HOST = 253
-"""Maximum length of a host name (RFC 1035)."""
-
-MAX_PATH = 200
+MAX_HOST, MAX_PATH = values.MAX_HOST, values.MAX_PATH
 
 LAST_PORT = 65_535
+
+IDENTITY_HEADERS = (
+    *("Remote-User", "Remote-Groups", "Remote-Email", "Remote-Name"),
+    *("X-Auth-Request-User", "X-Auth-Request-Groups", "X-Auth-Request-Email", "X-Auth-Request-Preferred-Username"),
+)
+"""The headers that `forward_auth` passes to the task by default: those of Authelia and of oauth2-proxy."""
 
 _EXAMPLE = "use the host name and the port that the service listens on, such as app.example.com:8000"
 
@@ -39,7 +46,7 @@ def _route(value: Value) -> Route | None:
     if not value.is_mapping():
         return value.parsed(short_route, None)
     fields = value.fields(keys.ROUTE)
-    for name in ("host", "port"):
+    for name in ("host",) if "redirect" in fields else ("host", "port"):
         if name not in fields:
             value.error("spec.route.bad", f"{value.path} has no {name}", _EXAMPLE)
     route = Route(
@@ -48,8 +55,56 @@ def _route(value: Value) -> Route | None:
         path=fields.read("path", lambda field: field.parsed(path_prefix, "/"), "/"),
         tls=fields.read("tls", _tls, TLS_AUTO),
         http2=fields.read("http2", Value.boolean, False),
+        redirect=fields.read("redirect", lambda field: field.parsed(values.redirect_target, ""), ""),
+        strip_path=fields.read("strip_path", Value.boolean, False),
+        allow=fields.read("allow", lambda field: _one_or_more(field, values.network), ()),
+        users=fields.read("users", lambda field: field.parsed(values.reference, ""), ""),
+        forward_auth=fields.read("forward_auth", _forward_auth, None),
+        hsts=fields.read("hsts", Value.boolean, False),
+        security_headers=fields.read("security_headers", Value.boolean, False),
+        headers=fields.read("headers", _headers, ()),
+        compress=fields.read("compress", Value.boolean, False),
+        timeout_ns=fields.read("timeout", duration, Duration(0)),
+        middlewares=fields.read("middlewares", lambda field: _one_or_more(field, values.reference), ()),
     )
-    return route if route.host and route.port else None
+    for key, error in contradictions(route):
+        fields[key].meaning_error(error.code, f"{value.path}: {error.message}", error.hint)
+    return route if route.host and (route.port or route.redirect) else None
+
+
+def _one_or_more(value: Value, parse: Callable[[str], str]) -> tuple[str, ...]:
+    """Read one string or a list. An empty list is an error, because it would leave the route open to everyone."""
+    items = value.items() if value.is_list() else [value]
+    if not items:
+        value.error("spec.route.bad", f"{value.path} is empty", "list at least one entry, or remove the key")
+    return tuple(filter(None, (item.parsed(parse, "") for item in items)))
+
+
+def _forward_auth(value: Value) -> ForwardAuth:
+    if not value.is_mapping():
+        return ForwardAuth(url=value.parsed(_auth_url, ""), headers=IDENTITY_HEADERS)
+    fields = value.fields(keys.FORWARD_AUTH)
+    if "url" not in fields:
+        value.error("spec.route.bad", f"{value.path} has no url", "add `url: http://SERVICE:PORT/PATH`")
+    return ForwardAuth(
+        url=fields.read("url", lambda field: field.parsed(_auth_url, ""), ""),
+        headers=fields.read("headers", lambda field: _one_or_more(field, values.header_name), IDENTITY_HEADERS),
+        sign_in=fields.read("sign_in", lambda field: field.parsed(values.location, ""), ""),
+    )
+
+
+def _auth_url(text: str) -> str:
+    values.url(text)
+    return text.strip()
+
+
+def _headers(value: Value) -> Pairs:
+    return pairs(
+        {
+            field.checked(values.header_name, name, ""): field.checked(values.header_value, field.kept_text() or "", "")
+            for name, field in value.entries().items()
+        }
+    )
 
 
 def _tls(value: Value) -> str:
@@ -78,21 +133,3 @@ def short_route(text: str) -> Route:
     if not 0 < port <= LAST_PORT:
         raise StackdError("spec.route.bad", f"invalid port {port}", hint=f"use a port from 1 to {LAST_PORT}")
     return Route(host=host_name(match["host"]), port=port, path=path_prefix(match["path"] or "/"))
-
-
-def host_name(text: str) -> str:
-    """Validate and normalize a host name. Raises StackdError `spec.route.bad`."""
-    name = text.lower().removesuffix(".")
-    if not _HOST.fullmatch(name) or len(name) > MAX_HOST or _ADDRESS.fullmatch(name):
-        hint = "use letters, digits, - and dots; *.example.com matches the direct subdomains of example.com"
-        if not text.isascii():
-            hint = "use the Punycode form (xn--...)"
-        raise StackdError("spec.route.bad", f'"{shortened(text)}" is not a valid host name', hint=hint)
-    return name
-
-
-def path_prefix(text: str) -> str:
-    """Validate a route's path prefix and strip its trailing slash. Raises StackdError `spec.route.bad`."""
-    if not _PATH.fullmatch(text) or "//" in text or len(text) > MAX_PATH:
-        raise StackdError("spec.route.bad", f'"{shortened(text)}" is not a valid path', hint="start it with /, as in /api")
-    return text.rstrip("/") or "/"

@@ -32,7 +32,7 @@ from stackd.spec.nodes import nearest
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.git_mounts import GitMounts
 from stackd.spec.resolve.git_mounts import with_packed_content as with_packed_content
-from stackd.spec.stack import SECRETS_FOLDER, CredentialSpec, FileRef, Mount, MountType, NetworkAttachment
+from stackd.spec.stack import SECRETS_FOLDER, CredentialSpec, FileRef, Mount, MountType, NetworkAttachment, Route
 
 DEFAULT_NETWORK = "default"
 """The network for services that do not list any."""
@@ -167,6 +167,15 @@ class ReferenceResolver:
 
     def secrets(self, service: ServiceDocument) -> tuple[FileRef, ...]:
         return self._references("secret", SECRETS_FOLDER, service.secrets, self._document.secrets, {})
+
+    def route_secrets(self, routes: tuple[Route, ...]) -> tuple[Route, ...]:
+        """Return HTTP routes in which `users` has the cluster-wide name of a secret that the stack file declares. Any other
+        name is that of a secret in the cluster.
+        """
+        known = self._document.secrets
+        names = {one.users: name_of(self._stack, one.users, known[one.users]) for one in routes if one.users in known}
+        self.used.update(("secret", key) for key in names)
+        return tuple(msgspec.structs.replace(one, users=names.get(one.users, one.users)) for one in routes)
 
     def _references(
         self,

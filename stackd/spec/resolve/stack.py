@@ -141,9 +141,9 @@ class _Resolver:
             drain_time_ns=DEFAULT_DRAIN_TIME if service.extension.drain_time is None else service.extension.drain_time,
             docker_socket=service.extension.docker_socket if mounts_usual_socket(container.mounts) else "",
         )
-        return ServiceSpec(
-            name=service.name, task=task, settings=settings_of(service), compose_keys=self._compose_keys[service.name]
-        )
+        settings = settings_of(service)
+        settings = msgspec.structs.replace(settings, routes=self._references.route_secrets(settings.routes))
+        return ServiceSpec(name=service.name, task=task, settings=settings, compose_keys=self._compose_keys[service.name])
 
     # Objects
 
