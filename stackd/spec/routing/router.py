@@ -1,0 +1,88 @@
+"""Routers and middlewares: what one service says about its HTTP routes, before references to other objects are resolved."""
+
+from __future__ import annotations
+
+import enum
+from typing import NamedTuple
+
+from stackd.spec.routing.redirects import RegexRedirect
+from stackd.spec.routing.rules import NO_RULES, Rules, rules_of
+from stackd.spec.stack import Route
+
+
+class PathMatch(enum.StrEnum):
+    """The way a route's path is compared with a request's: /api matches /api/x by segments, and also /apix as text."""
+
+    SEGMENTS = "segments"
+    TEXT = "text"
+    EXACT = "exact"
+
+
+class Unsupported(NamedTuple):
+    """Something in a service's routing that stackd cannot do, and what to write instead."""
+
+    message: str
+    hint: str
+
+
+class Middleware(NamedTuple):
+    """A named set of rules. `chain` names further middlewares.
+
+    A route that uses a middleware with a `problem` is not served. `skipped` lists settings that stackd ignores, none of which
+    restricts access.
+    """
+
+    rules: Rules = NO_RULES
+    chain: tuple[str, ...] = ()
+    regex_redirect: RegexRedirect | None = None
+    redirects_to_https: bool = False
+    sign_in: str = ""
+    problem: Unsupported | None = None
+    skipped: tuple[Unsupported, ...] = ()
+
+
+class Router(NamedTuple):
+    """One host name and path of a service, with its own rules and the middlewares that it names (`inline`).
+
+    - `route`: its port is 0 if the labels give none. `https` means that the tasks serve TLS.
+    - `excluded`: paths below the route's that it must not serve.
+    - `priority`: 0 unless the labels set one. `rule_length` is Traefik's default priority, and 0 outside of Traefik.
+    - `unusable`: set if stackd cannot tell which requests the router matches, or where it sends them. `route` then covers all
+      requests that it may match, and its host is "" if that could be any.
+    """
+
+    route: Route
+    inline: Middleware = Middleware()
+    match: PathMatch = PathMatch.SEGMENTS
+    https: bool = False
+    excluded: tuple[str, ...] = ()
+    priority: int = 0
+    rule_length: int = 0
+    entry_points: frozenset[str] = frozenset()
+    terminates_tls: bool = False
+    unusable: Unsupported | None = None
+
+
+class Routing(NamedTuple):
+    """The routers of a service, the middlewares that it defines, and its routing labels that have no effect."""
+
+    routers: tuple[Router, ...] = ()
+    middlewares: tuple[tuple[str, Middleware], ...] = ()
+    skipped: tuple[Unsupported, ...] = ()
+
+    @property
+    def routes(self) -> tuple[Route, ...]:
+        """Return the host names and paths that the service claims, each once."""
+        usable = sorted((one for one in self.routers if one.unusable is None), key=lambda one: one.terminates_tls)
+        routes = {(one.route.host, one.route.path): one.route for one in usable}
+        return tuple(routes[key] for key in sorted(routes))
+
+
+def router_of(route: Route) -> Router:
+    """Return the router for a route in a stack file."""
+    return Router(route, Middleware(rules_of(route), chain=route.middlewares))
+
+
+def middleware_key(name: str) -> str:
+    """Return the key under which a middleware is looked up: its name without Traefik's provider suffix, such as `@file`."""
+    return name.partition("@")[0].strip().lower()

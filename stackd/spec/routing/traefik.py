@@ -1,0 +1,133 @@
+"""Reads a service's Traefik labels into routers."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from stackd.base.errors import StackdError
+from stackd.base.numbers import INT64_MAX, whole_number
+from stackd.spec.ports import LARGEST_PORT
+from stackd.spec.routing import values
+from stackd.spec.routing.router import Middleware, PathMatch, Router, Routing, Unsupported
+from stackd.spec.routing.rules import Rules
+from stackd.spec.routing.traefik_middlewares import PREFIX, middlewares_in
+from stackd.spec.routing.traefik_rule import Alternative, parse_rule
+from stackd.spec.stack import Route
+
+_ROUTER = re.compile(r"traefik\.http\.routers\.([^.]+)\.(.+)", re.IGNORECASE)
+_SERVICE = re.compile(r"traefik\.http\.services\.([^.]+)\.(.+)", re.IGNORECASE)
+_HARMLESS = re.compile(r"traefik\.(enable|(docker|swarm)\.(network|lbswarm)|constraint.*|tags)")
+_ROUTER_OPTIONS = re.compile(
+    r"rule|rulesyntax|service|middlewares|priority|entrypoints|observability\..*|tls(\.certresolver|\.domains.*|\.options)?"
+)
+_SERVICE_OPTIONS = re.compile(
+    r"loadbalancer\.(server\.(port|scheme|url)|passhostheader|serverstransport|healthcheck\..*|responseforwarding\..*)"
+)
+_GENERAL_TLS_OPTIONS = re.compile(r"(default|modern|intermediate|tls-?opts|tls-?options|mintls1[23]|tls1[23])?(@\w+)?")
+"""Usual names of TLS options that only choose versions and ciphers. Any other may require client certificates."""
+
+_ROUTE_HINT = "use x-stackd: {route: HOST[/PATH]:PORT}"
+_NO_BACKEND = "noop@internal"
+
+
+class _Backend(NamedTuple):
+    """The port (0 if unknown) and the scheme with which a Traefik service reaches its tasks."""
+
+    port: int = 0
+    scheme: str = "http"
+
+
+def read_traefik(labels: Mapping[str, str]) -> Routing:
+    """Return the routers and middlewares that a service's Traefik labels define."""
+    routers: dict[str, dict[str, str]] = {}
+    services: dict[str, dict[str, str]] = {}
+    skipped = []
+    for label, value in labels.items():
+        name = label.lower()
+        if match := _ROUTER.fullmatch(name):
+            routers.setdefault(match[1], {})[match[2]] = value.strip()
+        elif (match := _SERVICE.fullmatch(name)) and _SERVICE_OPTIONS.fullmatch(match[2]):
+            services.setdefault(match[1], {})[match[2].removeprefix("loadbalancer.")] = value.strip()
+        elif name.startswith("traefik.") and not name.startswith(PREFIX) and not _HARMLESS.fullmatch(name):
+            skipped.append(Unsupported(f"the label {label} is ignored", _instead_of(name)))
+    found = (router for name, options in routers.items() for router in _routers(name, options, services))
+    return Routing(tuple(found), tuple(middlewares_in(labels).items()), tuple(skipped))
+
+
+def _instead_of(label: str) -> str:
+    if label.startswith(("traefik.tcp.", "traefik.udp.")):
+        return "publish the port under `ports`"
+    return "keep sessions in a shared store, or run one replica" if ".sticky" in label else f"remove it, or {_ROUTE_HINT}"
+
+
+def _routers(name: str, options: Mapping[str, str], services: Mapping[str, Mapping[str, str]]) -> Iterator[Router]:
+    """Yield a router for each alternative in the rule of one Traefik router."""
+    label, rule = f"traefik.http.routers.{name}", options.get("rule", "")
+    backend, unusable = _Backend(), None
+    try:
+        alternatives = parse_rule(rule) if rule else [Alternative()]
+    except StackdError as error:
+        alternatives, unusable = [Alternative()], Unsupported(f"{label}.rule: {error.message}", _ROUTE_HINT)
+    try:
+        backend = _backend(name, options.get("service", ""), services)
+    except StackdError as error:
+        unusable = Unsupported(f"{label}: {error.message}", error.hint or _ROUTE_HINT)
+    chain = tuple(item.strip() for item in options.get("middlewares", "").split(",") if item.strip())
+    entry_points = frozenset(filter(None, re.split(r"[\s,]+", options.get("entrypoints", "").lower())))
+    priority = options.get("priority", "")
+    has_tls = options.get("tls", "").lower() != "false" and any(key.startswith("tls") for key in options)
+    for one in alternatives:
+        is_text = bool(chain) and not one.path.endswith("/")  # as in Traefik, a rule for /admin also covers /admin.php
+        yield Router(
+            Route(host=one.host, path=values.path_prefix(one.path), port=backend.port, http2=backend.scheme == "h2c"),
+            Middleware(Rules(allow=(one.clients,) if one.clients else ()), chain, problem=_option_problem(label, options)),
+            match=PathMatch.EXACT if one.is_exact else PathMatch.TEXT if is_text else PathMatch.SEGMENTS,
+            https=backend.scheme == "https",
+            excluded=one.excluded,
+            priority=(whole_number(priority.removeprefix("-"), most=INT64_MAX) or 0) * (-1 if priority[:1] == "-" else 1),
+            rule_length=len(rule),
+            entry_points=entry_points,
+            terminates_tls=has_tls or any("https" in point or "secure" in point for point in entry_points),
+            unusable=unusable or _rule_problem(label, one),
+        )
+
+
+def _rule_problem(label: str, alternative: Alternative) -> Unsupported | None:
+    if alternative.unsupported:
+        hint = f"match with Host, Path, PathPrefix and ClientIP only, or {_ROUTE_HINT}"
+        return Unsupported(f"{label}.rule uses {', '.join(dict.fromkeys(alternative.unsupported))}", hint)
+    return None if alternative.host else Unsupported(f"{label}.rule names no host", "add Host(`NAME`) to the rule")
+
+
+def _option_problem(label: str, options: Mapping[str, str]) -> Unsupported | None:
+    if not _GENERAL_TLS_OPTIONS.fullmatch(options.get("tls.options", "").lower()):
+        message = f"{label}.tls.options may require client certificates, which are not supported"
+        return Unsupported(message, "remove the label if the options only choose TLS versions and ciphers")
+    if not re.fullmatch(r"(-?[0-9]{1,18})?", options.get("priority", "")):
+        return Unsupported(f"{label}.priority is not a number", "correct the value")
+    unknown = [f"{label}.{key}" for key in options if not _ROUTER_OPTIONS.fullmatch(key)]
+    return Unsupported(f"unsupported labels: {', '.join(unknown)}", f"remove them, or {_ROUTE_HINT}") if unknown else None
+
+
+def _backend(router: str, written: str, services: Mapping[str, Mapping[str, str]]) -> _Backend:
+    """Return the backend of the Traefik service that a router names (`written`), or of the only one. Raises StackdError."""
+    name = re.sub(r"@(docker|swarm)$", "", written.lower()) or (next(iter(services)) if len(services) == 1 else router)
+    if name not in services:
+        if name == _NO_BACKEND or (name == router and not services):
+            return _Backend()
+        hint = f"move the router's labels to the service that should get the requests, or {_ROUTE_HINT}"
+        raise StackdError("spec.route.bad", f'its Traefik service "{name}" is not defined in these labels', hint=hint)
+    options = services[name]
+    if "server.port" not in options and "server.url" in options:
+        url = values.url(options["server.url"].replace("h2c://", "http://"))
+        if url.target != "/":
+            raise StackdError("spec.route.bad", "server.url has a path", hint="use an addprefix middleware")
+        return _Backend(url.port, options["server.url"].partition(":")[0])
+    port = whole_number(options["server.port"], 1, LARGEST_PORT) if "server.port" in options else 0
+    scheme = options.get("server.scheme", "http").lower()
+    if port is None or scheme not in ("http", "https", "h2c"):
+        hint = "set server.port to the port on which the service listens, and server.scheme to http, https or h2c"
+        raise StackdError("spec.route.bad", f'its Traefik service "{name}" has an invalid port or scheme', hint=hint)
+    return _Backend(port, scheme)

@@ -1,0 +1,131 @@
+"""Parser for the rule of a Traefik router, such as ``Host(`a.example`) && PathPrefix(`/api`)``, in the syntax of v2 and v3."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from stackd.base.errors import StackdError
+from stackd.spec.routing.values import host_name, network, path_prefix
+
+_TOKEN = re.compile(r"""\s*(?:(&&|\|\||[!()])|(\w+)\s*\(((?:\s*(?:`[^`]*`|"[^"]*")\s*,?)*)\s*\))""")
+_ARGUMENT = re.compile(r'`([^`]*)`|"([^"]*)"')
+
+MAX_ALTERNATIVES = 1_000
+_MAX_DEPTH = 20
+
+
+class Condition(NamedTuple):
+    """One matcher of a rule with one argument, such as ``!PathPrefix(`/api`)``."""
+
+    matcher: str
+    argument: str
+    is_negated: bool
+
+
+class Alternative(NamedTuple):
+    """A set of requests that a rule matches. `path` is as written, and `unsupported` names the matchers that narrow the set
+    further in a way that stackd can't.
+    """
+
+    host: str = ""
+    path: str = "/"
+    is_exact: bool = False
+    excluded: tuple[str, ...] = ()
+    clients: tuple[str, ...] = ()
+    unsupported: tuple[str, ...] = ()
+
+
+Conjunctions = list[tuple[Condition, ...]]
+
+
+def parse_rule(rule: str) -> list[Alternative]:
+    """Return the alternatives of which a request must match one. Raises StackdError for a syntax error."""
+    merged: dict[Alternative, tuple[str, ...]] = {}
+    for one in map(_alternative, _Parser(rule).parse()):  # alternatives that differ only in ClientIP become one
+        key = one._replace(clients=())
+        merged[key] = (*merged.get(key, ()), *one.clients) if one.clients and merged.get(key) != () else ()
+    return [key._replace(clients=clients) for key, clients in merged.items()]
+
+
+def _alternative(conditions: tuple[Condition, ...]) -> Alternative:
+    found = Alternative()
+    for matcher, argument, is_negated in conditions:
+        try:
+            match matcher.lower(), is_negated:
+                case "host" | "hostheader", False if not found.host:
+                    found = found._replace(host=host_name(argument.strip()))
+                case "pathprefix" | "path" as kind, False if found.path == "/" and not found.is_exact:
+                    path_prefix(argument)
+                    found = found._replace(path=argument, is_exact=kind == "path")
+                case "pathprefix" | "path", True:
+                    found = found._replace(excluded=(*found.excluded, path_prefix(argument)))
+                case "clientip", False if not found.clients:
+                    found = found._replace(clients=(network(argument),))
+                case _:
+                    found = found._replace(unsupported=(*found.unsupported, f"{'!' * is_negated}{matcher}"))
+        except StackdError:
+            found = found._replace(unsupported=(*found.unsupported, f"{matcher}(`{argument[:80]}`)"))
+    return found
+
+
+class _Parser:
+    """Recursive descent parser that produces the disjunctive normal form of a rule."""
+
+    def __init__(self, rule: str) -> None:
+        self._tokens: list[re.Match[str]] = []
+        text, position = rule.strip(), 0
+        while position < len(text):
+            token = _TOKEN.match(text, position)
+            if token is None:
+                raise _syntax_error()
+            self._tokens.append(token)
+            position = token.end()
+        self._tokens.reverse()
+
+    def parse(self) -> Conjunctions:
+        found = self._expression("||", is_negated=False, depth=0)
+        if self._tokens:
+            raise _syntax_error()
+        return found
+
+    def _take(self, operator: str) -> bool:
+        return bool(self._tokens and self._tokens[-1][1] == operator and self._tokens.pop())
+
+    def _expression(self, operator: str, *, is_negated: bool, depth: int) -> Conjunctions:
+        operands: list[Conjunctions] = []
+        while not operands or self._take(operator):
+            if operator == "||":
+                operands.append(self._expression("&&", is_negated=is_negated, depth=depth))
+            else:
+                operands.append(self._operand(is_negated=is_negated, depth=depth))
+        return _join(operands, is_or=(operator == "||") != is_negated)
+
+    def _operand(self, *, is_negated: bool, depth: int) -> Conjunctions:
+        if depth > _MAX_DEPTH or not self._tokens:
+            raise _syntax_error()
+        if self._take("!"):
+            return self._operand(is_negated=not is_negated, depth=depth + 1)
+        if self._take("("):
+            found = self._expression("||", is_negated=is_negated, depth=depth + 1)
+            if not self._take(")"):
+                raise _syntax_error()
+            return found
+        token = self._tokens.pop()
+        arguments = [first or second for first, second in _ARGUMENT.findall(token[3] or "")]
+        if not arguments:
+            raise _syntax_error()
+        return _join([[(Condition(token[2], one, is_negated),)] for one in arguments], is_or=not is_negated)
+
+
+def _join(operands: list[Conjunctions], *, is_or: bool) -> Conjunctions:
+    found: Conjunctions = [] if is_or else [()]
+    for operand in operands:
+        if (len(found) + len(operand) if is_or else len(found) * len(operand)) > MAX_ALTERNATIVES:
+            raise StackdError("spec.route.bad", f"the rule has more than {MAX_ALTERNATIVES} alternatives")
+        found = found + operand if is_or else [left + right for left in found for right in operand]
+    return found
+
+
+def _syntax_error() -> StackdError:
+    return StackdError("spec.route.bad", "the rule has a syntax error")
