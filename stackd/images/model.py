@@ -11,6 +11,7 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from stackd.base.errors import StackdError
+from stackd.base.numbers import whole_number
 from stackd.base.records import Record
 from stackd.base.time import Duration
 from stackd.spec.stack import Healthcheck
@@ -75,6 +76,7 @@ class ContainerDefaults(msgspec.Struct, frozen=True, rename="pascal"):
     healthcheck: ImageHealthcheck | None = None
     stop_signal: str = ""
     shell: tuple[str, ...] | None = None
+    exposed_ports: dict[str, Any] | None = None
 
 
 class RootFs(msgspec.Struct, frozen=True):
@@ -110,6 +112,7 @@ class ImageSettings(Record):
     volumes: tuple[str, ...] = ()
     healthcheck: Healthcheck | None = None
     stop_signal: str = ""
+    port: int = 0
 
 
 class Image(Record):
@@ -151,7 +154,13 @@ def extract_settings(config: ImageConfig) -> ImageSettings:
         volumes=tuple(sorted(declared.volumes or ())),
         healthcheck=_healthcheck(declared.healthcheck, declared.shell),
         stop_signal=declared.stop_signal,
+        port=lowest_tcp_port(declared.exposed_ports or ()),
     )
+
+
+def lowest_tcp_port(exposed: Iterable[str]) -> int:
+    """Return the lowest TCP port among the keys of `ExposedPorts`, such as `80/tcp`, or 0 if there is none."""
+    return min(filter(None, (whole_number(key.removesuffix("/tcp"), 1, 65_535) for key in exposed)), default=0)
 
 
 def _healthcheck(declared: ImageHealthcheck | None, shell: tuple[str, ...] | None) -> Healthcheck | None:

@@ -63,10 +63,11 @@ def check_executor(context: TaskContext, name: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class TaskHandle:
-    """The container ID and process ID that identify a task on the host."""
+    """The container ID and process ID that identify a task on the host, and the lowest TCP port that its image exposes."""
 
     container_id: str = ""
     pid: int = 0
+    image_port: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -494,6 +494,7 @@ class TaskRunner:
             ports=before.ports,
             last_lines=last_lines,
             oom_kills=before.oom_kills,
+            image_port=handle.image_port if handle and handle.image_port else before.image_port,
         )
         task = msgspec.structs.replace(self._task, status=status)
         try:

@@ -70,6 +70,7 @@ class TaskStatus(Record, tag="task-status"):
 
     `at` is the cluster time of the last state change, and `running_at` the time it first ran, or 0. `ports` holds the numbers
     that the node chose for ports published without one. `last_lines` is the log tail of a failed task.
+    `image_port` is the lowest TCP port that its image exposes, or 0.
     """
 
     id: TaskId
@@ -87,6 +88,7 @@ class TaskStatus(Record, tag="task-status"):
     oom_kills: Annotated[int, since(6)] = 0
     """Number of the task's processes that the kernel has killed for lack of memory, last at `oom_killed_at`."""
     oom_killed_at: Annotated[Instant, since(6)] = Instant(0)
+    image_port: Annotated[int, since(6)] = 0
 
     @property
     def key(self) -> str:

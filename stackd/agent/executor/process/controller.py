@@ -157,7 +157,8 @@ class ProcessController:
         if self._is_published:
             await in_thread(lambda: self._host.open_ports(self._context.id))
         await in_thread(lambda: self._host.announce(self._context.id))
-        return TaskHandle(pid=pid)
+        image = self._host.images.claimed(self._directory.path)
+        return TaskHandle(pid=pid, image_port=image.settings.port if image else 0)
 
     async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
         monitor = self._monitor()

@@ -17,6 +17,7 @@ from stackd.base.ids import TaskId
 from stackd.base.records import Pairs
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.values import NodeDescription
+from stackd.images.model import lowest_tcp_port
 from stackd.spec.stack import CONTAINER, GenericResource, Resources
 
 UNKNOWN_CODE = -1
@@ -52,6 +53,7 @@ class ContainerInfo:
     resolver_file: str = ""
     hostname: str = ""
     has_start_gate: bool = False
+    image_port: int = 0
 
     @property
     def started(self) -> bool:
@@ -67,7 +69,7 @@ class ContainerInfo:
 
     @property
     def handle(self) -> TaskHandle:
-        return TaskHandle(container_id=self.id, pid=self.pid)
+        return TaskHandle(container_id=self.id, pid=self.pid, image_port=self.image_port)
 
     @property
     def exit(self) -> ExitStatus:
@@ -101,6 +103,7 @@ def parse_container(inspected: Mapping[str, Any]) -> ContainerInfo:
         networks=tuple(networks),
         hostname=config.get("Hostname") or "",
         has_start_gate=(config.get("Entrypoint") or [""])[0] == START_GATE_PATH,
+        image_port=lowest_tcp_port(config.get("ExposedPorts") or ()),
         hosts_file=_own_file(inspected, "HostsPath"),
         resolver_file=_own_file(inspected, "ResolvConfPath"),
     )
