@@ -11,6 +11,7 @@ import msgspec
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.audit import with_audit_days
 from stackd.engine.admit.host_policy import update_allowlist
+from stackd.engine.admit.ingress_settings import with_ingress_settings
 from stackd.engine.admit.inputs import AddFileKey, Applied, PutUser, RaiseLevel, RemoveUser, UpdateCluster
 from stackd.engine.admit.notifications import with_notification_targets
 from stackd.engine.admit.refusal import Refusal
@@ -69,6 +70,7 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     if given.docker_settings is not None:
         changed = msgspec.structs.replace(changed, docker_settings=given.docker_settings)
     changed = _with_pools(changed, given)
+    changed = with_ingress_settings(draft, changed, given.ingress)
     changed = with_audit_days(draft, changed, given.audit_days)
     changed = with_notification_targets(draft, changed, given.notify)
     if given.allow or given.disallow:

@@ -195,6 +195,16 @@ class RemoveStack(Record):
     override: bool = False
 
 
+class IngressChanges(Record):
+    """Changes to the settings of the ingress proxies. `trust` and `distrust` add and remove trusted proxy networks."""
+
+    trust: tuple[str, ...] = ()
+    distrust: tuple[str, ...] = ()
+    access_log: bool | None = None
+    header_limit: int | None = None
+    middlewares: Pairs | None = None
+
+
 class UpdateCluster(Record):
     """Command to change cluster settings. A field that is None is left unchanged.
 
@@ -218,6 +228,7 @@ class UpdateCluster(Record):
     audit_days: Annotated[int | None, since(6)] = None
     notify: Annotated[tuple[str, ...] | None, since(6)] = None
     pushed_image_retention_ns: Annotated[Duration | None, since(6)] = None
+    ingress: Annotated[IngressChanges | None, since(6)] = None
 
 
 class CreateNetwork(Record):

@@ -7,12 +7,15 @@ sources. It does not allow two services on the same host name and path.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
+
+import msgspec
 
 from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import CreateService, DeployRevision, RollbackService, SetSpec, Violation
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.model import Service
 from stackd.engine.state.ownership import (
@@ -27,9 +30,10 @@ from stackd.engine.state.ownership import (
     versions_of,
     volume_claims,
 )
-from stackd.engine.state.routes import has_ingress_node
+from stackd.engine.state.routes import has_ingress_node, label_routing, routes_from_labels
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
+from stackd.spec.stack import ROUTE_RULES_LEVEL
 
 ServiceCommand = DeployRevision | CreateService | SetSpec | RollbackService
 
@@ -37,13 +41,14 @@ _SHARE_HINT = "use another {what}; to share it on purpose, an admin must deploy 
 
 
 @contextmanager
-def checked_isolation(view: View, given: ServiceCommand) -> Iterator[None]:
+def checked_isolation(view: Draft, given: ServiceCommand) -> Iterator[None]:
     """Raise Refusal after the `with` block if a service written in it starts to use a volume or HTTP host name that belongs to
     the stacks of another GitOps source.
     """
     stacks = _stacks_of(view, given)
     before = _services_of(view, stacks)
     yield
+    _enable_label_rules(view, before, _services_of(view, stacks))
     changed = [row.submitted for name, row in _services_of(view, stacks).items() if row != before.get(name)]
     routes: list[RouteClaim] = []
     volumes: list[VolumeClaim] = []
@@ -55,8 +60,39 @@ def checked_isolation(view: View, given: ServiceCommand) -> Iterator[None]:
         routes += (claim for claim in route_claims(view, service) if claim.key not in known_routes)
         volumes += (claim for claim in volume_claims(view, service) if claim.name not in known_volumes)
     if routes or volumes:
-        _check_duplicates(view, routes)
+        _check_duplicates(view, [claim for claim in routes if not _was_in_labels(view, claim, before)])
         _check_owners(_Owners(view, stacks, before.values()), view, given, [*routes, *volumes])
+
+
+def _enable_label_rules(draft: Draft, before: Mapping[str, Service], after: Mapping[str, Service]) -> None:
+    """Read all Traefik and Caddy labels of the services that a command has created or changed, from now on. It happens here so
+    that the routes that this adds are checked like any others.
+    """
+
+    def definition(service: Service) -> object:
+        return service.submitted.spec, msgspec.structs.replace(service.submitted.settings, replicas=0)
+
+    for name, row in after.items() if draft.level >= ROUTE_RULES_LEVEL else ():
+        is_changed = name not in before or (row is not before[name] and definition(row) != definition(before[name]))
+        if is_changed and not row.reads_label_rules and label_routing(draft, row.submitted).routers:
+            draft.put(msgspec.structs.replace(row, reads_label_rules=True))
+
+
+def _was_in_labels(view: View, claim: RouteClaim, before: Mapping[str, Service]) -> bool:
+    """Return True if a service's labels had this route before the command, although stackd didn't read it yet."""
+    return claim.by_label and claim.service in before and claim.route in label_routing(view, before[claim.service]).routes
+
+
+def _may_repeat(view: View, claim: RouteClaim, *, is_served: bool) -> bool:
+    """Return True if a route in labels may have the path of another: it has a priority, or it has labels beyond the basic ones
+    and is served by a proxy other than stackd's.
+    """
+    service = view.service_named(claim.service)
+    if service is None:
+        return False
+    routers = label_routing(view, service.submitted).routers
+    has_priority = any(one.priority and one.route == claim.route for one in routers)
+    return has_priority or not (is_served or claim.route in routes_from_labels(view, service.submitted).routes)
 
 
 def may_share(view: View, principal: Principal = SYSTEM, role: UserRole = UserRole.ADMIN, *, source: str = "") -> bool:
@@ -94,6 +130,12 @@ def _check_duplicates(view: View, new: list[RouteClaim]) -> None:
     for claim in new:
         for holder in (*claims.on_route(claim.route), *pending.on_route(claim.route)):
             are_siblings = claim.by_label and holder.by_label and claim.stack == holder.stack != ""
+            if (
+                claim.by_label
+                and holder.by_label
+                and any(_may_repeat(view, one, is_served=is_served) for one in (claim, holder))
+            ):
+                continue
             if holder.service != claim.service and not (are_siblings and (holder.key in keys or not is_served)):
                 how = " in its labels" if claim.by_label else ""
                 raise Refusal(

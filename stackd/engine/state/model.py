@@ -45,6 +45,7 @@ from stackd.engine.state.values import (
     FileKey,
     Hold,
     IgnoredKey,
+    IngressSettings,
     NextVersion,
     Owner,
     PreviousSpec,
@@ -61,7 +62,16 @@ from stackd.engine.state.values import (
     Suspension,
     UserRole,
 )
-from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, GenericResource, NetworkSpec, ServiceSettings, TaskSpec, UpdateOrder
+from stackd.spec.stack import (
+    ROUTE_RULES_LEVEL,
+    ROUTES_LEVEL,
+    BackupSettings,
+    GenericResource,
+    NetworkSpec,
+    ServiceSettings,
+    TaskSpec,
+    UpdateOrder,
+)
 
 UPDATE_ORDER_LEVEL = 4
 """Cluster feature level (the set of features that all managers support) from which a service update can wait for its
@@ -95,6 +105,7 @@ class Cluster(Record, tag="cluster"):
     - `key_round`: the number of key rotations requested for encrypted networks.
     - `backup`, `last_backup`: the backup schedule for the cluster state, and the latest result.
     - `docker_settings`: opaque JSON that is stored for Docker clients.
+    - `ingress`: the settings of the ingress proxies.
     - `audit_days`: the retention of the audit log.
     - `paused_backups`: the volumes whose scheduled backups wait for a user to resume them.
     - `notify`, `notified`, `notify_error`: the secrets with the cluster-wide notification targets, the notifications sent to
@@ -129,6 +140,7 @@ class Cluster(Record, tag="cluster"):
     notify_error: Annotated[str, since(6)] = ""
     pushed_image_retention_ns: Annotated[Duration, since(6)] = Duration(0)
     paused_backups: Annotated[tuple[BackupPause, ...], since(6)] = ()
+    ingress: Annotated[IngressSettings, since(ROUTE_RULES_LEVEL)] = IngressSettings()
 
 
 ENTRY_LABEL = "stackd.entry"
@@ -183,6 +195,7 @@ class Service(Record, tag="service"):
     `version` changes with every write, and `spec_version` is the version at which the current spec was submitted. `iteration`
     starts at 1 for a job and increases with each new spec; it is 0 for other services. `allowed` lists the host paths and
     privileges that the spec's submitter was permitted. `next` is a newer version that waits for the service's dependencies.
+    `reads_label_rules` is set once its Traefik and Caddy labels are read in full (`state.routes`).
     """
 
     id: ServiceId
@@ -208,6 +221,7 @@ class Service(Record, tag="service"):
     """True while a removed service keeps its tasks, addresses and routes for a handover (`admit.handover`)."""
     docker_spelling: Annotated[bytes, since(DOCKER_API_LEVEL)] = b""
     """How a Docker client last spelled the spec, which only `docker_api.spelling` interprets."""
+    reads_label_rules: Annotated[bool, since(ROUTE_RULES_LEVEL)] = False
 
     @property
     def key(self) -> str:

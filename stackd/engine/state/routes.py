@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import lru_cache
 
 from stackd.base.numbers import whole_number
-from stackd.base.records import Pairs
-from stackd.engine.state.faults import parse_contained
+from stackd.base.records import Pairs, encode
+from stackd.engine.state.faults import describe_fault, parse_contained
 from stackd.engine.state.model import ENTRY_LABEL, Node, Service
 from stackd.engine.state.view import View
 from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.proxy_labels import LabelRoutes, routes_in
+from stackd.spec.routing.labels import routing_in
+from stackd.spec.routing.router import Middleware, Router, Routing, Unsupported, router_of
 from stackd.spec.stack import Route
 
 DEFAULT_INGRESS_PORTS = 80, 443
@@ -38,12 +41,48 @@ def has_ingress_node(view: View) -> bool:
 
 
 def routes_of(view: View, service: Service) -> tuple[Route, ...]:
-    """Return the HTTP routes of a service: those in its stack file, or else those derived from its labels."""
-    return service.settings.routes or routes_from_labels(view, service).routes
+    """Return the host names and paths of a service: those in its stack file, or else those derived from its labels.
+
+    Labels beyond the basic ones count only once the service has been deployed or changed by a release that reads them
+    (`Service.reads_label_rules`), so that an upgrade alone serves no new host name.
+    """
+    from_labels = label_routing if service.reads_label_rules else routes_from_labels
+    return service.settings.routes or from_labels(view, service).routes
+
+
+def routers_of(view: View, service: Service) -> tuple[Router, ...]:
+    """Return the HTTP routes of a service with their rules."""
+    if service.reads_label_rules and not service.settings.routes:
+        return label_routing(view, service).routers
+    return tuple(map(router_of, routes_of(view, service)))
+
+
+def label_routing(view: View, service: Service) -> Routing:
+    """Return the routers and middlewares in a service's Traefik and Caddy labels. Container labels give the routers only if the
+    service's labels have none.
+    """
+    row = view.specs.get(service.spec)
+    own, container = _read_all(service.settings.labels), _read_all(row.spec.container.labels if row is not None else ())
+    return Routing(own.routers or container.routers, container.middlewares + own.middlewares, own.skipped + container.skipped)
+
+
+def cluster_middlewares(view: View) -> Mapping[str, Middleware]:
+    """Return the middlewares in the cluster's settings, by lower-case name."""
+    return dict(_read_all(view.cluster.ingress.middlewares).middlewares) if view.cluster is not None else {}
+
+
+@lru_cache(4096)
+def _read_all(labels: Pairs) -> Routing:
+    try:
+        found = routing_in(dict(labels))
+        encode(found.routes)
+    except Exception as error:  # every reader of routes goes through all services
+        return Routing(skipped=(Unsupported(f"internal error: {describe_fault(error)}", "use x-stackd.route instead"),))
+    return found
 
 
 def routes_from_labels(view: View, service: Service) -> LabelRoutes:
-    """Return the HTTP routes declared by labels for other proxies, such as Traefik: from the service's labels, or else from its
+    """Return the routes in the basic Traefik and Caddy labels: from the service's labels, or else from its
     container labels.
     """
     found = _read(service.settings.labels)

@@ -466,6 +466,20 @@ class BackupPause(Record):
     at: Instant
 
 
+class IngressSettings(Record):
+    """The settings of the ingress proxies.
+
+    - `trusted_proxies`: the networks whose forwarded headers are believed.
+    - `header_limit`: the largest size of a request's or response's headers, in bytes.
+    - `middlewares`: definitions that every route may name, in the form of Traefik labels.
+    """
+
+    trusted_proxies: tuple[str, ...] = ()
+    access_log: bool = False
+    header_limit: int = 56 * 1024
+    middlewares: Pairs = ()
+
+
 class Acme(Record):
     """The ACME settings: the server's directory URL and the cluster's account key, sealed with the cluster key.
 

@@ -1,0 +1,58 @@
+"""Admission of changes to the settings of the ingress proxies."""
+
+from __future__ import annotations
+
+import msgspec
+
+from stackd.base.errors import StackdError
+from stackd.base.records import Pairs
+from stackd.engine.admit.inputs import IngressChanges
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Cluster
+from stackd.spec.routing.traefik_middlewares import PREFIX
+from stackd.spec.routing.values import network
+
+MAX_TRUSTED_PROXIES = 1_000
+MIN_HEADER_LIMIT, MAX_HEADER_LIMIT = 56 * 1024, 1024 * 1024
+MAX_MIDDLEWARE_BYTES = 128 * 1024
+
+
+def with_ingress_settings(draft: Draft, cluster: Cluster, changes: IngressChanges | None) -> Cluster:
+    """Return the cluster record with changed ingress settings, and emit an event that names them. None changes nothing."""
+    if changes is None:
+        return cluster
+    before = cluster.ingress
+    after = msgspec.structs.replace(
+        before,
+        trusted_proxies=_trusted_proxies(before.trusted_proxies, changes),
+        access_log=before.access_log if changes.access_log is None else changes.access_log,
+        header_limit=before.header_limit if changes.header_limit is None else changes.header_limit,
+        middlewares=before.middlewares if changes.middlewares is None else _middlewares(changes.middlewares),
+    )
+    if not MIN_HEADER_LIMIT <= after.header_limit <= MAX_HEADER_LIMIT:
+        raise Refusal("cluster.setting", f"the header limit must be between {MIN_HEADER_LIMIT // 1024} KiB and 1 MiB")
+    if changed := [name for name in after.__struct_fields__ if getattr(before, name) != getattr(after, name)]:
+        draft.event("cluster.changed", "cluster", f"ingress settings changed: {', '.join(changed).replace('_', ' ')}")
+    return msgspec.structs.replace(cluster, ingress=after)
+
+
+def _trusted_proxies(present: tuple[str, ...], changes: IngressChanges) -> tuple[str, ...]:
+    try:
+        added, removed = set(map(network, changes.trust)), set(map(network, changes.distrust))
+    except StackdError as error:
+        raise Refusal("cluster.setting", error.message, error.hint or "") from None
+    if unknown := sorted(removed - set(present)):
+        raise Refusal("cluster.setting", f"{unknown[0]} is not a trusted proxy", "`stackd cluster info` lists them")
+    networks = (set(present) - removed) | added
+    if len(networks) > MAX_TRUSTED_PROXIES:
+        raise Refusal("cluster.setting", f"a cluster can have at most {MAX_TRUSTED_PROXIES} trusted proxy networks")
+    return tuple(sorted(networks))
+
+
+def _middlewares(labels: Pairs) -> Pairs:
+    if sum(len(name) + len(value) for name, value in labels) > MAX_MIDDLEWARE_BYTES:
+        raise Refusal("cluster.setting", f"the cluster's middlewares are limited to {MAX_MIDDLEWARE_BYTES // 1024} KiB")
+    if not all(name.startswith(PREFIX) for name, _ in labels):
+        raise Refusal("cluster.setting", f"the cluster's middlewares must be labels that start with {PREFIX}")
+    return tuple(sorted(labels))
