@@ -114,6 +114,7 @@ class Agent:
         mesh: RoutingMeshNode | None = None,
         cache: Path | None = None,
         monitor: HostMonitor | None = None,
+        access_log: Path | None = None,
     ) -> None:
         """Create an agent.
 
@@ -135,7 +136,7 @@ class Agent:
         self._mesh = mesh or RoutingMeshNode()
         self._cache = cache
         self._monitor = monitor
-        self._ingress = IngressNode(executor.networks)
+        self._ingress = IngressNode(executor.networks, access_log)
         self._redirected = False
         self._sent_certificate: NodeCertificate | None = None
         self._reporter = StatusReporter()
@@ -461,6 +462,7 @@ class Agent:
                 trouble=self._describer.condition,
                 remark=self._describer.warning,
                 at=self._clock.now(),
+                traffic=self._ingress.take_traffic(),
             )
             await stream.send(heartbeat)
 

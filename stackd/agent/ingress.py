@@ -7,7 +7,9 @@ keeps running.
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -16,18 +18,20 @@ import msgspec
 from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network import proxy_namespace
 from stackd.agent.executor.network.listeners import describe_port_holder
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_ERROR_PREFIX, INGRESS_FEATURE
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_ERROR_PREFIX, INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.ingress.desired_state import NodeIngress
 from stackd.ingress.reconciler import IngressReconciler
+from stackd.ingress.traffic import TrafficReport
 from stackd.net.kernel import namespaces
 
 
 class IngressNode:
     """Manages this node's HTTP reverse proxy (ingress), which reaches tasks over the overlay networks in `networks`."""
 
-    def __init__(self, networks: NetworkBackend) -> None:
+    def __init__(self, networks: NetworkBackend, access_log: Path | None = None) -> None:
         self._networks = networks
+        self._access_log = access_log or Path(os.devnull)
         self._proxy: IngressReconciler | None = None
 
     @property
@@ -40,18 +44,22 @@ class IngressNode:
         """Return the given quantile of the time that recent route changes took to go live, in seconds."""
         return self._proxy.apply_seconds(quantile) if self._proxy is not None else 0.0
 
+    def take_traffic(self) -> TrafficReport | None:
+        """Return the requests that the ingress proxy has answered since the previous call, or None if there are none."""
+        return self._proxy.traffic.take() if self._proxy is not None else None
+
     def add_features(self, description: NodeDescription) -> NodeDescription:
         """Add the ingress feature to the node description if the node supports overlay networks, which the proxy needs."""
         if CLUSTER_NETWORKS_FEATURE not in description.features:
             return description
-        return msgspec.structs.replace(description, features=(*description.features, INGRESS_FEATURE))
+        return msgspec.structs.replace(description, features=(*description.features, INGRESS_FEATURE, ROUTE_RULES_FEATURE))
 
     def apply(self, message: NodeIngress) -> None:
         """Pass the manager's HTTP routes and TLS certificates to this node's ingress proxy. The first call starts supervising
         the proxy.
         """
         if self._proxy is None:
-            self._proxy = IngressReconciler(_ProxyHost(self._networks))
+            self._proxy = IngressReconciler(_ProxyHost(self._networks), self._access_log)
             self._proxy.open()
         self._proxy.submit(message)
 
@@ -84,7 +92,12 @@ class _ProxyHost:
         proxy_namespace.remove_proxy_dir(folder)
 
     def inside(self, namespace: Path, function: Callable[[], Any]) -> Any:
-        return namespaces.inside(str(namespace), function)
+        def run() -> Any:
+            with suppress(OSError):  # the proxy closes connections first, and would run out of ports in TIME_WAIT
+                Path("/proc/sys/net/ipv4/tcp_tw_reuse").write_text("1")
+            return function()
+
+        return namespaces.inside(str(namespace), run)
 
     def remove_orphans(self, end: Callable[[Path], None]) -> None:
         for folder in proxy_namespace.orphans():

@@ -11,7 +11,9 @@ import msgspec
 
 from stackd.base.ids import TaskId
 from stackd.base.records import Record
-from stackd.engine.state.values import Attachment
+from stackd.engine.state.values import Attachment, IngressSettings
+from stackd.spec.routing.router import PathMatch
+from stackd.spec.routing.rules import Rules
 
 
 class RouteBackend(Record):
@@ -23,11 +25,22 @@ class RouteBackend(Record):
     address: str
 
 
+class AuthService(Record):
+    """The tasks that answer a route's forward authentication requests."""
+
+    service: str
+    port: int
+    https: bool = False
+    servers: tuple[RouteBackend, ...] = ()
+
+
 class IngressRoute(Record):
     """An HTTP route: requests for `host`, at or below `path`, go to `port` of the tasks in `servers`.
 
     With `secure`, the host is served over HTTPS, and HTTP redirects there once a certificate exists. An empty `service` deletes
-    the route.
+    the route. `https` means that the tasks serve TLS. If `status` is set, the proxy answers every request with it.
+
+    A node without `ROUTE_RULES_FEATURE` ignores all fields after `servers`, so it must not be sent a route that has them.
     """
 
     host: str
@@ -37,10 +50,30 @@ class IngressRoute(Record):
     http2: bool = False
     secure: bool = False
     servers: tuple[RouteBackend, ...] = ()
+    match: PathMatch = PathMatch.SEGMENTS
+    https: bool = False
+    rules: Rules | None = None
+    auth: AuthService | None = None
+    status: int = 0
+
+    @property
+    def name(self) -> str:
+        """Return the host name and path as users write them."""
+        return self.host if self.path == "/" else f"{self.host}{self.path}"
 
     @property
     def key(self) -> str:
-        return f"{self.host}{self.path}"
+        return route_key(self.host, self.path, self.match)
+
+    @property
+    def has_rules(self) -> bool:
+        """Return True if the proxy has to do more than pass the route's requests on."""
+        return self.rules is not None or bool(self.status)
+
+
+def route_key(host: str, path: str, match: PathMatch) -> str:
+    """Return the key that identifies a route. A route for exactly one path can exist beside one for all paths below it."""
+    return f"{host}{path}{'?' if match is PathMatch.EXACT else ''}"
 
 
 class HostCertificate(Record):
@@ -72,6 +105,7 @@ class NodeIngress(Record, tag="node-entry"):
       - `complete`: `sites` (routes) and `chains` (certificates) are full lists; otherwise they hold only the changes.
       - `answers`: the responses to all pending ACME challenges.
       - `by_tls`: ACME servers validate with tls-alpn-01 on the HTTPS port.
+      - `is_continued`: the next message belongs to the same update, and the proxy must not change before it has arrived.
     """
 
     ports: tuple[int, int] | None
@@ -81,6 +115,8 @@ class NodeIngress(Record, tag="node-entry"):
     chains: tuple[HostCertificate, ...] = ()
     answers: tuple[ChallengeResponse, ...] = ()
     by_tls: bool = False
+    settings: IngressSettings = IngressSettings()
+    is_continued: bool = False
 
 
 NO_INGRESS = NodeIngress(ports=None)

@@ -1,44 +1,95 @@
 """HAProxy configuration of the ingress proxy. No I/O.
 
-The file never changes while HAProxy runs. Routes are map entries, tasks are dynamic servers in preallocated backends, and
-certificates are loaded over the runtime socket. So no change needs a reload, which would cut connections.
+The file never changes while HAProxy runs. Routes and their rules are map entries (`haproxy_tables`), tasks are servers in
+preallocated backends, and certificates are loaded over the runtime socket. `rules.lua` applies the rules.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
+from importlib.resources import files
+from typing import NamedTuple
 
+from stackd.engine.state.values import IngressSettings
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
+from stackd.ingress.traffic import LATENCY_BOUNDS_MS, STATUS_CLASSES
 
 BACKENDS = 400
 """Number of empty backends declared in haproxy.cfg, so that routes can be added without a reload. Each service port with an
-HTTP route uses one, and each costs 15 KB.
+HTTP route uses one, and each costs 15 KB. There are as many again for routes with compression.
 """
 
 MAX_CONNECTIONS = 8_000
 """Maximum number of concurrent client connections. HAProxy reserves file descriptors for them at startup."""
 
-ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP, CERTIFICATES, CHALLENGE_CERTIFICATES = (
+RETRIES = 3
+"""Maximum number of further attempts for a request whose task can't be reached, or closes the connection without an answer."""
+
+HTTP2_WINDOW_BYTES = 8 * 1024 * 1024
+"""Flow-control window of an HTTP/2 stream. An upload advances by at most this much per round trip."""
+
+REWRITE_BYTES = 8 * 1024
+"""The part of HAProxy's buffer that is kept free for headers that the proxy adds."""
+
+MAPS = RULE_MAP, GUARD_MAP, BACKEND_MAP, TRUSTED_MAP, ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP = (
+    "rules.map",
+    "guards.map",
+    "backends.map",
+    "trusted.map",
     "routes.map",
     "secure.map",
     "answers.map",
-    "certificates.list",
-    "proofs.list",
 )
-FILES = (ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP, CERTIFICATES, CHALLENGE_CERTIFICATES)
-"""Empty files that declare HAProxy's maps and certificate lists, which are filled at run time."""
+"""HAProxy's maps, in the order in which they are updated: whatever a route refers to comes before the route."""
+
+CERTIFICATES, CHALLENGE_CERTIFICATES = "certificates.list", "proofs.list"
+
+SCRIPT = "rules.lua"
+SCRIPT_TEXT = files("stackd.ingress").joinpath(SCRIPT).read_text("utf-8")
 
 SOCKET = "proxy.sock"
 CHROOT = "empty"
-"""Name of the empty directory that HAProxy chroots into."""
+"""Name of the directory that HAProxy chroots into."""
 
-READY = "."
-"""Special key that stackd adds to HAProxy's map of HTTPS hosts once all routes are loaded. Until then, HAProxy responds with
-503 instead of 404.
+COUNTERS = "counters"
+"""Name of the stick table that counts the responses of each route."""
+
+READY, LOGGING = ".", "log"
+"""Special key in HAProxy's map of HTTPS hosts. Without it, HAProxy responds with 503 instead of 404. The value LOGGING turns
+the access log on.
 """
 
 _NOBODY = 65534
+
+_CHECKS = "check inter 30s fastinter 500ms downinter 1s fall 2 rise 1 observe layer4 error-limit 1 on-error fastinter"
+"""HAProxy health check options for backend tasks. Managers already decide which tasks get requests, so only unreachable tasks
+are checked often: some applications log every check.
+"""
+
+_POOL = "pool-max-conn -1 pool-purge-delay 10ms"
+"""Connection pool options. HAProxy closes half of its idle connections to a task at this interval, long before the task would.
+
+A request is lost if the task closes the connection just as it is sent, and a POST can't be retried. HAProxy 2.6 pools no
+connections to a dynamic server unless both options are set.
+"""
+
+_PROTOCOLS = {"h": " proto h2", "s": " ssl verify none"}
+
+_COMPRESSED_TYPES = (
+    "text/html text/plain text/css text/javascript text/xml text/csv text/markdown application/javascript application/json"
+    " application/ld+json application/manifest+json application/xml application/rss+xml application/atom+xml"
+    " application/xhtml+xml application/wasm image/svg+xml"
+)
+
+_LOG_FORMAT = (
+    '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%[var(txn.client),json(utf8s)]",'
+    '"method":"%[capture.req.method,json(utf8s)]","host":"%[var(txn.host),json(utf8s)]",'
+    '"path":"%[var(txn.path),json(utf8s)]","status":%ST,"bytes":%B,"milliseconds":%Ta,"task":"%[srv_name,field(1,.)]",'
+    '"termination":"%ts"}'
+)
 
 _TEMPLATE = """\
 global
@@ -50,8 +101,15 @@ global
   chroot {folder}/{room}
   hard-stop-after 1h
   ssl-default-bind-options ssl-min-ver TLSv1.2
+  tune.bufsize {buffer}
+  tune.maxrewrite {rewrite}
+  tune.http.maxhdr 500
+  tune.h2.initial-window-size {window}
+  setenv STACKD_PROXY_DIR {folder}
+  setenv STACKD_PROXY_INSTANCE {instance}
+lua: lua-load {folder}/{script}
 
-defaults
+defaults common
   mode http
   balance leastconn
   timeout connect 2s
@@ -60,38 +118,91 @@ defaults
   timeout client 10m
   timeout server 10m
   timeout tunnel 1h
-  retries 3
+  retries {retries}
   option redispatch 1
   retry-on conn-failure empty-response
-  option forwardfor
 
-frontend entry
+frontend entry from common
 {binds}
-  http-request set-var(txn.host) req.hdr(host),host_only,lower
+  option idle-close-on-response
+  log fd@{log} len 8192 format raw local0 crit
+  log-format '{log_format}'
+  acl trusted var(txn.client) -m found
+  acl secure var(txn.scheme) -m str https
+  acl has_route var(txn.route) -m found
+
+  http-request set-var(txn.start) date(0,ms)
+  http-request set-var(txn.host) req.fhdr(host),host_only,lower,rtrim(.)
   http-request set-var(txn.path) path
+  http-request set-var(txn.state) str({ready}),map_str({folder}/{secure})
+  http-request set-log-level silent
   http-request disable-l7-retry if !{{ method GET HEAD OPTIONS }}
   http-request return status 200 content-type text/plain lf-string %[path,field(4,/),map_str({folder}/{answers})] \
 if {{ path_beg /.well-known/acme-challenge/ }} {{ path,field(4,/),map_str({folder}/{answers}) -m found }}
   http-request return status 503 content-type text/plain string "This node is starting.\\n" hdr Retry-After 1 \
-if !{{ str({ready}),map_str({folder}/{secure}) -m found }}
-  http-request redirect code 308 location https://%[var(txn.host)]{port}%[pathq] if !{{ ssl_fc }} \
-{{ var(txn.host),map_str({folder}/{secure}) -m found }}
-  http-request redirect code 308 location https://%[var(txn.host)]{port}%[pathq] if !{{ ssl_fc }} \
-{{ var(txn.host),regsub(^[^.]*,*),map_str({folder}/{secure}) -m found }}
-  http-request del-header X-Forwarded-For
-  http-request set-header X-Forwarded-Proto http
-  http-request set-header X-Forwarded-Proto https if {{ ssl_fc }}
-  http-request set-var(txn.to) var(txn.host),concat(,txn.path,/),map_beg({folder}/{routes})
-  http-request set-var(txn.to) var(txn.host),regsub(^[^.]*,*),concat(,txn.path,/),map_beg({folder}/{routes}) \
-if !{{ var(txn.to) -m found }}
-  http-request return status 404 content-type text/plain lf-string "No service has the name %[var(txn.host)]\\n" \
-if !{{ var(txn.to) -m found }}
-  use_backend %[var(txn.to)]
+if !{{ var(txn.state) -m found }}
+  http-request deny deny_status 400 if {{ req.fhdr(host) -m sub / }}
 
-{backends}{first}"""
+  http-request set-var(txn.scheme) ssl_fc,iif(https,http)
+lua: http-request lua.forwarded if {{ src,map_ip({folder}/{trusted}) -m found }}
+  http-request del-header ^(x[-_]forwarded[-_]|x[-_]real[-_]ip$|forwarded$) -m reg if !trusted
+  http-request add-header X-Forwarded-For %[src] if !trusted
+  http-request add-header X-Real-IP %[src] if !trusted
+  http-request add-header X-Forwarded-Proto %[var(txn.scheme)] if !trusted
+  http-request add-header X-Forwarded-Host %[req.fhdr(host)] if !trusted
+  http-request add-header X-Forwarded-Port %[dst_port] if !trusted
+  http-request set-log-level crit if {{ var(txn.state) -m str {logging} }}
+  http-request set-var(txn.client) src if {{ var(txn.state) -m str {logging} }} !trusted
+
+  http-request set-var(txn.route) var(txn.host),concat(,txn.path,/?),map_beg({folder}/{routes})
+  http-request set-var(txn.route) var(txn.host),regsub(^[^.]*,*),concat(,txn.path,/?),map_beg({folder}/{routes}) if !has_route
+  http-request redirect code 308 location https://%[var(txn.host)]{port}%[pathq] if !secure \
+{{ var(txn.host),map_str({folder}/{secure}) -m found }}
+  http-request redirect code 308 location https://%[var(txn.host)]{port}%[pathq] if !secure \
+{{ var(txn.host),regsub(^[^.]*,*),map_str({folder}/{secure}) -m found }}
+  http-request return status 404 content-type text/plain lf-string "No service has the name %[var(txn.host)]\\n" if !has_route
+
+  acl plain var(txn.route) -m end |-
+  acl has_rules var(txn.route) -m end r
+  acl unusual_path url -m reg '^(?!(https?://[^/?#]*)?(/[a-z0-9_~-][a-z0-9._~-]*+)*+/?(\\?|$))'
+  http-request track-sc0 var(txn.route),field(2,|) table {counters} if plain
+  http-request allow if plain
+  http-request set-var(txn.normalized) str(due) if {{ var(txn.route) -m end |a |ar }} \
+|| {{ var(txn.route) -m end |o |or }} unusual_path
+lua: http-request lua.normalize if {{ var(txn.normalized) -m found }}
+  http-request deny deny_status 400 if {{ var(txn.normalized) -m str due invalid }}
+  http-request return status 404 content-type text/plain string "No service has this path\\n" \
+if {{ var(txn.route) -m beg -- -|| }}
+  http-request track-sc0 var(txn.route),field(2,|) table {counters}
+  http-request allow if !has_rules !{{ var(txn.normalized) -m found }}
+lua: http-request lua.request
+  http-request deny deny_status 503 if !{{ var(txn.passed) -m found }}
+  use_backend %[var(txn.route),field(1,|)]
+
+lua: http-response lua.response if {{ var(txn.edits) -m found }}
+{counting}
+
+frontend auth from common
+  bind abns@auth-{instance}
+  http-request set-var(txn.route) req.hdr(x-stackd-backend)
+  http-request del-header x-stackd-backend
+  http-request set-var(txn.unused) path,map_str({folder}/{backend_map}),map_str({folder}/{rule_map}),\
+map_beg({folder}/{guard_map}),map_ip({folder}/{trusted}) if FALSE
+  use_backend %[var(txn.route)]
+
+backend {counters} from common
+  stick-table type string len 20 size 100k expire 1d store gpc({counter_count})
+{first}
+defaults tasks from common
+  http-request set-timeout server var(txn.timeout) if {{ var(txn.timeout) -m found }}
+
+{backends}"""
+"""The configuration. Lines that start with `lua:` are left out if HAProxy lacks Lua. The rule with `if FALSE` declares the maps
+that no other rule reads.
+"""
 
 _TLS_ALPN_TEMPLATE = """
-frontend first
+frontend first from common
   mode tcp
 {binds}
   tcp-request inspect-delay 5s
@@ -99,17 +210,17 @@ frontend first
   use_backend proofs if {{ req.ssl_alpn {word} }}
   default_backend names
 
-backend names
+backend names from common
   mode tcp
-  server entry abns@names send-proxy-v2
+  server entry abns@names-{instance} send-proxy-v2
 
-backend proofs
+backend proofs from common
   mode tcp
-  server proof abns@proofs
+  server proof abns@proofs-{instance}
 
-frontend proof
+frontend proof from common
   mode tcp
-  bind abns@proofs ssl crt-list {folder}/{proofs} strict-sni alpn {word}
+  bind abns@proofs-{instance} ssl crt-list {folder}/{proofs} strict-sni alpn {word}
   tcp-request inspect-delay 5s
   tcp-request content reject if WAIT_END
 """
@@ -121,50 +232,117 @@ client takes an extra hop and counts twice against MAX_CONNECTIONS, so this fron
 """
 
 
-def backend_name(number: int) -> str:
-    return f"b{number}"
+class ProxyOptions(NamedTuple):
+    """The settings that HAProxy can't change at run time. `by_tls` enables ACME tls-alpn-01 challenges."""
+
+    ports: tuple[int, int]
+    by_tls: bool = False
+    header_limit: int = IngressSettings().header_limit
+    has_lua: bool = True
+
+
+class Descriptors(NamedTuple):
+    """The file descriptors that HAProxy inherits: sockets that listen for HTTP and for HTTPS, and the access log."""
+
+    plain: Sequence[int]
+    secure: Sequence[int]
+    access_log: int
+
+
+def backend_names(*, compress: bool) -> Iterator[str]:
+    """Yield the names of the preallocated backends, either those that compress responses or the others."""
+    return (f"{'z' if compress else 'b'}{number}" for number in range(BACKENDS))
+
+
+def server_options(name: str) -> str:
+    """Return the options of the HAProxy server `name`, whose last letter gives its protocol."""
+    return f"{_CHECKS} {_POOL}{_PROTOCOLS.get(name[-1], '')}"
 
 
 def render_config(
-    folder: str, plain: Sequence[int], secure: Sequence[int], ports: tuple[int, int], *, by_tls: bool = False
+    folder: str, options: ProxyOptions, descriptors: Descriptors, servers: Mapping[str, Mapping[str, str]], instance: str = ""
 ) -> str:
     """Return the contents of haproxy.cfg for an ingress proxy whose files are in `folder`.
 
-    `plain` and `secure` are file descriptors of sockets that listen on the HTTP and HTTPS `ports`. `by_tls` enables ACME
-    tls-alpn-01 challenges.
+    `servers` are the initial servers of each backend. `instance` keeps the internal sockets apart from those of a process that
+    is being replaced.
     """
-    outside = [f"  bind fd@{number}" for number in secure]
-    inside = ["  bind abns@names accept-proxy"] if by_tls else outside
-    binds = [f"  bind fd@{number}" for number in plain]
+    outside = [f"  bind fd@{number}" for number in descriptors.secure]
+    inside = [f"  bind abns@names-{instance} accept-proxy"] if options.by_tls else outside
+    binds = [f"  bind fd@{number}" for number in descriptors.plain]
     binds += [f"{bind} ssl crt-list {folder}/{CERTIFICATES} strict-sni alpn h2,http/1.1" for bind in inside]
-    first = (
-        _TLS_ALPN_TEMPLATE.format(
-            binds="\n".join(outside), folder=folder, proofs=CHALLENGE_CERTIFICATES, word=ACME_TLS_PROTOCOL
-        )
-        if by_tls
-        else ""
+    first = _TLS_ALPN_TEMPLATE.format(
+        binds="\n".join(outside), folder=folder, proofs=CHALLENGE_CERTIFICATES, word=ACME_TLS_PROTOCOL, instance=instance
     )
-    return _TEMPLATE.format(
+    template = re.sub(r"(?m)^lua:(.*\n)", r" \1" if options.has_lua else "", _TEMPLATE)
+    return template.format(
         folder=folder,
+        instance=instance,
         socket=SOCKET,
-        mark=config_description(ports, by_tls=by_tls) if folder else "",
-        port="" if ports[1] == 443 else f":{ports[1]}",
+        script=SCRIPT,
+        mark=config_description(options) if folder else "",
+        port="" if options.ports[1] == 443 else f":{options.ports[1]}",
         connections=MAX_CONNECTIONS,
+        buffer=options.header_limit + REWRITE_BYTES,
+        rewrite=REWRITE_BYTES,
+        window=HTTP2_WINDOW_BYTES,
+        retries=RETRIES,
         nobody=_NOBODY,
         room=CHROOT,
         binds="\n".join(binds),
+        log=descriptors.access_log,
+        log_format=_LOG_FORMAT,
+        logging=LOGGING,
         ready=READY,
         secure=HTTPS_MAP,
         routes=ROUTE_MAP,
         answers=CHALLENGE_MAP,
-        backends="".join(f"backend {backend_name(number)}\n" for number in range(BACKENDS)),
-        first=first,
+        trusted=TRUSTED_MAP,
+        backend_map=BACKEND_MAP,
+        rule_map=RULE_MAP,
+        guard_map=GUARD_MAP,
+        counters=COUNTERS,
+        counter_count=len(STATUS_CLASSES) + len(LATENCY_BOUNDS_MS),
+        counting="\n".join(_counting_rules()),
+        backends="".join(_backends(servers)),
+        first=first if options.by_tls else "",
     )
 
 
-def config_description(ports: tuple[int, int], *, by_tls: bool = False) -> str:
+def _counting_rules() -> Iterator[str]:
+    """Yield the rules that count each response in its route's stick table entry.
+
+    Only `http-after-response` sees the responses that HAProxy makes itself. HAProxy 2.6 has no counting action there, so the
+    rules use a sample fetch that increments.
+    """
+    count = "  http-after-response set-var(txn.count) sc_inc_gpc({},0) if {}"
+    for index, statuses in enumerate(("lt 300", "300:399", "400:499", "ge 500")):
+        yield count.format(index, f"{{ status {statuses} }}")
+    yield "  http-after-response set-var(txn.took) date(0,ms),sub(txn.start)"
+    for index, bound in enumerate(LATENCY_BOUNDS_MS, len(STATUS_CLASSES)):
+        yield f"  http-after-response allow if {{ var(txn.took) -m int le {bound} }}"
+        yield count.format(index, "TRUE")
+
+
+def _backends(servers: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
+    for compress in (False, True):
+        for backend in backend_names(compress=compress):
+            yield f"backend {backend}\n"
+            if compress:
+                yield f"  compression algo gzip\n  compression type {_COMPRESSED_TYPES}\n"
+            for name, address in servers.get(backend, {}).items():
+                yield f"  server {name} {address} {server_options(name)}\n"
+
+
+def listener_descriptors(text: str) -> list[int]:
+    """Return the file descriptors of the listening sockets in a configuration, which may be that of an earlier release."""
+    return [int(number) for number in re.findall(r"(?m)^  bind fd@(\d+)", text)]
+
+
+@cache
+def config_description(options: ProxyOptions) -> str:
     """Return the value of HAProxy's `description` setting: the ports and a hash of the configuration. A restarted daemon
     compares it to decide whether it can keep the running HAProxy.
     """
-    text = render_config("", (0,), (1,), ports, by_tls=by_tls)
-    return f"stackd {ports[0]} {ports[1]} {hashlib.sha256(text.encode()).hexdigest()[:16]}"
+    text = render_config("", options, Descriptors((0,), (1,), 2), {}) + SCRIPT_TEXT
+    return f"stackd {options.ports[0]} {options.ports[1]} {hashlib.sha256(text.encode()).hexdigest()[:16]}"

@@ -15,22 +15,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
-from typing import NamedTuple
 
 from stackd.base.errors import StackdError
+from stackd.ingress import haproxy_config as config
 from stackd.ingress.acme_challenges import make_challenge_certificate
 from stackd.ingress.desired_state import ChallengeResponse, IngressRoute, NodeIngress
-from stackd.ingress.haproxy_config import (
-    BACKENDS,
-    CERTIFICATES,
-    CHALLENGE_CERTIFICATES,
-    CHALLENGE_MAP,
-    HTTPS_MAP,
-    READY,
-    ROUTE_MAP,
-    SOCKET,
-    backend_name,
-)
+from stackd.ingress.haproxy_config import CERTIFICATES, CHALLENGE_CERTIFICATES, ROUTE_MAP, RULE_MAP, SOCKET
+from stackd.ingress.haproxy_tables import Maps, Tables, entry_has_rules, is_word, map_key, plan_tables, servers_of
+from stackd.ingress.traffic import TrafficMeter, parse_route_counters, parse_server_counters
 
 log = logging.getLogger(__name__)
 
@@ -41,17 +33,6 @@ _WILDCARD = "_"
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----", re.DOTALL)
 _FINGERPRINT = re.compile(r"SHA1 FingerPrint: ([0-9A-F]+)")
-_CHECKS = "check inter 30s fastinter 500ms downinter 1s fall 2 rise 1 observe layer4 error-limit 1 on-error fastinter"
-"""HAProxy health check options for backend tasks. Managers already decide which tasks get requests, so only unreachable tasks
-are checked often: some applications log every check.
-"""
-
-_POOL = "pool-max-conn -1 pool-purge-delay 10ms"
-"""Connection pool options. HAProxy closes half of its idle connections to a task at this interval, long before the task would.
-
-A request is lost if the task closes the connection just as it is sent, and a POST can't be retried. HAProxy 2.6 pools no
-connections to a dynamic server unless both options are set.
-"""
 
 _LINE_BYTES = 12_000
 """Maximum length of a batch of commands, which must fit HAProxy's buffer. Batching matters because connecting takes longer than
@@ -66,11 +47,6 @@ after all commands are sent, so they must fit the socket's buffer.
 _SUCCESS_RESPONSES = ("", "New server registered.")
 """HAProxy's responses to a successful command."""
 
-_WORD_BYTES = 2_000
-"""Maximum length of an argument of an HAProxy runtime API command, so that the command fits HAProxy's buffer even if every
-character is escaped.
-"""
-
 _NAMED_ROUTES = 3
 """Maximum number of HTTP routes that are listed by name in a warning about routes that HAProxy can't serve."""
 
@@ -82,39 +58,29 @@ class CommandRejected(StackdError):
         super().__init__("entry.proxy.refused", f"HAProxy rejected the command `{command[:80]}`: {response[:200]}")
 
 
-class ServicePort(NamedTuple):
-    """The destination of an HTTP route: a service, a port, and whether it speaks HTTP/2. Each destination is assigned one
-    HAProxy backend.
-    """
-
-    service: str
-    port: int
-    http2: bool
-
-
 @dataclass(slots=True)
 class HaproxyState:
     """The routes, backend servers and certificates that are currently loaded in the running HAProxy.
 
-    - `routes`: the backend for each host name and path.
+    - `maps`: the entries of each map.
     - `servers`: the active servers of each backend; `draining`: the (backend, server) pairs that finish their requests.
-    - `secure`: the hosts that redirect to HTTPS; `fingerprints`: the certificate fingerprint of each host.
-    - `http_challenges`: the http-01 responses by token; `tls_challenges`: the tokens of the tls-alpn-01 certificates.
+    - `fingerprints`: the certificate fingerprint of each host.
+    - `tls_challenges`: the tokens of the tls-alpn-01 certificates.
     """
 
-    routes: dict[str, str] = field(default_factory=dict)
+    maps: Maps = field(default_factory=lambda: {name: {} for name in config.MAPS})
     servers: dict[str, set[str]] = field(default_factory=dict)
     draining: set[tuple[str, str]] = field(default_factory=set)
-    secure: dict[str, str] = field(default_factory=dict)
     fingerprints: dict[str, str] = field(default_factory=dict)
-    http_challenges: dict[str, str] = field(default_factory=dict)
     tls_challenges: set[str] = field(default_factory=set)
 
 
 class HaproxyRuntime:
     """Runtime API client for the HAProxy whose files are in `folder`. Not thread-safe."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, has_lua: bool = True) -> None:
+        self._has_lua = has_lua
+        self._tables = Tables()
         self._folder = folder
         self._state = HaproxyState()
         self._pems: dict[str, bytes] = {}
@@ -137,9 +103,7 @@ class HaproxyRuntime:
         """
         known = self._state.fingerprints
         self._pems = {}
-        self._state = HaproxyState(routes=_parse_map(self._send(f"show map {self._folder}/{ROUTE_MAP}")))
-        self._state.http_challenges = _parse_map(self._send(f"show map {self._folder}/{CHALLENGE_MAP}"))
-        self._state.secure = _parse_map(self._send(f"show map {self._folder}/{HTTPS_MAP}"))
+        self._state = HaproxyState({name: _parse_map(self._send(f"show map {self._folder}/{name}")) for name in config.MAPS})
         for backend_id, name, is_draining in _parse_servers(self._send("show servers state")):
             if is_draining:
                 self._state.draining.add((backend_id, name))
@@ -155,43 +119,39 @@ class HaproxyRuntime:
 
         A route that HAProxy can't serve doesn't affect the others. Returns a description of such routes, or "".
         """
-        sites = [site for site in wanted.sites if _is_word(_route_key(site))]
-        challenges = [one for one in wanted.answers if _is_word(one.token) and _is_word(one.answer)]
-        chains = {chain.host: chain.pem for chain in wanted.chains if _is_word(chain.host)}
+        chains = certificates_in(wanted)
         self._load_new_certificates({host: pem for host, pem in chains.items() if host not in self._state.fingerprints})
         for host, pem in chains.items():
             if self._pems.get(host) is not pem and self._rejected.get(host) != pem:
                 self._try_put_certificate(host, pem)
         self._pems = chains
-        backends = self._assign_backends(sites)
-        first = {_target(site): site for site in reversed(sites)}
-        servers = {backend_id: _servers_of(first[target]) for target, backend_id in backends.items()}
-        changes = [change for backend_id, named in servers.items() for change in self._add_servers(backend_id, named)]
-        routes = {_route_key(site): backends[_target(site)] for site in sites if _target(site) in backends}
-        changes += self._update_map(ROUTE_MAP, self._state.routes, routes)
-        with_certificate = self._state.fingerprints.keys() & chains.keys()
-        secure = {site.host for site in sites if site.secure and site.host in with_certificate} | {READY}
-        changes += self._update_map(HTTPS_MAP, self._state.secure, dict.fromkeys(secure, "1"))
-        answers = {one.token: one.answer for one in challenges if not one.host}
-        changes += self._update_map(CHALLENGE_MAP, self._state.http_challenges, answers)
-        changes += self._drain_servers(servers)
+        state = self._state
+        busy = {*(backend for backend, names in state.servers.items() if names), *(backend for backend, _ in state.draining)}
+        certified = state.fingerprints.keys() & chains.keys()
+        tables = plan_tables(wanted, state.maps[config.BACKEND_MAP], busy, certified, has_lua=self._has_lua)
+        changes = [change for backend_id, named in tables.servers.items() for change in self._add_servers(backend_id, named)]
+        changes += self._update_maps(tables.maps)
+        changes += self._drain_servers(tables.servers)
+        self._tables = tables
         if rejection := self._run_commands(changes):
             self.read(chains=False)
-        self._sync_challenge_certificates({one.token: one for one in challenges if one.host})
+        self._sync_challenge_certificates({one.token: one for one in wanted.answers if one.host and is_word(one.token)})
         for host in self._state.fingerprints.keys() - chains.keys():
             self._remove_certificate(host)
         if rejection:
             failed = [site for site in wanted.sites if not self._is_served(site)]
             return _describe_failure(failed, f"HAProxy rejected a command: {rejection[:200]}")
-        if len(sites) < len(wanted.sites):
-            failed = [site for site in wanted.sites if not _is_word(_route_key(site))]
-            return _describe_failure(failed, "the host or path is too long, or has spaces or control characters")
-        return ""
+        return "; ".join(_describe_failure(sites, reason) for reason, sites in tables.failures.items())
 
     def _is_served(self, site: IngressRoute) -> bool:
         """Return True if an HTTP route and all of its backend tasks are loaded in HAProxy."""
-        backend_id = self._state.routes.get(_route_key(site))
-        return backend_id is not None and _servers_of(site).keys() <= self._state.servers.get(backend_id, set())
+        entry = self._state.maps[ROUTE_MAP].get(map_key(site))
+        return entry is not None and servers_of(site).keys() <= self._state.servers.get(entry.partition("|")[0], set())
+
+    def measure(self, meter: TrafficMeter) -> None:
+        """Read HAProxy's request counters into `meter`."""
+        routes = parse_route_counters(self._send(f"show table {config.COUNTERS}"))
+        meter.record(routes, parse_server_counters(self._send("show stat -1 4 -1")), self._tables.route_names)
 
     def remove_drained(self) -> None:
         """Delete the HAProxy backend servers that were draining and have finished their requests. Their idle connections are
@@ -209,37 +169,6 @@ class HaproxyRuntime:
             if "deleted" in response.lower() or "No such" in response:
                 self._state.draining.discard((backend_id, name))
 
-    def exceeds_backends(self, wanted: NodeIngress) -> bool:
-        """Return True if the wanted HTTP routes lead to more service ports than the fixed number of backends in HAProxy's
-        configuration.
-        """
-        return len({_target(site) for site in wanted.sites}) > BACKENDS
-
-    def _assign_backends(self, sites: Iterable[IngressRoute]) -> dict[ServicePort, str]:
-        """Choose one of HAProxy's preallocated backends for each service port that the HTTP routes lead to. A port keeps its
-        current backend if it has one, and otherwise gets a free one.
-        """
-        found: dict[ServicePort, str] = {}
-        taken: set[str] = set()
-        targets = dict.fromkeys(map(_target, sites))
-        for site in sites:
-            target, known = _target(site), self._state.routes.get(_route_key(site), "")
-            if known and target not in found and known not in taken:
-                names = self._state.servers.get(known, set())
-                if not names or any(name.endswith(_suffix(target)) for name in names):
-                    found[target] = known
-                    taken.add(known)
-        taken |= {*self._state.routes.values(), *(backend_id for backend_id, _ in self._state.draining)}
-        free = (
-            backend_id
-            for backend_id in map(backend_name, range(BACKENDS))
-            if backend_id not in taken and not self._state.servers.get(backend_id)
-        )
-        for target in targets:
-            if target not in found and (backend_id := next(free, "")):
-                found[target] = backend_id
-        return found
-
     # These methods yield commands and record them as applied. If HAProxy rejects one, its state is read again.
 
     def _add_servers(self, backend_id: str, named: Mapping[str, str]) -> Iterator[str]:
@@ -252,8 +181,7 @@ class HaproxyRuntime:
                 yield f"set server {backend_id}/{name} state ready"
                 self._state.draining.discard((backend_id, name))
             else:
-                protocol = " proto h2" if name.endswith("h") else ""
-                yield f"add server {backend_id}/{name} {_escape(address)} {_CHECKS} {_POOL}{protocol}"
+                yield f"add server {backend_id}/{name} {_escape(address)} {config.server_options(name)}"
                 yield f"enable health {backend_id}/{name}"
                 yield f"enable server {backend_id}/{name}"
             present.add(name)
@@ -266,16 +194,22 @@ class HaproxyRuntime:
                 present.discard(name)
                 self._state.draining.add((backend_id, name))
 
-    def _update_map(self, name: str, present: dict[str, str], wanted: Mapping[str, str]) -> Iterator[str]:
-        """Yield the commands that bring an HAProxy map to the desired entries."""
-        path = f"{self._folder}/{name}"
-        changed = {key: value for key, value in wanted.items() if present.get(key) != value}
-        for key, value in changed.items():
-            yield f"{'set' if key in present else 'add'} map {path} {_escape(key)} {_escape(value)}"
-        for key in present.keys() - wanted.keys():
-            yield f"del map {path} {_escape(key)}"
-            del present[key]
-        present |= changed
+    def _update_maps(self, wanted: Maps) -> Iterator[str]:
+        """Yield the commands that bring HAProxy's maps to the desired entries, so that no request finds a route without its
+        rules: routes with rules are added first and deleted last. A rule set stays for one more update, because a request may
+        just have looked up its route.
+        """
+        maps = self._state.maps
+        for name, present in maps.items():
+            changed = {key: value for key, value in wanted[name].items() if present.get(key) != value}
+            for key in sorted(changed, key=lambda key: (not entry_has_rules(changed[key]), -len(key))):
+                yield f"{'set' if key in present else 'add'} map {self._folder}/{name} {_escape(key)} {_escape(changed[key])}"
+            present |= changed
+        for name, present in reversed(maps.items()):
+            stale = present.keys() - wanted[name].keys() - (self._tables.maps[name].keys() if name == RULE_MAP else set())
+            for key in sorted(stale, key=lambda key: (entry_has_rules(present[key]), len(key))):
+                yield f"del map {self._folder}/{name} {_escape(key)}"
+                del present[key]
 
     # Certificates
 
@@ -365,7 +299,7 @@ class HaproxyRuntime:
         """Return the file path under which HAProxy knows a host's TLS certificate, escaped for a runtime API command. The
         certificate is only in HAProxy's memory, so no such file exists.
         """
-        return f"{self._folder}/{_escape(host.replace('*', _WILDCARD))}.pem"
+        return f"{self._folder}/{_escape(certificate_file(host))}"
 
     def _list_certificates(self, crt_list: str) -> list[str]:
         """Return the names of the certificates in a crt-list, or an empty list if HAProxy has no such crt-list."""
@@ -413,13 +347,14 @@ class HaproxyRuntime:
         return b"".join(parts).decode(errors="replace")
 
 
-def _is_word(text: str) -> bool:
-    """Return True if `text` can be an argument of an HAProxy command and be read back from a map.
+def certificates_in(wanted: NodeIngress) -> dict[str, bytes]:
+    """Return the TLS certificates to load, by host name."""
+    return {chain.host: chain.pem for chain in wanted.chains if is_word(chain.host) and "/" not in chain.host}
 
-    No escape exists for a line ending, for the `#` that refers to a map entry, or for the `<<` that starts a payload.
-    """
-    is_syntax = " " in text or text.startswith("#") or text.endswith("<<")
-    return text.isprintable() and not is_syntax and 0 < len(text.encode()) <= _WORD_BYTES
+
+def certificate_file(host: str) -> str:
+    """Return the file name under which HAProxy knows a host's TLS certificate."""
+    return f"{host.replace('*', _WILDCARD)}.pem"
 
 
 def _escape(word: str) -> str:
@@ -434,32 +369,6 @@ def _describe_failure(sites: Sequence[IngressRoute], reason: str) -> str:
     names = [f"{site.key[:100]!r} of {site.service}" for site in sites[:_NAMED_ROUTES]]
     names += [f"{len(sites) - _NAMED_ROUTES} more"] if len(sites) > _NAMED_ROUTES else []
     return f"{', '.join(names)} (other routes are served): {reason}" if names else reason
-
-
-def _route_key(site: IngressRoute) -> str:
-    """Return the key of an HTTP route in HAProxy's routing map: the host name and path. The trailing slash keeps /api from
-    matching /apix.
-    """
-    return f"{site.host}{site.path.rstrip('/')}/"
-
-
-def _target(site: IngressRoute) -> ServicePort:
-    return ServicePort(site.service, site.port, site.http2)
-
-
-def _suffix(target: ServicePort) -> str:
-    return f".{target.port}{'h' if target.http2 else ''}"
-
-
-def _servers_of(site: IngressRoute) -> dict[str, str]:
-    """Return the addresses of a route's backend tasks by HAProxy server name. A name consists of the task ID, the port and the
-    protocol.
-    """
-    return {f"{one.task}{_suffix(_target(site))}": _host_port(one.address, site.port) for one in site.servers}
-
-
-def _host_port(address: str, port: int) -> str:
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
 @lru_cache(4096)

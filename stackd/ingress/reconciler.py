@@ -6,25 +6,30 @@ namespace, so it needs no privilege to bind ports. It runs while there is a rout
 
 from __future__ import annotations
 
-import errno
 import logging
 import os
-import shutil
 import signal
 import socket
 import subprocess
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
 from stackd.base.errors import StackdError
 from stackd.base.latency import LatencyWindow
 from stackd.engine.state.values import Attachment
+from stackd.ingress.access_log import rotate_access_log
 from stackd.ingress.desired_state import NO_INGRESS, NodeIngress, merge_ingress_update
-from stackd.ingress.haproxy_config import BACKENDS, CHROOT, FILES, config_description, render_config
-from stackd.ingress.haproxy_runtime import HaproxyRuntime
+from stackd.ingress.haproxy_config import CHROOT, ProxyOptions, config_description
+from stackd.ingress.haproxy_process import find_haproxy, listen, listeners_of, start_proxy, stop_proxy, supports_lua
+from stackd.ingress.haproxy_runtime import HaproxyRuntime, certificates_in
+from stackd.ingress.haproxy_tables import plan_tables
+from stackd.ingress.passwords import PasswordVerifier
+from stackd.ingress.traffic import TrafficMeter
 from stackd.util.reconciler import ReconcilerThread
 from stackd.util.retry import Backoff
 
@@ -40,16 +45,8 @@ DRAIN_CHECK_SECONDS = 0.02
 each check.
 """
 
-START_TIMEOUT_SECONDS = 10.0
-STOP_TIMEOUT_SECONDS = 5.0
-
-BACKLOG = 4096
-
 NAMESPACE = "namespace"
 """Name of the file, in HAProxy's state directory, on which its network namespace is bind-mounted."""
-
-_PATH = ":/usr/local/sbin:/usr/sbin:/sbin"
-_NO_IPV6 = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
 
 class IngressHost(Protocol):
@@ -82,30 +79,29 @@ class IngressHost(Protocol):
         ...
 
 
-def find_haproxy() -> str | None:
-    """Return the path of the haproxy executable, or None if it isn't installed."""
-    return shutil.which("haproxy", path=os.environ.get("PATH", "") + _PATH)
-
-
 class IngressReconciler:
-    """Keeps the HAProxy process of one ingress node in its desired state. Thread-safe."""
+    """Keeps the HAProxy process of one ingress node in its desired state. It logs to `access_log`. Thread-safe."""
 
-    def __init__(self, host: IngressHost) -> None:
+    def __init__(self, host: IngressHost, access_log: Path = Path(os.devnull)) -> None:
+        self.traffic = TrafficMeter()
         self.warning = ""
         """The reason why routes aren't being served, or "" if there is no problem."""
         self._host = host
-        self._desired = NO_INGRESS
+        self._access_log = access_log
+        self._desired = self._received = NO_INGRESS
+        """The last whole update, and the same with the parts of an update that is still arriving."""
         self._apply_seconds = LatencyWindow()
         self._has_removed_orphans = False
         self._checked_at = 0.0
         self._route_failure = ""
         self._drain_backoff = Backoff(DRAIN_CHECK_SECONDS, CHECK_INTERVAL_SECONDS)
         self._runtime: HaproxyRuntime | None = None
-        self._child: subprocess.Popen[bytes] | None = None
+        self._children: list[subprocess.Popen[bytes]] = []
+        self._verifier: PasswordVerifier | None = None
+        self._has_lua: bool | None = None
         self._connected: tuple[Attachment, ...] | None = None
         self._folder: Path | None = None
-        self._listeners: tuple[tuple[int, int], bool] | None = None
-        """The HTTP and HTTPS ports of the running HAProxy, and whether it answers ACME tls-alpn-01 challenges."""
+        self._options: ProxyOptions | None = None
         self._thread = ReconcilerThread[tuple[float, NodeIngress]]("entry", self._reconcile, self._idle)
 
     def open(self) -> None:
@@ -128,6 +124,7 @@ class IngressReconciler:
     def close(self) -> None:
         """Stop the reconciler thread and leave HAProxy running."""
         self._thread.close()
+        self._close_verifier()
 
     def remove(self) -> None:
         """Stop the reconciler thread and HAProxy."""
@@ -137,8 +134,10 @@ class IngressReconciler:
     def _reconcile(self, _is_requested: bool) -> None:
         updates = self._thread.drain()
         for _, message in updates:
-            self._desired = merge_ingress_update(self._desired, message)
-        if updates:
+            self._received = merge_ingress_update(self._received, message)
+            if not message.is_continued:
+                self._desired = self._received
+        if not all(message.is_continued for _, message in updates):
             self._try_apply(has_changed=True, is_check=False)
             self._apply_seconds.record(time.monotonic() - updates[0][0])
             self._drain_backoff.reset()
@@ -196,106 +195,76 @@ class IngressReconciler:
                 return "overlay networks are unavailable on this node: they require root, nftables and VXLAN"
             self._connected, self._folder = desired.attachments, namespace.parent
         assert self._folder is not None
-        listeners = ports, desired.by_tls
-        must_find = self._runtime is None or is_check or listeners != self._listeners
-        is_new = must_find and self._find_or_start(program, self._folder, ports, by_tls=desired.by_tls)
-        self._listeners = listeners
+        if self._has_lua is None:
+            self._has_lua = supports_lua(program)
+        options = ProxyOptions(ports, desired.by_tls, desired.settings.header_limit, self._has_lua)
+        must_find = self._runtime is None or is_check or options != self._options
+        is_new = must_find and self._find_or_start(program, self._folder, options)
+        self._options = options
         assert self._runtime is not None
         if has_changed or is_check or is_new:
             self._route_failure = self._runtime.apply(desired)
+        if is_check:
+            self._runtime.measure(self.traffic)
+            rotate_access_log(self._access_log)
         if not has_changed:
             self._runtime.remove_drained()
-        if self._runtime.exceeds_backends(desired):
-            return f"too many services have HTTP routes (the limit is {BACKENDS})"
+        if desired.settings.trusted_proxies and not self._has_lua:
+            return "trusted proxies need an HAProxy that was built with Lua"
         return self._route_failure
 
-    def _find_or_start(self, program: str, folder: Path, ports: tuple[int, int], *, by_tls: bool) -> bool:
+    def _find_or_start(self, program: str, folder: Path, options: ProxyOptions) -> bool:
         """Reuse the running HAProxy if it has the right configuration and ports, and otherwise start a new one. Return True if
-        it was just started or discovered, so that its routes must be loaded.
+        it was just started or discovered.
         """
-        runtime = self._runtime or HaproxyRuntime(folder)
+        runtime = self._runtime or HaproxyRuntime(folder, has_lua=options.has_lua)
         is_known = self._runtime is not None
-        if self._child is not None and self._child.poll() is not None:
-            log.warning("the ingress proxy exited unexpectedly: code=%s", self._child.returncode)
-            self._child, is_known = None, False
+        for child in [child for child in self._children if child.poll() is not None]:
+            self._children.remove(child)
+            if child.returncode:
+                log.warning("the ingress proxy exited unexpectedly: code=%s", child.returncode)
+        (folder / CHROOT).mkdir(exist_ok=True)
+        self._verifier = self._verifier or PasswordVerifier(folder / CHROOT)
         try:
             info = runtime.info()
+        except TimeoutError:
+            raise StackdError("entry.proxy.start", "haproxy is running but does not respond") from None
         except OSError:
             info = {}
-        if info and (
-            info.get("description") != config_description(ports, by_tls=by_tls)
-            or not _is_in_namespace(info["Pid"], folder / NAMESPACE)
-        ):
-            self._terminate(folder)
-            info = {}
-        if not info:
-            self._start(program, folder, ports, runtime, by_tls=by_tls)
+        is_attached = "Pid" in info and _is_in_namespace(info["Pid"], folder / NAMESPACE)
+        if not is_attached or info.get("description") != config_description(options):
+            self._start(program, folder, options, replaced=int(info["Pid"]) if is_attached else 0)
             is_known = False
         runtime.read(chains=not is_known)
         self._runtime = runtime
         return not is_known
 
-    def _start(self, program: str, folder: Path, ports: tuple[int, int], runtime: HaproxyRuntime, *, by_tls: bool) -> None:
-        """Start HAProxy. Raises StackdError if a port is in use or HAProxy fails to start."""
-        for name in FILES:
-            (folder / name).write_text("")
-        (folder / CHROOT).mkdir(mode=0o755, exist_ok=True)
-        listeners = [self._listen(port) for port in ports]
-        try:
-            plain, secure = ([one.fileno() for one in sockets] for sockets in listeners)
-            path, log_path = folder / "haproxy.cfg", folder / "log"
-            path.write_text(render_config(str(folder), plain, secure, ports, by_tls=by_tls))
-            command = [program, "-db", "-f", str(path)]
-            with log_path.open("wb") as output:
-                self._child = self._host.inside(
-                    folder / NAMESPACE,
-                    lambda: subprocess.Popen(
-                        command,
-                        stdin=subprocess.DEVNULL,
-                        stdout=output,
-                        stderr=output,
-                        pass_fds=(*plain, *secure),
-                        start_new_session=True,
-                        cwd="/",
-                    ),
-                )
-        finally:
-            for one in (one for sockets in listeners for one in sockets):
-                one.close()
-        self._await_start(runtime, log_path)
+    def _start(self, program: str, folder: Path, options: ProxyOptions, replaced: int) -> None:
+        """Start HAProxy with the desired routes, and then retire the process `replaced`, unless that is 0. Raises StackdError
+        if a port is in use or HAProxy fails to start.
+        """
+        with ExitStack() as stack:
+            inherited = [stack.enter_context(one) for one in listeners_of(replaced, folder)] if replaced else []
+            if not inherited:
+                self._terminate(folder)
+            listeners: list[socket.socket] = []
+            for port in options.ports:
+                kept = [one for one in inherited if one.getsockname()[1] == port]
+                listeners += kept or map(stack.enter_context, listen(port, self._host.port_owner))
+            inside = partial(self._host.inside, folder / NAMESPACE)
 
-    def _await_start(self, runtime: HaproxyRuntime, log_path: Path) -> None:
-        deadline = time.monotonic() + START_TIMEOUT_SECONDS
-        while time.monotonic() < deadline:
-            try:
-                runtime.info()
-                return
-            except OSError:
-                if self._child is None or self._child.poll() is not None:
-                    break
-                time.sleep(0.01)
-        alerts = [line for line in log_path.read_text(errors="replace").splitlines() if "[ALERT]" in line]
-        reason = alerts[0].partition(" : ")[2] if alerts else "no error in its log"
-        raise StackdError("entry.proxy.start", f"failed to start haproxy: {reason}")
+            def start(certificates: dict[str, bytes]) -> subprocess.Popen[bytes]:
+                tables = plan_tables(self._desired, {}, (), certificates, has_lua=options.has_lua)
+                return start_proxy(program, options, folder, listeners, tables, certificates, self._access_log, inside)
 
-    def _listen(self, port: int) -> list[socket.socket]:
-        """Listen on a port with an IPv4 socket and, if the host has IPv6, an IPv6 socket."""
-        found: list[socket.socket] = []
-        for family, address in ((socket.AF_INET, "0.0.0.0"), (socket.AF_INET6, "::")):
             try:
-                found.append(_listener(family, address, port))
-            except OSError as error:
-                if found and error.errno in _NO_IPV6:
-                    continue
-                for one in found:
-                    one.close()
-                owner = self._host.port_owner(port)
-                by_owner = f" by {owner}" if owner else ""
-                reason = (
-                    f"is already in use{by_owner}" if error.errno == errno.EADDRINUSE else f"cannot be bound ({error.strerror})"
-                )
-                raise StackdError("entry.port.taken", f"port {port} {reason}") from error
-        return found
+                self._children.append(start(certificates_in(self._desired)))
+            except StackdError:  # one bad certificate must not stop all routes; they are loaded singly afterwards
+                self._children.append(start({}))
+        self.traffic.restart()
+        if inherited:
+            with suppress(ProcessLookupError):
+                os.kill(replaced, signal.SIGUSR1)
 
     def _stop(self) -> None:
         """Stop HAProxy and detach its namespace from all networks."""
@@ -305,15 +274,19 @@ class IngressReconciler:
                 return
             folder = namespace.parent
         self._terminate(folder)
+        self._close_verifier()
         self._host.connect(())
         self._host.remove(folder)
         self._runtime, self._connected, self._folder = None, None, None
 
     def _terminate(self, folder: Path) -> None:
         stop_proxy(folder)
-        if self._child is not None:
-            self._child.wait(STOP_TIMEOUT_SECONDS)
-            self._child = None
+        self._children = [child for child in self._children if child.poll() is None]
+
+    def _close_verifier(self) -> None:
+        if self._verifier is not None:
+            self._verifier.close()
+            self._verifier = None
 
 
 def _is_in_namespace(pid: str, namespace: Path) -> bool:
@@ -324,32 +297,3 @@ def _is_in_namespace(pid: str, namespace: Path) -> bool:
         return Path("/proc", pid, "ns", "net").stat().st_ino == namespace.stat().st_ino
     except OSError:
         return True  # the process has exited, which is detected elsewhere
-
-
-def stop_proxy(folder: Path) -> None:
-    """Stop the HAProxy whose files are in `folder`, if it is running: SIGTERM first, SIGKILL after a timeout."""
-    runtime = HaproxyRuntime(folder)
-    deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
-    try:
-        pid = int(runtime.info()["Pid"])
-        os.kill(pid, signal.SIGTERM)
-        while time.monotonic() < deadline:
-            runtime.info()
-            time.sleep(0.01)
-        os.kill(pid, signal.SIGKILL)
-    except (OSError, KeyError):
-        pass  # HAProxy has exited
-
-
-def _listener(family: int, address: str, port: int) -> socket.socket:
-    found = socket.socket(family, socket.SOCK_STREAM)
-    try:
-        found.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if family == socket.AF_INET6:
-            found.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        found.bind((address, port))
-        found.listen(BACKLOG)
-    except OSError:
-        found.close()
-        raise
-    return found

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ctypes
 import os
 
-_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN, _PIDFD_GETFD = 424, 434, 438
 """Numbers of system calls that glibc wraps only from 2.36. They are the same on every architecture."""
 
 _MFD_CLOEXEC = 1
@@ -25,6 +25,11 @@ def memfd_create(name: str) -> int:
 def pidfd_open(pid: int) -> int:
     """Return a descriptor that refers to a process, and becomes readable when the process exits."""
     return _syscall(_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_getfd(pidfd: int, descriptor: int) -> int:
+    """Return a copy of a file descriptor of the process that `pidfd` refers to. The copy is closed on exec."""
+    return _syscall(_PIDFD_GETFD, pidfd, descriptor, 0)
 
 
 def pidfd_send_signal(pidfd: int, number: int) -> None:

@@ -78,7 +78,7 @@ def haproxy_pids(node: ClusterNode) -> list[str]:
     ]
 
 
-def test_upgrade_keeps_tasks_and_haproxy_running_and_the_service_reachable(release: Release) -> None:
+def test_upgrade_keeps_tasks_running_and_the_service_reachable(release: Release) -> None:
     cross_node = release.commit != SINGLE_HOST_RELEASE
     with cluster_of(2, started=False) as cluster:
         manager = cluster[0]
@@ -104,4 +104,4 @@ def test_upgrade_keeps_tasks_and_haproxy_running_and_the_service_reachable(relea
             for _ in range(5):  # several rounds, because the new daemon reconciles its networks in the background
                 assert send_requests(cluster, cross_node=cross_node) == {"hello"}, f"after the upgrade of {node.name}"
             assert {task.id: task.pid for task in manager.running_tasks()} == tasks
-            assert haproxy_pids(manager) == proxies
+            assert len(haproxy_pids(manager)) == len(proxies), "a new configuration takes over the sockets without a gap"

@@ -19,6 +19,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogin
 from stackd.ingress.desired_state import NodeIngress
+from stackd.ingress.traffic import TrafficReport
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
 from stackd.net.probes.paths import ProbePeers
 from stackd.net.routing_mesh.desired_state import NodeMeshPorts
@@ -97,7 +98,7 @@ class TaskReports(Record, tag="reports"):
 
 class Heartbeat(Record, tag="heartbeat"):
     """An agent's periodic liveness message, which the manager acknowledges by `number`. It includes the node's description and
-    certificate when they have changed.
+    certificate when they have changed, and the requests that its ingress proxy has answered since the last one.
     """
 
     description: NodeDescription | None = None
@@ -106,6 +107,7 @@ class Heartbeat(Record, tag="heartbeat"):
     trouble: NodeCondition | None = None
     remark: str = ""
     at: Instant = Instant(0)
+    traffic: TrafficReport | None = None
 
 
 class Assignments(Record, tag="assignments"):
@@ -264,6 +266,9 @@ INGRESS_FEATURE = "takes-names"
 """Feature flag by which a node tells managers that it can run the HTTP ingress proxy, and accepts routes for it
 (`NodeIngress`).
 """
+
+ROUTE_RULES_FEATURE = "route-rules"
+"""Feature flag by which a node tells managers that its ingress proxy enforces the rules of routes."""
 
 INGRESS_ERROR_PREFIX = "it takes no requests for host names"
 """Prefix of the warning that an ingress node reports when its proxy can't serve requests."""

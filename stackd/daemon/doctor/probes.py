@@ -30,7 +30,7 @@ from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, Por
 from stackd.daemon.executors import docker_host
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity, load_identity
-from stackd.ingress.reconciler import find_haproxy
+from stackd.ingress.haproxy_process import find_haproxy
 from stackd.net.firewall.commands import Firewall
 from stackd.net.firewall.reconciler import read_ruleset
 from stackd.net.kernel.netlink import Netlink

@@ -382,6 +382,7 @@ class Supervisor:
                 monitor=HostMonitor(
                     uses_docker=identity.executor == DOCKER, more_warnings=lambda: executor_warnings(self.options, identity)
                 ),
+                access_log=self.data_dir.path / "access.log",
             )
             self._background_tasks.append(group.create_task(self._agent.run(), name="agent"))
 

@@ -26,7 +26,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import NodeView, TaskView
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
-from stackd.ingress.reconciler import stop_proxy
+from stackd.ingress.haproxy_process import stop_proxy
 from stackd.net.overlay.wireguard import WireGuard
 from tests.support.hosts.dockerd import WITH_HOSTNAME, PrivateDockerd
 from tests.support.hosts.namespaces import Host, Network, network_of_hosts

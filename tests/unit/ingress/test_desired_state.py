@@ -11,7 +11,7 @@ from stackd.ingress.desired_state import (
     RouteBackend,
     merge_ingress_update,
 )
-from stackd.ingress.haproxy_config import BACKENDS, config_description, render_config
+from stackd.ingress.haproxy_config import BACKENDS, Descriptors, ProxyOptions, config_description, render_config
 
 PORTS = (80, 443)
 
@@ -41,9 +41,9 @@ def test_ingress_state_repr_hides_private_keys() -> None:
 
 
 def test_haproxy_config_has_the_given_sockets_and_a_description_that_depends_on_the_ports() -> None:
-    text = render_config("/run/p", (3, 4), (5,), (8080, 8443))
-    assert f"description {config_description((8080, 8443))}\n" in text
-    assert config_description((8080, 8443)) != config_description(PORTS)
+    text = render_config("/run/p", ProxyOptions((8080, 8443)), Descriptors((3, 4), (5,), 6), {})
+    assert f"description {config_description(ProxyOptions((8080, 8443)))}\n" in text
+    assert config_description(ProxyOptions((8080, 8443))) != config_description(ProxyOptions(PORTS))
     assert "location https://%[var(txn.host)]:8443%[pathq]" in text
-    assert text.count("\nbackend ") == BACKENDS
-    assert [line.split()[1] for line in text.splitlines() if line.startswith("  bind")] == ["fd@3", "fd@4", "fd@5"]
+    assert text.count("\nbackend b") == BACKENDS
+    assert [line.split()[1] for line in text.splitlines() if line.startswith("  bind fd")] == ["fd@3", "fd@4", "fd@5"]

@@ -1,0 +1,203 @@
+"""Translation of the desired routes into the contents of HAProxy's maps and backends. No I/O.
+
+A route's entry in the route map is `BACKEND|ID|PATH LENGTH|RULE SET|MODE`. The mode tells the configuration how much work a
+request needs, so that a host name without rules never runs Lua:
+
+    -   none
+    r   the route has rules
+    o   another route of the host has rules, so an unusual path is normalized
+    or  both
+    a   as `o`, but every path is normalized, because a route's own path is unusual (`ar` with rules)
+
+A route that cannot be loaded with all of its rules answers 503. Leaving it out would pass its requests to a shorter path.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+from urllib.parse import quote, unquote_to_bytes
+
+from stackd.ingress import haproxy_config as config
+from stackd.ingress.desired_state import AuthService, IngressRoute, NodeIngress
+from stackd.ingress.rule_encoding import encode_rules, encode_status
+from stackd.spec.routing.router import PathMatch
+
+MAX_WORD_BYTES = 2_000
+"""Maximum length of a key in one of HAProxy's maps."""
+
+MAX_RULES_BYTES = 48_000
+"""Maximum length of the encoded rules of one route, which must fit HAProxy's buffer."""
+
+_NO_ROUTE = "-"
+_USUAL_PATH = re.compile(r"[a-z0-9._~/-]*")
+_SAFE_IN_PATH = "/!$&'()*+,=@"
+
+Maps = dict[str, dict[str, str]]
+"""The entries of HAProxy's maps, by file name."""
+
+
+class Destination(NamedTuple):
+    """A port of a service and the way to reach it. Each destination has one HAProxy backend. `protocol` is "", "h" for HTTP/2
+    or "s" for TLS.
+    """
+
+    service: str
+    port: int
+    protocol: str
+    compress: bool = False
+
+    @property
+    def key(self) -> str:
+        return _digest(repr(tuple(self)))
+
+
+@dataclass(slots=True)
+class Tables:
+    """The desired contents of HAProxy. `servers` has the address of each server by backend, `route_names` the routes by the ID under
+    which requests are counted, and `failures` the routes that can't be served, by reason.
+    """
+
+    maps: Maps = field(default_factory=lambda: {name: {} for name in config.MAPS})
+    servers: dict[str, dict[str, str]] = field(default_factory=dict)
+    route_names: dict[str, str] = field(default_factory=dict)
+    failures: defaultdict[str, list[IngressRoute]] = field(default_factory=lambda: defaultdict(list))
+
+
+def plan_tables(
+    wanted: NodeIngress, backends: Mapping[str, str], busy: Collection[str], certified: Collection[str], *, has_lua: bool
+) -> Tables:
+    """Return the maps and servers for the `wanted` routes.
+
+    `backends` is the current backend map, whose assignments are kept. `busy` backends still have servers and are not reused.
+    `certified` are the host names whose certificate HAProxy has.
+    """
+    tables = Tables()
+    _assign_backends(tables, wanted.sites, backends, busy)
+    rule_sets = {site.key: _rule_set(tables, site, has_lua=has_lua) for site in wanted.sites}
+    by_host: defaultdict[str, list[IngressRoute]] = defaultdict(list)
+    for site in wanted.sites:
+        if is_word(map_key(site)):
+            by_host[site.host].append(site)
+        else:
+            tables.failures["the host or path is too long, or has spaces or control characters"].append(site)
+    for host, sites in by_host.items():
+        reachable = sites if any(map(_is_root, sites)) else [*sites, *by_host.get(f"*.{host.partition('.')[2]}", ())]
+        is_guarded = any(one.has_rules for one in reachable) and not all(map(_is_root, reachable))
+        is_usual = all(_USUAL_PATH.fullmatch(one.path) for one in reachable)
+        _add_routes(tables, sites, rule_sets, ("o" if is_usual else "a") if is_guarded else "")
+        if is_guarded:  # a path that matches no route as it is written may match one once it is normalized
+            tables.maps[config.ROUTE_MAP].setdefault(f"{host}/", f"{_NO_ROUTE}||0||a")
+    secure = {site.host: "1" for site in wanted.sites if site.secure and site.host in certified}
+    tables.maps[config.HTTPS_MAP] = secure | {config.READY: config.LOGGING if wanted.settings.access_log else "1"}
+    answers = (one for one in wanted.answers if not one.host and is_word(one.token) and is_word(one.answer))
+    tables.maps[config.CHALLENGE_MAP] = {one.token: one.answer for one in answers}
+    tables.maps[config.TRUSTED_MAP] = dict.fromkeys(wanted.settings.trusted_proxies, "1")
+    return tables
+
+
+def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Mapping[str, str], busy: Collection[str]) -> None:
+    """Give each destination one of HAProxy's preallocated backends, and fill it with the destination's tasks."""
+    targets = {_destination(one): one for site in sites for one in _targets(site)}
+    taken = {*current.values(), *busy}
+    free = {
+        compress: (name for name in config.backend_names(compress=compress) if name not in taken) for compress in (False, True)
+    }
+    for destination, target in targets.items():
+        if backend := current.get(destination.key) or next(free[destination.compress], ""):
+            tables.maps[config.BACKEND_MAP][destination.key] = backend
+            tables.servers[backend] = servers_of(target)
+
+
+def _targets(site: IngressRoute) -> Iterable[IngressRoute | AuthService]:
+    if site.port and not site.status:
+        yield site
+    if site.auth is not None:
+        yield site.auth
+
+
+def _rule_set(tables: Tables, site: IngressRoute, *, has_lua: bool) -> str:
+    """Add the rules of a route to the rule map, and return their ID, or "" if the route needs no Lua."""
+    lacks_backend = not all(_backend(tables, target) for target in _targets(site))
+    auth_backend = _backend(tables, site.auth) if site.auth is not None else ""
+    text = encode_rules(site.rules, auth_backend) if site.rules is not None else ""
+    if lacks_backend:
+        failure = f"too many services have HTTP routes (the limit is {config.BACKENDS})"
+    elif len(text) > MAX_RULES_BYTES:
+        failure = f"the rules of one route are limited to {MAX_RULES_BYTES} bytes"
+    else:
+        failure = "rules need an HAProxy that was built with Lua" if text and not has_lua else ""
+    if failure:
+        tables.failures[failure].append(site)
+    if failure or site.status:
+        text = encode_status(site.status or 503)
+    if not text:
+        return ""
+    tables.maps[config.RULE_MAP][_digest(text)] = text
+    return _digest(text)
+
+
+def _add_routes(tables: Tables, sites: Iterable[IngressRoute], rule_sets: Mapping[str, str], guard: str) -> None:
+    for site in sorted(sites, key=lambda site: site.has_rules):  # if two paths differ only in case, the one with rules guards
+        route_id, rule_set = _digest(site.name), rule_sets[site.key]
+        mode = f"{guard}{'r' if rule_set else ''}" or "-"
+        entry = f"{_backend(tables, site) or _NO_ROUTE}|{route_id}|{len(site.path)}|{rule_set}|{mode}"
+        tables.route_names[route_id] = site.name
+        tables.maps[config.ROUTE_MAP] |= dict.fromkeys(_keys(site.host, site.path, site.match), entry)
+        if guard or site.has_rules or site.host.startswith("*"):
+            path = quote(unquote_to_bytes(re.sub(";[^/]*", "", site.path)), safe=_SAFE_IN_PATH).lower()
+            tables.maps[config.GUARD_MAP] |= dict.fromkeys(_keys(site.host, path, site.match), entry)
+
+
+def _backend(tables: Tables, target: IngressRoute | AuthService) -> str:
+    return tables.maps[config.BACKEND_MAP].get(_destination(target).key, "")
+
+
+def _destination(target: IngressRoute | AuthService) -> Destination:
+    if isinstance(target, AuthService):
+        return Destination(target.service, target.port, "s" if target.https else "")
+    protocol = "s" if target.https else "h" if target.http2 else ""
+    return Destination(target.service, target.port, protocol, target.rules is not None and target.rules.compress)
+
+
+def servers_of(target: IngressRoute | AuthService) -> dict[str, str]:
+    """Return the addresses of the tasks behind a route by HAProxy server name: the task ID, the port and the protocol."""
+    suffix = f".{target.port}{_destination(target).protocol}"
+    addresses = ((one.task, f"[{one.address}]" if ":" in one.address else one.address) for one in target.servers)
+    return {f"{task}{suffix}": f"{address}:{target.port}" for task, address in addresses}
+
+
+def map_key(site: IngressRoute) -> str:
+    """Return the key of a route in HAProxy's route map, in which a request is looked up as `HOST/PATH/?` by longest prefix."""
+    return _keys(site.host, site.path, site.match)[0]
+
+
+def _keys(host: str, path: str, match: PathMatch) -> list[str]:
+    ends = ("/?", "//?") if match is PathMatch.EXACT else ("",) if match is PathMatch.TEXT and path != "/" else ("/",)
+    return [f"{host}{path.rstrip('/')}{end}" for end in ends]
+
+
+def _is_root(site: IngressRoute) -> bool:
+    return site.path == "/" and site.match is not PathMatch.EXACT
+
+
+def entry_has_rules(entry: str) -> bool:
+    """Return True if an entry of the route map belongs to a route with rules."""
+    return entry.endswith("r")
+
+
+def is_word(text: str) -> bool:
+    """Return True if `text` can be an argument of an HAProxy command and be read back from a map.
+
+    No escape exists for a line ending, for the `#` that refers to a map entry, or for the `<<` that starts a payload.
+    """
+    is_syntax = " " in text or text.startswith("#") or text.endswith("<<")
+    return text.isprintable() and not is_syntax and 0 < len(text.encode()) <= MAX_WORD_BYTES
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:20]

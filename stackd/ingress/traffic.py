@@ -1,0 +1,97 @@
+"""Request counts of an ingress proxy: read from HAProxy's counters, and reported to the leader as increments."""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Iterable, Mapping
+from itertools import zip_longest
+
+from stackd.base.ids import TaskId
+from stackd.base.records import Record
+
+STATUS_CLASSES = ("2xx", "3xx", "4xx", "5xx")
+"""The classes in which responses are counted. The first includes the 101 that opens a WebSocket."""
+
+LATENCY_BOUNDS_MS = (5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 10_000)
+
+Counts = tuple[int, ...]
+"""The number of responses in each of STATUS_CLASSES. For a route, it continues with the number that took longer than each of
+LATENCY_BOUNDS_MS.
+"""
+
+_COUNTER = re.compile(r" gpc\d+=(\d+)")
+_KEY = re.compile(r" key=(\w+)")
+_COUNTER_RANGE = 2**32
+
+
+class TrafficReport(Record):
+    """The responses of one ingress proxy since its previous report, by route name and by task. A task's 5xx include the
+    requests that it failed to answer.
+    """
+
+    routes: tuple[tuple[str, Counts], ...] = ()
+    tasks: tuple[tuple[TaskId, Counts], ...] = ()
+
+
+def add_counts(first: Counts, second: Counts) -> Counts:
+    return tuple(one + other for one, other in zip_longest(first, second, fillvalue=0))
+
+
+def parse_route_counters(table: str) -> dict[str, Counts]:
+    """Parse the output of `show table` into the counters of each route ID."""
+    lines = ((_KEY.search(line), line) for line in table.splitlines())
+    return {key[1]: tuple(map(int, _COUNTER.findall(line))) for key, line in lines if key}
+
+
+def parse_server_counters(stat: str) -> dict[tuple[str, str], Counts]:
+    """Parse the servers in the output of `show stat` into the counters of each (backend, server)."""
+    head, *lines = stat.removeprefix("# ").splitlines() or [""]
+    columns = (("hrsp_1xx", "hrsp_2xx"), ("hrsp_3xx",), ("hrsp_4xx",), ("hrsp_5xx", "econ", "eresp"))
+    rows = (dict(zip(head.split(","), line.split(","), strict=False)) for line in lines if line)
+    return {
+        (row["pxname"], row["svname"]): tuple(sum(int(row.get(name) or 0) for name in names) for names in columns)
+        for row in rows
+        if "." in row.get("svname", "")
+    }
+
+
+class TrafficMeter:
+    """Turns readings of HAProxy's running totals into increments, and keeps them until they are reported. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._previous: tuple[Mapping[str, Counts], Mapping[tuple[str, str], Counts]] | None = None
+        self._routes: dict[str, Counts] = {}
+        self._tasks: dict[TaskId, Counts] = {}
+
+    def restart(self) -> None:
+        """Note that HAProxy has just started, so that its totals begin at zero. Those of an adopted HAProxy don't."""
+        self._previous = {}, {}
+
+    def record(self, routes: Mapping[str, Counts], servers: Mapping[tuple[str, str], Counts], names: Mapping[str, str]) -> None:
+        """Add what has changed since the previous reading. `names` has the route names by ID."""
+        old_routes, old_servers = self._previous or (routes, servers)
+        self._previous = routes, servers
+        with self._lock:
+            for id in routes.keys() & names.keys():
+                if any(new := _increase(old_routes.get(id, ()), routes[id])):
+                    self._routes[names[id]] = add_counts(self._routes.get(names[id], ()), new)
+            for key, counts in servers.items():
+                if any(new := _increase(old_servers.get(key, ()), counts)):
+                    task = TaskId(key[1].rpartition(".")[0])
+                    self._tasks[task] = add_counts(self._tasks.get(task, ()), new)
+
+    def take(self) -> TrafficReport | None:
+        """Return and forget the increments, or return None if there are none."""
+        with self._lock:
+            routes, tasks, self._routes, self._tasks = self._routes, self._tasks, {}, {}
+        return TrafficReport(routes=tuple(routes.items()), tasks=tuple(tasks.items())) if routes or tasks else None
+
+
+def _increase(before: Iterable[int], after: Counts) -> Counts:
+    """Subtract two readings. A counter that fell has either wrapped around or begun again."""
+    pairs = zip_longest(before, after, fillvalue=0)
+    return tuple(
+        new - old if new >= old else (new - old) % _COUNTER_RANGE if old > _COUNTER_RANGE // 2 else new for old, new in pairs
+    )

@@ -1,0 +1,137 @@
+"""The ingress proxy's connections, retries, counters and access log, and changes while it is under load."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from stackd.base.ids import TaskId
+from stackd.ingress import haproxy_config
+from stackd.ingress.desired_state import RouteBackend
+from stackd.ingress.haproxy_runtime import HaproxyRuntime
+from stackd.ingress.traffic import Counts, add_counts
+from stackd.spec.routing.rules import BasicAuth, Redirect, Rules
+from tests.support.clients import host_name_clients
+from tests.support.servers.ingress_proxy import TASK, ProxyUnderTest, a_route, ingress_proxy
+
+pytestmark = pytest.mark.needs("root", "net", "haproxy")
+
+
+@pytest.fixture
+def proxy(tmp_path: Path) -> Iterator[ProxyUnderTest]:
+    with ingress_proxy(tmp_path) as proxy:
+        yield proxy
+
+
+def until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 30
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def start_load(proxy: ProxyUnderTest, requests: int, way: str) -> subprocess.Popen[str]:
+    command = [*proxy.enter, sys.executable, host_name_clients.__file__, "127.0.0.1:80", "a.test", str(requests), "4", way]
+    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+
+def test_connections_to_a_task_end_without_a_reset(proxy: ProxyUnderTest) -> None:
+    proxy.serve(a_route("a.test"))
+    assert [proxy.get("a.test/").status for _ in range(5)] == [200] * 5
+    until(lambda: not proxy.task.open_connections)
+    assert proxy.task.errors == []
+
+
+@pytest.mark.parametrize("protocol", ["--http1.1", "--http2"])
+@pytest.mark.parametrize(("method", "attempts"), [("POST", 1), ("GET", 1 + haproxy_config.RETRIES)])
+def test_dropped_request_is_attempted_the_stated_number_of_times(
+    proxy: ProxyUnderTest, protocol: str, method: str, attempts: int
+) -> None:
+    """HAProxy 2.6 resets an HTTP/2 stream instead of answering 502, after which curl itself sends the request again."""
+    proxy.serve(a_route("a.test"), access_log=True)
+    status = proxy.get("a.test/drop", protocol, "-X", method).status
+    if protocol == "--http1.1" or not HaproxyRuntime(proxy.folder).info()["Version"].startswith("2."):
+        assert (status, len(proxy.task.requests)) == (502, attempts)
+    until(lambda: len(proxy.task.requests) == attempts * (proxy.folder / "access.log").read_text().count("\n"))
+
+
+def test_responses_are_counted_by_route_and_task_and_logged_on_request(proxy: ProxyUnderTest) -> None:
+    routes = (
+        a_route("a.test"),
+        a_route("a.test/old", Rules(redirects=(Redirect(location="//b.test"),))),
+        a_route("none.test", service="none", servers=()),
+    )
+    proxy.serve(*routes)
+    for url in ("a.test/", "a.test/sleep/0.3", "a.test/status/404", "a.test/status/500", "a.test/old", "none.test/"):
+        proxy.get(url)
+    totals: dict[str, Counts] = {}
+
+    def has_all() -> bool:
+        report = proxy.reconciler.traffic.take()
+        for name, counts in (*report.routes, *report.tasks) if report is not None else ():
+            totals[name] = add_counts(totals.get(name, ()), counts)
+        return sum(sum(counts[:4]) for counts in totals.values()) >= 10
+
+    until(has_all)
+    by_class = {name: counts[:4] for name, counts in totals.items()}
+    assert by_class == {"a.test": (2, 0, 1, 1), "a.test/old": (0, 1, 0, 0), "none.test": (0, 0, 0, 1), TASK.task: (2, 0, 1, 1)}
+    assert totals["a.test"][9] >= 1, "one request took longer than 250 ms"
+
+    log = proxy.folder / "access.log"
+    assert log.read_text() == ""
+    proxy.serve(*routes, access_log=True)
+    proxy.get('a.test/x"y?token=secret', source="127.0.0.9")
+    until(log.read_text)
+    line = json.loads(log.read_text())
+    wanted = {"client": "127.0.0.9", "method": "GET", "host": "a.test", "path": '/x"y', "status": 200, "task": TASK.task}
+    assert {name: line[name] for name in wanted} == wanted
+
+
+def test_new_header_limit_replaces_haproxy_without_losing_a_request(proxy: ProxyUnderTest) -> None:
+    routes = (a_route("a.test", secure=False), a_route("b.test", Rules(basic_auth=BasicAuth())))
+    proxy.serve(*routes)
+    large = {"Cookie": "x" * 40_000, "Other": "x" * 40_000}
+    assert proxy.get("http://a.test/", **large).status in (400, 431)
+    pid, loads = HaproxyRuntime(proxy.folder).info()["Pid"], [start_load(proxy, 0, way) for way in ("new", "kept")]
+    until(lambda: len(proxy.task.requests) > 100)
+    proxy.serve(*routes, header_limit=128 * 1024)
+    until(lambda: proxy.get("http://a.test/", **large).status == 200)
+    assert [json.loads(load.communicate("\n", timeout=30)[0])["faults"] for load in loads] == [{}, {}]
+    assert (HaproxyRuntime(proxy.folder).info()["Pid"] != pid, proxy.get("b.test/").status) == (True, 401)
+    assert not [*proxy.folder.glob("*.pem"), *proxy.folder.glob("*.map")], "no file keeps keys or password hashes"
+
+
+def test_haproxy_without_lua_serves_plain_routes_and_no_rule(proxy: ProxyUnderTest, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("stackd.ingress.reconciler.supports_lua", lambda _program: False)
+    proxy.serve(a_route("a.test"), a_route("a.test/admin", Rules(basic_auth=BasicAuth())))
+    assert [proxy.get(f"a.test{path}").status for path in ("/", "/admin", "//admin")] == [200, 503, 400]
+    assert "built with Lua" in proxy.reconciler.warning
+
+
+@pytest.mark.parametrize("requests", [600, pytest.param(20_000, marks=[pytest.mark.long, pytest.mark.timeout(280)])])
+def test_no_request_is_lost_while_rules_and_tasks_change(proxy: ProxyUnderTest, requests: int) -> None:
+    tasks = [RouteBackend(task=TaskId(f"t{number}"), address=f"127.0.2.{number}") for number in (1, 2, 3)]
+    for task in tasks:
+        proxy.start_task(task.address)
+
+    def change(number: int) -> None:
+        rules = Rules(allow=(("127.0.0.0/8",),), headers=(("X-Change", str(number)),), compress=number % 4 == 1)
+        admin = [a_route("a.test/admin", Rules(basic_auth=BasicAuth()), service="admin", secure=False)][: number % 2]
+        proxy.serve(a_route("a.test", rules if number % 3 else None, secure=False, servers=(tasks[number % 3],)), *admin)
+
+    change(0)
+    loads = [start_load(proxy, requests // 2, way) for way in ("new", "kept")]
+    for number in count(1):
+        change(number)
+        if all(load.poll() is not None for load in loads):
+            break
+        time.sleep(0.02)
+    results = [json.loads(load.communicate()[0]) for load in loads]
+    assert [(one["answered"], one["faults"]) for one in results] == [(requests // 2, {})] * 2
