@@ -270,6 +270,15 @@ class BackupView(View, frozen=True, kw_only=True):
     error: str
 
 
+class IngressSettingsView(View, frozen=True, kw_only=True):
+    """The settings of the ingress proxies. `header_limit` is in bytes, and `middlewares` has the names of the definitions."""
+
+    trusted_proxies: tuple[str, ...]
+    access_log: bool
+    header_limit: int
+    middlewares: tuple[str, ...]
+
+
 class ClusterView(View, frozen=True, kw_only=True):
     """The cluster's settings.
 
@@ -299,6 +308,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     acme_eab_kid: str = ""
     notify: tuple[str, ...] = ()
     pushed_image_retention_seconds: int = 0
+    ingress: IngressSettingsView | None = None
 
 
 class RootRotationView(View, frozen=True, kw_only=True):
@@ -550,6 +560,18 @@ class NewerImageView(View, frozen=True, kw_only=True):
     services: tuple[str, ...]
 
 
+class RouteTrafficView(View, frozen=True, kw_only=True):
+    """The responses of one route on all entry nodes in the last minute. `responses` counts them by status class, such as
+    "5xx". The latencies are estimates of the time until the response's headers, or None if there was no request.
+    """
+
+    requests_per_second: float
+    responses: dict[str, int]
+    latency_p50_seconds: float | None = None
+    latency_p95_seconds: float | None = None
+    latency_p99_seconds: float | None = None
+
+
 class NameView(View, frozen=True, kw_only=True):
     """An ingress route from a host name and optional path to a service port. `message` explains why it isn't `served`, has no
     HTTPS, or can't renew its certificate.
@@ -563,6 +585,8 @@ class NameView(View, frozen=True, kw_only=True):
     https_until: str | None = None
     message: str = ""
     https_renews_at: str | None = None
+    rules: tuple[str, ...] = ()
+    traffic: RouteTrafficView | None = None
 
 
 class StatusView(View, frozen=True, kw_only=True):

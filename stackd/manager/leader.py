@@ -124,7 +124,9 @@ class LeaderRole:
 
     def _start_dispatcher(self) -> Dispatcher:
         writer = self._writer
-        self._dispatcher = Dispatcher(writer.view, writer.submit, self._open_blob, self._heartbeat, self._now, writer.faults)
+        self._dispatcher = Dispatcher(
+            writer.view, writer.submit, self._open_blob, self._heartbeat, self._now, writer.faults, writer.ingress_activity
+        )
         self._missed = asyncio.get_running_loop().create_future()
         return self._dispatcher
 

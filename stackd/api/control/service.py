@@ -169,6 +169,18 @@ class Nodes(Message, frozen=True, kw_only=True):
     items: tuple[NodeView, ...]
 
 
+class IngressRequest(Message, frozen=True, kw_only=True):
+    """Changes to the settings of the ingress proxies. `trust` and `distrust` add and remove trusted proxy networks.
+    `middlewares` are Traefik labels, and replace the cluster's definitions. None leaves a setting unchanged.
+    """
+
+    trust: tuple[str, ...] = ()
+    distrust: tuple[str, ...] = ()
+    access_log: bool | None = None
+    header_limit: int | None = None
+    middlewares: dict[str, str] | None = None
+
+
 class ClusterRequest(Message, frozen=True, kw_only=True):
     """Request to update the cluster's settings. None leaves a setting unchanged.
 
@@ -205,6 +217,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     acme_eab_key: str = ""
     notify: tuple[str, ...] | None = None
     pushed_image_retention_seconds: int | None = None
+    ingress: IngressRequest | None = None
 
     def __repr__(self) -> str:
         return "ClusterRequest()"

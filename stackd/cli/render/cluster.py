@@ -5,11 +5,12 @@ from __future__ import annotations
 from stackd.api.cluster import JoinTokenResponse
 from stackd.api.node import LocalNodeView
 from stackd.api.transport.addresses import ManagerAddress
-from stackd.api.views import ClusterInfoView, ClusterView
+from stackd.api.views import ClusterInfoView, ClusterView, IngressSettingsView
 from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details
 from stackd.cli.render.humanize import ago, count, format_expiry, human_duration
 from stackd.engine.state.host_policy import HOST, format_allowlist
+from stackd.engine.state.values import IngressSettings
 
 _STATES = {
     "idle": "not in a cluster; run `stackd cluster init` or `stackd cluster join`",
@@ -32,6 +33,19 @@ def _acme_challenge(settings: ClusterView) -> str:
     return f" ({', '.join(filter(None, how))})" if any(how) else ""
 
 
+def _ingress(settings: IngressSettingsView | None) -> dict[str, str]:
+    if settings is None:
+        return {}
+    return {
+        "Trusted proxies": ", ".join(settings.trusted_proxies),
+        "Middlewares": ", ".join(settings.middlewares),
+        "Access log": "on" if settings.access_log else "",
+        "Header limit": f"{settings.header_limit // 1024} KiB"
+        if settings.header_limit != IngressSettings().header_limit
+        else "",
+    }
+
+
 def _settings(settings: ClusterView) -> dict[str, str]:
     retention = settings.pushed_image_retention_seconds
     rebalance = f"{settings.rebalance_tasks} tasks at a time" if settings.rebalance_tasks else "off"
@@ -43,6 +57,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "Subnets": f"/{settings.subnet_bits} of {', '.join(settings.address_pools)}",
         "Host access": format_allowlist(settings.allowed),
         "Host names": f"certificates from {settings.acme_directory}{_acme_challenge(settings)}" if settings.acme_email else "",
+        **_ingress(settings.ingress),
         "Backups": f"{settings.backup_schedule} to {settings.backup_to}" if settings.backup_to else "",
         "Notify": ", ".join(settings.notify),
         "Pushed images": f"kept for {retention / 3600:g}h, and while needed" if retention else "",

@@ -22,7 +22,7 @@ from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.ingress.handlers import updated_acme_settings
+from stackd.manager.ingress.handlers import ingress_changes, updated_acme_settings
 from stackd.manager.views.contained import placeholder
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cron import parse_schedule
@@ -85,6 +85,7 @@ class StatusHandlers:
             looks=polls,
             troubles=troubles,
             faults=self._writer.faults,
+            activity=self._writer.ingress_activity,
             now=self._writer.now,
         )
         newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
@@ -141,6 +142,7 @@ class StatusHandlers:
             no_backup=request.backup_to == "",
             docker_settings=request.docker_settings,
             audit_days=request.audit_days,
+            ingress=ingress_changes(request.ingress),
             notify=request.notify,
             pushed_image_retention_ns=None if retention is None else Duration(retention * SECOND),
         )

@@ -28,6 +28,7 @@ from stackd.engine.step import Decision, step
 from stackd.manager.core.cluster_time import ClusterTime, is_fencing
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.inbox import Inbox, Submission, fail
+from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.timers import Timers
 from stackd.manager.core.watermark import Watermark
@@ -97,6 +98,7 @@ class Writer:
         unexpected exceptions propagate instead of being recorded.
         """
         self.faults = FaultLog(clock.now, meter.fault_contained if meter is not None else lambda _area: None, strict=strict)
+        self.ingress_activity = IngressActivity(clock.now)
         self.store = store
         self._cluster_id = cluster_id
         self.applied = Watermark(store.index)

@@ -27,6 +27,7 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
+from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.interfaces import OpenBlob, Submit
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.liveness import Liveness
@@ -70,6 +71,7 @@ class Dispatcher:
         heartbeat: Duration = HEARTBEAT,
         now: Now | None = None,
         faults: FaultLog | None = None,
+        activity: IngressActivity | None = None,
     ) -> None:
         self._faults = faults = faults or FaultLog(strict=True)
         self._view = view
@@ -83,7 +85,7 @@ class Dispatcher:
         self._directory = NetworkDirectory(view, faults)
         self._mesh_ports = MeshPorts(view, faults)
         self._probe_ring = ProbeRing(view)
-        self._routes = RouteTable(view, open_blob)
+        self._routes = RouteTable(view, open_blob, faults, activity)
         self.drainer = ConnectionDrainer(view, self._acks, self._has_ingress_node, self._release_task)
         self._node_of = {task.id: task.node_id for task in view.tasks.values() if task.node_id}
         self._node_of |= {guest.id: guest.node_id for guest in view.guests.values()}

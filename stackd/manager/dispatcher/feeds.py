@@ -11,6 +11,7 @@ from typing import Protocol, TypeVar
 
 from stackd.api.agent.messages import FromManager
 from stackd.base.ids import NodeId, TaskId
+from stackd.ingress.traffic import TrafficReport
 from stackd.manager.ingress.routes import ALL, RouteTable
 from stackd.manager.networks.node_updates import Changed, NodeNetworkUpdates
 from stackd.manager.networks.routing_mesh import MeshPorts, PortKey
@@ -92,6 +93,8 @@ class IngressFeed:
 
     def __init__(self, node_id: NodeId, routes: RouteTable) -> None:
         self.is_enabled = False
+        self.has_rules = False
+        """True if the agent enforces the rules of routes."""
         self.is_ingress_node = False
         """True if the last message sent to the agent told it to run an ingress proxy."""
         self._node_id = node_id
@@ -112,9 +115,14 @@ class IngressFeed:
         changed, self._changed = self._changed, set()
         return self._messages(changed) if changed else []
 
+    def record(self, traffic: TrafficReport | None) -> None:
+        """Count the requests that the node's ingress proxy has answered."""
+        if traffic is not None and self.is_ingress_node:
+            self._routes.record(traffic)
+
     def _messages(self, hosts: Iterable[str]) -> Sequence[FromManager]:
         """Return the messages that update the node's HTTP ingress proxy for these host names, or for all host names if the node
         has only just been chosen to run a proxy.
         """
         was_ingress_node, self.is_ingress_node = self.is_ingress_node, self._routes.is_ingress_node(self._node_id)
-        return list(self._routes.messages(self._node_id, hosts if was_ingress_node else (ALL,)))
+        return list(self._routes.messages(self._node_id, hosts if was_ingress_node else (ALL,), has_rules=self.has_rules))

@@ -16,6 +16,7 @@ from stackd.api.agent.messages import (
     INGRESS_FEATURE,
     OVERLAY_FEATURE,
     REMOVES_VOLUMES,
+    ROUTE_RULES_FEATURE,
     ROUTING_MESH_FEATURE,
     CommandInput,
     CommandOutput,
@@ -255,7 +256,7 @@ class AgentSession:
         mid-session, because dockerd may start after the agent.
         """
         words = set(description.features)
-        self.ingress.is_enabled = INGRESS_FEATURE in words
+        self.ingress.is_enabled, self.ingress.has_rules = INGRESS_FEATURE in words, ROUTE_RULES_FEATURE in words
         enabled = CLUSTER_NETWORKS_FEATURE in words, ROUTING_MESH_FEATURE in words
         if enabled != (self.networks.is_enabled, self.routing_mesh.is_enabled):
             self.networks.is_enabled, self.routing_mesh.is_enabled = enabled
@@ -362,6 +363,7 @@ class AgentSession:
                     self._queue_reports(message)
                 case Heartbeat():
                     self._renew(message.number)
+                    self.ingress.record(message.traffic)
                     await self._on_heartbeat(message)
                 case LogBlock() | LogChunk():
                     self.logs.on_message(message)

@@ -11,10 +11,12 @@ from collections.abc import Callable
 import msgspec
 
 from stackd.api.control import ingress
-from stackd.api.control.service import ClusterRequest
+from stackd.api.control.service import ClusterRequest, IngressRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
+from stackd.base.records import pairs
+from stackd.engine.admit.inputs import IngressChanges
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
 from stackd.ingress.acme import LETS_ENCRYPT, new_key
@@ -23,6 +25,14 @@ from stackd.ingress.dns_hook import hook_problem
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.ingress.certificates import ROOT
 from stackd.manager.ingress.key_labels import ACCOUNT, EXTERNAL_ACCOUNT
+
+
+def ingress_changes(request: IngressRequest | None) -> IngressChanges | None:
+    """Convert the ingress options of a `cluster update` request to the engine's input."""
+    if request is None:
+        return None
+    middlewares = None if request.middlewares is None else pairs(request.middlewares)
+    return IngressChanges(**msgspec.structs.asdict(request) | {"middlewares": middlewares})
 
 
 def updated_acme_settings(request: ClusterRequest, known: Acme | None, sealer: SecretSealer) -> Acme | None:

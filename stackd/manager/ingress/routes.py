@@ -9,25 +9,34 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
+
+import msgspec
 
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
-from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, Node, Secret, Service, Task
+from stackd.base.records import encode
+from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, Node, Secret, Service, Stack, Task
 from stackd.engine.state.routes import ingress_ports, routes_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import IngressSettings
 from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import TLS_ALPN_01
 from stackd.ingress.desired_state import ChallengeResponse, HostCertificate, IngressRoute, NodeIngress, RouteBackend
+from stackd.ingress.traffic import TrafficReport
+from stackd.manager.core.faults import FaultLog, Work
+from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.ingress.custom_certificates import custom_certificate
 from stackd.manager.ingress.key_labels import sealing_label
+from stackd.manager.ingress.node_routes import excluded_routes, fixed_response, ingress_route
+from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver, choose_routes
 from stackd.manager.networks.endpoints import host_of, is_down
 from stackd.manager.networks.proxy_endpoints import ProxyEndpoints
-from stackd.spec.stack import TLS_OFF, Route
+from stackd.spec.routing.router import PathMatch, Router, Unsupported
 
 log = logging.getLogger(__name__)
 
@@ -35,6 +44,18 @@ ALL = ""
 """Marker meaning that all routes changed, for example because a node joined or left."""
 
 ROUTES_PER_MESSAGE = 500
+MESSAGE_BYTES = 1024 * 1024
+"""A message ends at ROUTES_PER_MESSAGE routes, or after the route with which its routes exceed this size."""
+
+_NO_SERVICE = "(needs a newer stackd)"
+"""The service, without tasks, to which an older node is told to route the host names that have rules. It answers 503."""
+
+
+class _Entry(NamedTuple):
+    """A route as ingress nodes are sent it, without its tasks, and the route of the service that it comes from."""
+
+    site: IngressRoute
+    source: ResolvedRoute
 
 
 class _Backend(NamedTuple):
@@ -45,78 +66,107 @@ class _Backend(NamedTuple):
 
 
 class RouteTable:
-    """The cluster's ingress routes, updated incrementally from applied Raft log entries."""
+    """The cluster's ingress routes, updated incrementally from applied Raft log entries.
 
-    def __init__(self, view: View, open_blob: OpenBlob) -> None:
+    An exception while handling one service or route is recorded in `faults`, and only its routes answer 503.
+    """
+
+    def __init__(
+        self, view: View, open_blob: OpenBlob, faults: FaultLog | None = None, activity: IngressActivity | None = None
+    ) -> None:
         self._view = view
         self._open_blob = open_blob
+        self._faults = faults or FaultLog(strict=True)
+        self._activity = activity or IngressActivity()
+        self._activity.clear()
         self._proxy_endpoints = ProxyEndpoints(view)
-        self._hosts: dict[NodeId, tuple[str, bool]] = {}
-        self._routes: dict[ServiceId, dict[str, Route]] = {}
-        self._owners: dict[str, set[ServiceId]] = {}
-        self._keys: defaultdict[str, set[str]] = defaultdict(set)
-        """The keys of each host name's ingress routes. A key is the host name followed by the path, such as
-        "example.com/api".
-        """
+        self._nodes = {status.id: _reachability(status) for status in view.node_statuses.values()}
+        self._settings = _settings(view.cluster)
+        self._resolved: dict[ServiceId, list[ResolvedRoute]] = {}
+        self._claims: dict[str, dict[ServiceId, list[ResolvedRoute]]] = {}
+        """The routes of each host name, by service."""
+        self._entries: dict[str, dict[str, _Entry]] = {}
+        """The served routes of each host name, by key: the host name followed by the path, such as "example.com/api"."""
+        self._names: set[str] = set()
+        self._dependent: set[ServiceId] = set()
+        """The services whose routes refer to a middleware, a secret or another service."""
+        self._keys_of: defaultdict[ServiceId, set[str]] = defaultdict(set)
+        """The keys of the routes whose requests, or whose authentication requests, go to each service."""
         self._backends: dict[ServiceId, dict[TaskId, _Backend]] = {}
-        self._is_by_tls = _is_by_tls(view.cluster)
-        for status in view.node_statuses.values():
-            self._hosts[status.id] = _reachability(status)
-        for service in view.services.values():
-            self._update_service(service.id)
+        self._update_services([service.id for service in view.services.values()])
 
     def is_ingress_node(self, node_id: NodeId) -> bool:
         """Return True if the node is configured to run the HTTP ingress proxy."""
         return ingress_ports(self._view.nodes.get(node_id)) is not None
+
+    def record(self, traffic: TrafficReport) -> None:
+        """Count the requests that one node's ingress proxy has answered."""
+        self._activity.record(traffic, self._names, self._view)
 
     def notice(self, changes: Changes) -> set[str]:
         """Update the HTTP ingress routes from an applied Raft log entry. Return what changed: routes, as host name plus path,
         and host names whose certificate changed.
         """
         changed: set[str] = set()
-        services: dict[ServiceId, None] = {}
+        services: set[ServiceId] = set()
         tasks: dict[TaskId, None] = {}
+        references_changed = False
         for row in changes.puts:
             match row:
                 case Task() | TaskStatus():
                     tasks[row.id] = None
                 case Service():
-                    services[row.id] = None
+                    services.add(row.id)
                 case Certificate() | CertificateOrder() if row.host:
                     changed.add(row.host)
                 case Secret():
+                    references_changed = True
                     changed |= {
-                        route.host for routes in self._routes.values() for route in routes.values() if route.tls == row.name
+                        one.host for routes in self._resolved.values() for one in routes if one.router.route.tls == row.name
                     }
+                case Stack():
+                    references_changed = True  # it may belong to another source now
                 case Node():
                     changed.add(ALL)
-                case Cluster() if self._is_by_tls != _is_by_tls(row):
-                    self._is_by_tls = _is_by_tls(row)
+                case Cluster() if self._settings != _settings(row):
+                    self._settings = _settings(row)
                     changed.add(ALL)
-                case NodeStatus() if self._hosts.get(row.id) != _reachability(row):
-                    self._hosts[row.id] = _reachability(row)
+                case NodeStatus() if self._nodes.get(row.id) != _reachability(row):
+                    self._nodes[row.id] = _reachability(row)
                     changed.add(ALL)
                 case _:
                     pass
         for table, key in changes.deletes:
             if table == "tasks":
                 tasks[TaskId(key)] = None
+                self._activity.tasks.pop(TaskId(key), None)
             elif table == "services":
-                services[ServiceId(key)] = None
+                services.add(ServiceId(key))
             elif table in ("certificates", "name_orders"):
                 changed.add(key)
+            references_changed |= table == "secrets"
         if self._proxy_endpoints.notice(changes) or ALL in changed:
-            services |= dict.fromkeys(self._routes)
+            services |= self._resolved.keys()
+            self._backends.clear()
             changed.add(ALL)
-        for service_id in services:
-            changed |= self._update_service(service_id)
+        if services or references_changed:
+            services |= self._dependent
+        if services := services | self._without_port(tasks):
+            changed |= self._update_services(services)
         for task_id in tasks:
             changed |= self._update_task(task_id)
         return changed
 
-    def messages(self, node_id: NodeId, names: Iterable[str] = (ALL,)) -> Iterator[NodeIngress]:
+    def _without_port(self, tasks: Iterable[TaskId]) -> set[ServiceId]:
+        """Return the services of these tasks whose labels give no port, so that it may come from a task's image."""
+        services = {task.service_id for task in map(self._view.tasks.get, tasks) if task is not None}
+        return {id for id in services if any(not one.router.route.port for one in self._resolved.get(id, ()))}
+
+    def messages(self, node_id: NodeId, names: Iterable[str] = (ALL,), *, has_rules: bool = True) -> Iterator[NodeIngress]:
         """Yield the messages that configure a node's HTTP ingress proxy with the routes and certificates in `names` (by default
         all), split to fit the message size limit.
+
+        A node that doesn't enforce rules (`has_rules`) gets no task for any path of a host name that has one.
         """
         ports = ingress_ports(self._view.nodes.get(node_id))
         if ports is None:
@@ -124,133 +174,223 @@ class RouteTable:
             return
         wanted = set(names)
         complete = ALL in wanted
-        keys = sorted(self._owners if complete else wanted)
+        if complete:
+            wanted = {key for entries in self._entries.values() for key in entries}
+        if not has_rules:
+            wanted = {key.removesuffix("?") for key in wanted} | {f"{_host_of(key)}/" for key in wanted if "/" in key}
+        keys, (by_tls, settings) = sorted(wanted), self._settings
         attachments = self._proxy_endpoints.of(node_id)
         answers = tuple(
-            ChallengeResponse(token=row.token, answer=row.answer, host=row.host if self._is_by_tls else "")
+            ChallengeResponse(token=row.token, answer=row.answer, host=row.host if by_tls else "")
             for row in self._view.name_orders.values()
             if row.token
         )
-        for first in range(0, max(len(keys), 1), ROUTES_PER_MESSAGE):
-            piece = keys[first : first + ROUTES_PER_MESSAGE]
-            hosts = dict.fromkeys(key.partition("/")[0] for key in piece)
+        route = self._route if has_rules else self._route_for_older_node
+        pieces = list(_pieces((key, route(key, node_id) if "/" in key else None) for key in keys))
+        for number, piece in enumerate(pieces):
             yield NodeIngress(
                 ports=ports,
                 attachments=attachments,
-                complete=complete and first == 0,
-                sites=tuple(self._route(key, node_id) for key in piece if "/" in key),
-                chains=tuple(self._certificate(host) for host in hosts),
+                complete=complete and number == 0,
+                sites=tuple(filter(None, piece.values())),
+                chains=tuple(self._certificate(host) for host in dict.fromkeys(map(_host_of, piece))),
                 answers=answers,
-                by_tls=self._is_by_tls,
+                by_tls=by_tls,
+                settings=msgspec.structs.replace(settings, middlewares=()),
+                is_continued=number + 1 < len(pieces),
             )
-
-    def owner(self, key: str) -> Service | None:
-        """Return the service that receives the requests for `key`, a host name plus path, or None. If several claim it, the
-        oldest wins.
-        """
-        services = (self._view.services.get(id) for id in self._owners.get(key, ()))
-        return min(filter(None, services), key=lambda service: (service.created_at, service.id), default=None)
 
     def _certificate(self, host: str) -> HostCertificate:
         """Return the TLS certificate and key to send to the ingress proxies for a host name. It is empty for a name without
         routes, so that the proxies drop it.
         """
-        try:
-            return HostCertificate(host=host, pem=self._pem(host) if self._keys[host] else b"")
-        except StackdError as error:
-            log.error("cannot use certificate: host=%s error=%s", host, error.message)
-            return HostCertificate(host=host, pem=b"")
+        work = Work("dispatcher", f"send the certificate of {host}", host)
+        pem = self._faults.attempt(work, lambda: self._pem(host), lambda _error: b"") if host in self._entries else b""
+        return HostCertificate(host=host, pem=pem)
 
     def _pem(self, host: str) -> bytes:
         """Return a host name's TLS private key and certificate chain (PEM), preferring a user-supplied certificate to an
-        automatically issued one. Raises StackdError.
+        automatically issued one, or b"" if there is no usable one.
         """
-        for key in self._keys[host]:
-            owner = self.owner(key)
-            if owner is not None and (
-                given := custom_certificate(self._view, owner, self._routes[owner.id][key], self._open_blob)
-            ):
-                return given
-        row = self._view.certificates.get(host)
-        return self._open_blob(row.sealed_key, sealing_label(host)) + row.chain if row is not None else b""
+        try:
+            for _, one in self._entries[host].values():
+                if given := custom_certificate(self._view, one.service, one.router.route, self._open_blob):
+                    return given
+            row = self._view.certificates.get(host)
+            return self._open_blob(row.sealed_key, sealing_label(host)) + row.chain if row is not None else b""
+        except StackdError as error:
+            log.error("cannot use certificate: host=%s error=%s", host, error.message)
+            return b""
 
     def _route(self, key: str, node_id: NodeId) -> IngressRoute:
-        owner = self.owner(key)
-        if owner is None:
-            host, slash, path = key.partition("/")
+        """Return a route with the tasks that a node can reach, or the instruction to delete it."""
+        entry = self._entries.get(_host_of(key), {}).get(key)
+        if entry is None:
+            host, slash, path = key.removesuffix("?").partition("/")
+            return IngressRoute(
+                host=host, path=slash + path, match=PathMatch.EXACT if key.endswith("?") else PathMatch.SEGMENTS
+            )
+        site, source = entry
+        auth = site.auth
+        if auth is not None and source.auth is not None:
+            auth = msgspec.structs.replace(auth, servers=self._servers(source.auth.service.id, node_id))
+        return msgspec.structs.replace(site, servers=self._servers(source.service.id, node_id) if site.port else (), auth=auth)
+
+    def _route_for_older_node(self, key: str, node_id: NodeId) -> IngressRoute:
+        host, slash, path = key.partition("/")
+        entries = self._entries.get(host, {})
+        if not any(entry.source.needs_rules for entry in entries.values()):
+            return self._route(key, node_id)
+        if path and key not in entries:
             return IngressRoute(host=host, path=slash + path)
-        route = self._routes[owner.id][key]
-        here = bool(self._hosts.get(node_id, ("", False))[0])
-        return IngressRoute(
-            host=route.host,
-            path=route.path,
-            service=owner.name,
-            port=route.port,
-            http2=route.http2,
-            secure=route.tls != TLS_OFF,
-            servers=tuple(
-                RouteBackend(task=task, address=backend.address)
-                for task, backend in sorted(self._backends.get(owner.id, {}).items())
-                if backend.node_id == node_id or (here and self._hosts.get(backend.node_id, ("", False))[0])
-            ),
+        is_secure = any(entry.site.secure for entry in entries.values())
+        return IngressRoute(host=host, path=slash + path, service=_NO_SERVICE, port=1, secure=is_secure)
+
+    def _servers(self, service: ServiceId, node_id: NodeId) -> tuple[RouteBackend, ...]:
+        here = bool(self._nodes.get(node_id, ("", False))[0])
+        return tuple(
+            RouteBackend(task=task, address=backend.address)
+            for task, backend in sorted(self._backends.get(service, {}).items())
+            if backend.node_id == node_id or (here and self._nodes.get(backend.node_id, ("", False))[0])
         )
 
-    def _update_service(self, id: ServiceId) -> set[str]:
-        """Refresh one service's HTTP ingress routes from the cluster state, and return the routes (as host name plus path) that
-        were added, removed or changed.
-        """
-        service = self._view.services.get(id)
-        routes = routes_of(self._view, service) if service is not None and not service.is_shutting_down else ()
-        current = {f"{route.host}{route.path}": route for route in routes}
-        before = self._routes.pop(id, {})
-        changed = {key for key in before.keys() | current.keys() if before.get(key) != current.get(key)}
-        for key in before.keys() - current.keys():
-            self._owners[key].discard(id)
-            if not self._owners[key]:
-                del self._owners[key]
-                self._keys[key.partition("/")[0]].discard(key)
-        for key in current:
-            self._keys[key.partition("/")[0]].add(key)
-            self._owners.setdefault(key, set()).add(id)
-        if not current:
-            self._backends.pop(id, None)
-            return changed
-        self._routes[id] = current
-        for task in self._view.tasks_of_service(id) if not before or not changed else ():
-            changed |= self._update_task(task.id)
+    def _update_services(self, ids: Iterable[ServiceId]) -> set[str]:
+        """Resolve the routes of these services again, and return the keys of the routes that were added, removed or changed."""
+        resolver = RouteResolver(self._view)
+        hosts: set[str] = set()
+        for id in ids:
+            for host in {one.host for one in self._resolved.pop(id, ())}:
+                del self._claims[host][id]
+                hosts.add(host)
+            self._dependent.discard(id)
+            service = self._view.services.get(id)
+            for one in self._resolve(resolver, service) if service is not None and not service.removing else ():
+                self._resolved.setdefault(id, []).append(one)
+                self._claims.setdefault(one.host, {}).setdefault(id, []).append(one)
+                hosts.add(one.host)
+                if one.router.inline.chain or one.rules.restricts_access or one.problem or one.service.reads_label_rules:
+                    self._dependent.add(id)
+        changed = {key for host in hosts for key in self._update_host(host)}
+        for id in self._backends.keys() - self._keys_of.keys():
+            del self._backends[id]
+        for id in self._keys_of.keys() - self._backends.keys():
+            backends = ((task.id, self._backend(task)) for task in self._view.tasks_of_service(id))
+            self._backends[id] = {task: backend for task, backend in backends if backend is not None}
         return changed
 
+    def _resolve(self, resolver: RouteResolver, service: Service) -> list[ResolvedRoute]:
+        def blocked(error: str) -> list[ResolvedRoute]:
+            problem = Unsupported(f"internal error: {error}", "")
+            return [ResolvedRoute(service, Router(route), problem=problem) for route in routes_of(self._view, service)]
+
+        work = Work("dispatcher", f"resolve the routes of {service.name}", service.name, (Service, service.id))
+        return self._faults.attempt(work, lambda: resolver.routes(service), blocked)
+
+    def _update_host(self, host: str) -> set[str]:
+        """Choose the routes that are served for a host name. If any has changed, return the keys of all former and new ones."""
+        claims = [one for routes in self._claims[host].values() for one in routes]
+        before = self._entries.pop(host, {})
+        for key, (site, source) in before.items():
+            self._names.discard(site.name)
+            self._activity.errors.pop(site.name, None)
+            for id in _services_behind(source):
+                self._keys_of[id].discard(key)
+                if not self._keys_of[id]:
+                    del self._keys_of[id]
+        chosen = choose_routes(claims)
+        winners = [one for one in claims if chosen[one.service.id, one.key] is one]
+        entries = {site.key: _Entry(site, one) for one in winners for site in excluded_routes(one, winners)}
+        entries |= {one.key: _Entry(self._site(one), one) for one in winners}
+        for key, (site, source) in entries.items():
+            self._names.add(site.name)
+            for id in _services_behind(source):
+                self._keys_of[id].add(key)
+        for name in {entry.site.name for entry in before.values()} - self._names:
+            self._activity.routes.pop(name, None)
+        if entries:
+            self._entries[host] = entries
+        if not claims:
+            del self._claims[host]
+        return set() if _summary(before) == _summary(entries) else before.keys() | entries.keys()
+
+    def _site(self, route: ResolvedRoute) -> IngressRoute:
+        """Return what ingress nodes are sent for a route, without its tasks."""
+
+        def build() -> IngressRoute:
+            try:
+                site = ingress_route(self._view, route, self._open_blob)
+            except StackdError as error:
+                return blocked(error.message)
+            encode(site)
+            return site
+
+        def blocked(error: str) -> IngressRoute:
+            self._activity.errors[route.name] = error
+            return fixed_response(route, 503)
+
+        work = Work("dispatcher", f"send the route {route.name}", route.service.name, (Service, route.service.id))
+        return self._faults.attempt(work, build, lambda error: blocked(f"internal error: {error}"))
+
     def _update_task(self, id: TaskId) -> set[str]:
-        """Refresh the address at which ingress proxies reach one task, and return the routes (as host name plus path) whose
-        backends changed.
+        """Refresh the address at which ingress proxies reach one task, and return the keys of the routes whose backends
+        changed.
         """
         task = self._view.tasks.get(id)
         if task is None:
             found = [service for service, backends in self._backends.items() if id in backends]
             for service in found:
                 del self._backends[service][id]
-            return {key for service in found for key in self._routes.get(service, ())}
-        if task.service_id not in self._routes:
+            return {key for service in found for key in self._keys_of[service]}
+        backends = self._backends.get(task.service_id)
+        if backends is None:
             return set()
-        backends = self._backends.setdefault(task.service_id, {})
         backend, before = self._backend(task), backends.pop(id, None)
         if backend is not None:
             backends[id] = backend
-        return set(self._routes[task.service_id]) if backend != before else set()
+        return set(self._keys_of[task.service_id]) if backend != before else set()
 
     def _backend(self, task: Task) -> _Backend | None:
         """Return the node and overlay address at which ingress proxies reach a task, or None if the task accepts no requests or
         shares no network with them.
         """
         runs = self._view.status_of(task.id).state is TaskState.RUNNING and task.desired <= TaskState.COMPLETE
-        if not runs or self._hosts.get(task.node_id, ("", True))[1]:
+        if not runs or self._nodes.get(task.node_id, ("", True))[1]:
             return None
         attachment = next((one for one in task.attachments if self._proxy_endpoints.on(one.network)), None)
         return _Backend(task.node_id, (attachment.v4 or attachment.v6).partition("/")[0]) if attachment is not None else None
 
 
-def _is_by_tls(cluster: Cluster | None) -> bool:
-    return cluster is not None and cluster.acme is not None and cluster.acme.challenge == TLS_ALPN_01
+def _pieces(routes: Iterable[tuple[str, IngressRoute | None]]) -> Iterator[dict[str, IngressRoute | None]]:
+    """Split routes, by key, into at least one message's worth."""
+    piece: dict[str, IngressRoute | None] = {}
+    size = 0
+    for key, route in routes:
+        if len(piece) == ROUTES_PER_MESSAGE or size > MESSAGE_BYTES:
+            yield piece
+            piece, size = {}, 0
+        piece[key] = route
+        size += len(encode(route))
+    yield piece
+
+
+def _host_of(key: str) -> str:
+    return key.partition("/")[0]
+
+
+def _services_behind(route: ResolvedRoute) -> set[ServiceId]:
+    return {route.service.id, route.auth.service.id} if route.auth is not None else {route.service.id}
+
+
+def _summary(entries: Mapping[str, _Entry]) -> object:
+    """Return what decides whether the routes of a host name have to be sent again."""
+    return {key: (site, _services_behind(source), source.router.route.tls) for key, (site, source) in entries.items()}
+
+
+def _settings(cluster: Cluster | None) -> tuple[bool, IngressSettings]:
+    """Return whether ACME uses tls-alpn-01, and the cluster's ingress settings."""
+    if cluster is None:
+        return False, IngressSettings()
+    return cluster.acme is not None and cluster.acme.challenge == TLS_ALPN_01, cluster.ingress
 
 
 def _reachability(status: NodeStatus) -> tuple[str, bool]:

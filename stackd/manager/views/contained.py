@@ -25,6 +25,7 @@ from stackd.engine.state.routes import routes_from_labels
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
+from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.nodes import node_view
@@ -56,7 +57,10 @@ class ContainedViews:
     one raise, it records the error and substitutes a placeholder.
     """
 
-    def __init__(self, view: View, faults: FaultLog, now: Instant | None = None) -> None:
+    def __init__(
+        self, view: View, faults: FaultLog, now: Instant | None = None, activity: IngressActivity | None = None
+    ) -> None:
+        self.activity = activity or IngressActivity()
         self.view = view
         self.now = now or view.now
         self._faults = faults
@@ -64,7 +68,7 @@ class ContainedViews:
     @classmethod
     def of(cls, writer: Writer) -> ContainedViews:
         """Return the builder for a manager's current state and time."""
-        return cls(writer.view, writer.faults, writer.now)
+        return cls(writer.view, writer.faults, writer.now, writer.ingress_activity)
 
     def part(self, name: str, build: Callable[[], Iterable[T]]) -> tuple[T, ...]:
         """Return the items of one section of the cluster status, or none if building them raises."""

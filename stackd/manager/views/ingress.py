@@ -2,71 +2,136 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-from stackd.api.agent.messages import INGRESS_FEATURE
-from stackd.api.views import NameView, ProblemView, rfc3339
+from stackd.api.agent.messages import INGRESS_FEATURE, ROUTE_RULES_FEATURE
+from stackd.api.views import IngressSettingsView, NameView, ProblemView, WarningView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.state.model import Certificate, CertificateOrder, Service
-from stackd.engine.state.routes import has_ingress_node, ingress_ports, routes_of
-from stackd.engine.state.values import NodeState
+from stackd.engine.state.routes import (
+    cluster_middlewares,
+    has_ingress_node,
+    ingress_ports,
+    label_routing,
+    routes_from_labels,
+)
+from stackd.engine.state.values import IngressSettings, NodeState
 from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import challenge_for
+from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.lookup import node_name
+from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver, resolve_all
+from stackd.manager.views.traffic import server_error_problems, traffic_view
 from stackd.security.internal_ca import is_private_name
+from stackd.spec.routing.router import Routing, Unsupported
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
 _NO_ENTRY = "the cluster has no entry node to serve host names"
 
 
-def name_views(view: View) -> tuple[NameView, ...]:
+def ingress_settings_view(view: View) -> IngressSettingsView:
+    """Return the settings of the ingress proxies. It names the middlewares only, because they may hold password hashes."""
+    settings = view.cluster.ingress if view.cluster is not None else IngressSettings()
+    return IngressSettingsView(
+        trusted_proxies=settings.trusted_proxies,
+        access_log=settings.access_log,
+        header_limit=settings.header_limit,
+        middlewares=tuple(sorted(cluster_middlewares(view))),
+    )
+
+
+def name_views(view: View, activity: IngressActivity | None = None, now: Instant | None = None) -> tuple[NameView, ...]:
     """Return the status of every HTTP ingress route, sorted by host name and path. Routes derived from service labels for other
     proxies, such as Traefik, are included only if some node runs the ingress proxy.
     """
+    activity = activity or IngressActivity()
+    return tuple(_route_view(view, route, winner, activity, now or view.now) for route, winner in _shown_routes(view, activity))
+
+
+def _shown_routes(view: View, activity: IngressActivity) -> Iterator[tuple[ResolvedRoute, ResolvedRoute]]:
     with_labels = has_ingress_node(view)
-    named = [
-        (str(route), service, route)
-        for service in view.services.values()
-        if not service.removing
-        for route in (routes_of(view, service) if with_labels else service.settings.routes)
-    ]
-    named.sort(key=lambda one: (one[0], one[1].created_at, one[1].id))
-    first: dict[str, Service] = {}
-    return tuple(_route_view(view, route, service, first.setdefault(name, service)) for name, service, route in named)
+    for route, winner in resolve_all(view):
+        if not with_labels and not route.service.settings.routes:
+            continue
+        if route is winner and route.problem is None and (error := activity.errors.get(route.name)):
+            blocked = route._replace(
+                problem=Unsupported(error, "give the route a secret with a NAME:PASSWORD line for each user")
+            )
+            yield blocked, blocked
+        else:
+            yield route, winner
 
 
-def _route_view(view: View, route: Route, service: Service, owner: Service) -> NameView:
+def _route_view(
+    view: View, resolved: ResolvedRoute, winner: ResolvedRoute, activity: IngressActivity, now: Instant
+) -> NameView:
+    route = resolved.router.route
     is_given = route.tls not in (TLS_AUTO, TLS_OFF)
     certificate = view.certificates.get(route.host) if route.tls == TLS_AUTO else None
     order = view.name_orders.get(route.host)
     has_https = certificate is not None or (is_given and route.host not in view.name_orders)
-    lacking = _unserved_reason(view, service, owner)
+    lacking = _unserved_reason(view, resolved, winner)
     return NameView(
-        name=str(route),
-        service=service.name,
-        port=route.port,
+        name=resolved.name,
+        service=resolved.service.name,
+        port=resolved.port,
         https=has_https,
         https_until=rfc3339(certificate.until) if certificate is not None else None,
         message=lacking or (_renewal_error(certificate, order) if has_https else _http_only_reason(view, route, order)),
         served=not lacking,
         https_renews_at=rfc3339(certificate.renew_at) if certificate is not None else None,
+        rules=resolved.rules.names,
+        traffic=traffic_view(activity.routes.get(resolved.name), now) if resolved is winner else None,
     )
 
 
-def _unserved_reason(view: View, service: Service, owner: Service) -> str:
-    """Return the reason why requests for an HTTP ingress route do not reach `service`, or "" if they do. `owner` is the service
-    that claimed the route first.
+def _unserved_reason(view: View, route: ResolvedRoute, winner: ResolvedRoute) -> str:
+    """Return the reason why requests for an HTTP ingress route do not reach its service, or "" if they do. `winner` is the
+    route that gets them.
     """
+    service = route.service
     if not has_ingress_node(view):
         return _NO_ENTRY
-    if owner is not service:
-        return f"the route is already used by {owner.name}"
+    if winner.key != route.key:
+        return f"the route {winner.name} of {winner.service.name} has a higher priority"
+    if winner is not route:
+        return f"the route is already used by {winner.service.name}"
+    if route.problem is not None:
+        return route.problem.message
+    if route.rules.redirects_everything:
+        return ""
     row = view.specs.get(service.spec)
     networks = [view.networks.get(one.network) for one in row.spec.networks] if row is not None else []
     statuses = [view.network_statuses.get(network.id) for network in networks if network is not None]
     if not any(status is not None and status.doorways for status in statuses):
         return f"{service.name} is not on a network that entry nodes can join"
-    return "" if view.ledger.running.count(service.id) else f"{service.name} has no running task"
+    needed = (service, route.auth.service) if route.auth is not None else (service,)
+    return next((f"{one.name} has no running task" for one in needed if not view.ledger.running.count(one.id)), "")
+
+
+def route_warnings(view: View, stack: str) -> Iterator[WarningView]:
+    """Yield a warning for each route of a stack that is not served, or is served without one of its settings."""
+    resolver = RouteResolver(view)
+    for service in view.services_of_stack(stack) if has_ingress_node(view) else ():
+        for one in dict.fromkeys(_service_warnings(view, resolver, service)) if not service.removing else ():
+            yield WarningView(message=f"{service.name}: {one.message}", hint=one.hint)
+
+
+def _service_warnings(view: View, resolver: RouteResolver, service: Service) -> Iterator[Unsupported]:
+    labels = label_routing(view, service) if not service.settings.routes else Routing()
+    if labels.routers and not service.reads_label_rules:
+        if unread := routes_from_labels(view, service).unread:
+            message = f"entry nodes ignore these labels, and the routers that have them, until it changes: {', '.join(unread)}"
+            yield Unsupported(message, "deploy any change to the service, such as a new label, once all managers are upgraded")
+        return
+    yield from labels.skipped
+    for router in labels.routers:
+        if router.unusable is not None:
+            yield router.unusable._replace(message=f"a router is not served: {router.unusable.message}")
+    for route in resolver.routes(service):
+        yield from route.skipped
+        if route.problem is not None:
+            yield route.problem._replace(message=f"{route.name} is not served: {route.problem.message}")
 
 
 def _renewal_error(certificate: Certificate | None, order: CertificateOrder | None) -> str:
@@ -105,10 +170,12 @@ def _minute(at: Instant) -> str:
     return f"{(rfc3339(at) or '')[:16].replace('T', ' ')} UTC" if at else "now"
 
 
-def name_problems(view: View) -> Iterator[ProblemView]:
+def name_problems(view: View, activity: IngressActivity | None = None, now: Instant | None = None) -> Iterator[ProblemView]:
     """Yield the HTTP ingress problems for `stackd status`: nodes that should run the ingress proxy but cannot, services that
-    take its ports, and routes that no node is configured to serve.
+    take its ports, routes that are not served, and services that answer with server errors.
     """
+    activity = activity or IngressActivity()
+    routes = list(_shown_routes(view, activity))
     for node in view.ingress_nodes():
         status = view.node_statuses.get(node.id)
         if ingress_ports(node) is None or status is None or status.state is not NodeState.READY:
@@ -123,9 +190,16 @@ def name_problems(view: View) -> Iterator[ProblemView]:
                 why="the node has no cluster networking, which needs root and nftables, or runs an older stackd",
                 next=f"run `stackd doctor` on the node to see what is missing, or run `stackd node update --entry off {name}`",
             )
+        elif ROUTE_RULES_FEATURE not in status.description.features:
+            yield from _outdated_node(node_name(view, node.id), [route for route, _ in routes])
     yield from _port_conflicts(view)
-    unserved = [name.name for name in name_views(view) if name.message == _NO_ENTRY]
-    if unserved:
+    if has_ingress_node(view):
+        yield from _blocked_routes(route for route, winner in routes if route is winner)
+        served = (
+            route for route, winner in routes if route.name in activity.routes and not _unserved_reason(view, route, winner)
+        )
+        yield from server_error_problems(now or view.now, served, activity)
+    elif unserved := [route.name for route, _ in routes]:
         more = f" and {len(unserved) - 1} more" if len(unserved) > 1 else ""
         yield ProblemView(
             level="act",
@@ -135,6 +209,32 @@ def name_problems(view: View) -> Iterator[ProblemView]:
             why=f"{unserved[0]}{more} can't be reached",
             next="run `stackd node update --entry on NODE` to serve them on that node's ports 80 and 443",
         )
+
+
+def _outdated_node(name: str, routes: Iterable[ResolvedRoute]) -> Iterator[ProblemView]:
+    if hosts := sorted({route.host for route in routes if route.needs_rules}):
+        yield ProblemView(
+            level="act",
+            kind="name",
+            subject=name,
+            what=f"entry node {name} does not serve {hosts[0]}" + (f" and {len(hosts) - 1} more" if len(hosts) > 1 else ""),
+            why="it runs an older stackd, which cannot enforce the rules of routes",
+            next=f"upgrade stackd on {name}",
+        )
+
+
+def _blocked_routes(routes: Iterable[ResolvedRoute]) -> Iterator[ProblemView]:
+    for route in routes:
+        if route.problem is not None:
+            yield ProblemView(
+                level="act",
+                kind="name",
+                subject=route.name,
+                stack=route.service.stack,
+                what=f"{route.name} of {route.service.name} answers 503",
+                why=route.problem.message,
+                next=route.problem.hint,
+            )
 
 
 def _port_conflicts(view: View) -> Iterator[ProblemView]:

@@ -14,6 +14,7 @@ from stackd.engine.state.values import ManagerStatus, NodeState, NodeWarning
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.disks import disk_view
+from stackd.manager.views.ingress import ingress_settings_view
 from stackd.manager.volumes.views import backup_view
 
 UNHEALTHY = "unhealthy"
@@ -98,6 +99,7 @@ def cluster_view(view: View) -> ClusterView:
         last_backup=backup_view(None, cluster.last_backup) if cluster.last_backup is not None else None,
         acme_challenge=cluster.acme.challenge if cluster.acme is not None else "",
         acme_eab_kid=cluster.acme.eab_key_id if cluster.acme is not None else "",
+        ingress=ingress_settings_view(view),
         acme_hook=cluster.acme.hook if cluster.acme is not None else "",
         notify=cluster.notify,
         pushed_image_retention_seconds=cluster.pushed_image_retention_ns // SECOND,

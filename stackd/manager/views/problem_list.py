@@ -45,7 +45,6 @@ FINDERS = (
     Finder("nodes", lambda view, _now: node_problems(view)),
     Finder("disks", disk_problems),
     Finder("networks", lambda view, _now: network_problems(view)),
-    Finder("host names", lambda view, _now: name_problems(view)),
     Finder("certificates", certificate_problems),
     Finder("memory", oom_kill_problems),
     Finder("backups", backup_problems),
@@ -60,6 +59,7 @@ def list_problems(
     view = show.view
     found_at = {status.name: rfc3339(status.at) for status in view.source_statuses.values()}
     found = (
+        *show.part("the problems of host names", lambda: name_problems(view, show.activity, show.now)),
         *(one for name, find in FINDERS for one in show.part(f"the problems of {name}", partial(find, view, show.now))),
         *(
             _with_evidence(view, source, one)

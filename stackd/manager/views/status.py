@@ -11,6 +11,7 @@ from stackd.engine.state.model import Event
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog
+from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.views.backups import backup_views
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.ingress import name_views
@@ -29,6 +30,7 @@ def status_view(
     troubles: Troubles | None = None,
     faults: FaultLog | None = None,
     now: Instant | None = None,
+    activity: IngressActivity | None = None,
 ) -> StatusView:
     """Return the cluster summary that `stackd status` shows. `looks` has the time of each git repository's last poll, and
     `troubles` the services' health diagnoses if they are already computed.
@@ -36,7 +38,7 @@ def status_view(
     An exception while building one object or section is recorded in `faults` and shown as a problem. Without `faults`, it is
     raised.
     """
-    show = ContainedViews(view, faults or FaultLog(strict=True), now)
+    show = ContainedViews(view, faults or FaultLog(strict=True), now, activity)
     if troubles is None:
         troubles = show.conditions()
     stacks = show.stacks(troubles)
@@ -45,7 +47,7 @@ def status_view(
         for source in view.sources.values()
     )
     held_back = tuple(stack for source in sources for stack in source.held_prune)
-    names = show.part("the host names", lambda: name_views(view))
+    names = show.part("the host names", lambda: name_views(view, show.activity, show.now))
     backups = show.part("the backups", lambda: backup_views(view))
     problems = list_problems(show, troubles, sources, stacks)
     return StatusView(

@@ -7,7 +7,7 @@ a stack from another git repository.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
 from stackd.api.views import WarningView
 from stackd.base.ids import NodeId
@@ -15,12 +15,12 @@ from stackd.engine.admit.host_policy import foreign_secrets
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.model import OVERLAY, Service
 from stackd.engine.state.network_keys import active_key
-from stackd.engine.state.routes import has_ingress_node, routes_from_labels
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.endpoints import host_of
 from stackd.manager.views.host_access_warnings import host_access_warnings
 from stackd.manager.views.ignored_keys import ignored_key_warnings
+from stackd.manager.views.ingress import route_warnings
 from stackd.manager.views.sharing import sharing_warnings
 from stackd.manager.volumes.backup_policy import backup_warnings
 
@@ -41,18 +41,8 @@ def warnings_of(view: View, stack: str) -> tuple[WarningView, ...]:
         *sharing_warnings(view, stack),
         *host_access_warnings(view, stack),
         *backup_warnings(view, stack),
-        *_labels(view, stack),
+        *route_warnings(view, stack),
     )
-
-
-def _labels(view: View, stack: str) -> Iterator[WarningView]:
-    """Yield a warning for each service whose routing labels for another reverse proxy, such as Traefik, use features that the
-    built-in ingress does not support. Such a service gets no route.
-    """
-    for service in view.services_of_stack(stack) if has_ingress_node(view) else ():
-        if unread := routes_from_labels(view, service).unread if not service.removing and not service.settings.routes else ():
-            message = f"{service.name}: not served by entry nodes, which do not support these labels: {', '.join(unread)}"
-            yield WarningView(message=message, hint="if a plain route is enough, use x-stackd: {route: HOST:PORT}")
 
 
 def _secrets_of_others(view: View, stack: str) -> tuple[WarningView, ...]:

@@ -183,6 +183,59 @@ def test_no_ingress_request_fails_during_a_rolling_update(cluster: Cluster) -> N
     assert min(one["answered"] for one in results) > 500
 
 
+GUARDED = f"""
+name: guarded
+secrets:
+  admins: {{file: ./admins.txt}}
+services:
+  web:
+    image: {IMAGE}
+    command: [python3, -c, {json.dumps(SERVER)}]
+    environment: {{NODE: web, RELEASE: one}}
+    x-stackd: {{route: [{{host: admin.test, port: 8000, users: admins}}, {{host: wrong.test, port: 1, tls: off}}]}}
+    deploy: {{update_config: {{monitor: 100ms}}}}
+  labelled:
+    image: {IMAGE}
+    command: [python3, -c, {json.dumps(SERVER)}]
+    environment: {{NODE: labelled, RELEASE: one}}
+    expose: [8000]
+    deploy:
+      update_config: {{monitor: 100ms}}
+      labels:
+        traefik.http.routers.office.rule: Host(`office.test`)
+        traefik.http.routers.office.middlewares: office@file
+"""
+
+
+def test_rules_from_a_stack_file_labels_and_cluster_settings_reach_the_proxy_and_errors_reach_status(cluster: Cluster) -> None:
+    leader, client = cluster[0], cluster[2].host_of.address
+    (leader.home / "admins.txt").write_text("ann:secret\n")
+    deploy(leader, GUARDED)
+
+    def answers(status: int, url: str, *options: str) -> bool:
+        return fetch(cluster, 1, url, "-k", "-o", "/dev/null", "-w", "%{http_code}", *options) == str(status)
+
+    cluster.eventually(lambda: answers(200, "https://admin.test/", "-u", "ann:secret"), "the user is admitted")
+    assert answers(401, "https://admin.test/")
+    cluster.eventually(lambda: answers(503, "https://office.test/"), "the route with an unknown middleware is blocked")
+    file = leader.home / "dynamic.yml"
+    file.write_text("http: {middlewares: {office: {ipAllowList: {sourceRange: [198.51.100.0/24]}}}}")
+    settings = run_cli(leader, "cluster", "update", "--middlewares", str(file), "--trusted-proxy-add", client, "--access-log")
+    assert f"{client}/32" in settings
+    cluster.eventually(lambda: answers(200, "https://office.test/", "-H", "X-Forwarded-For: 198.51.100.7"), "it is served")
+    assert answers(403, "https://office.test/")
+    cluster.eventually(lambda: '"client":"198.51.100.7"' in (cluster[1].data / "access.log").read_text(), "it is logged")
+
+    def failing() -> list[str]:
+        fetch(cluster, 1, "http://wrong.test/[1-10]")
+        problems = json.loads(leader.cli("status", "-o", "json").out)["problems"]
+        return [one["subject"] for one in problems if one["kind"] == "errors"]
+
+    cluster.eventually(lambda: "guarded_web" in failing(), "the 5xx answers are a problem")
+    run_cli(leader, "cluster", "update", "--middlewares", "off", "--trusted-proxy-rm", client, "--no-access-log")
+    run_cli(leader, "stack", "rm", "guarded")
+
+
 HOOK = """#!/bin/sh
 cd "$(dirname "$0")"
 [ "$1" = present ] && echo "$2 $3" >> zone

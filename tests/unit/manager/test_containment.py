@@ -39,7 +39,7 @@ from stackd.manager.core.faults import EXPIRY_NS, FaultLog, Work
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.dispatcher import Dispatcher
 from stackd.manager.dispatcher.feeds import IngressFeed
-from stackd.manager.ingress.routes import RouteTable
+from stackd.manager.ingress.resolve import resolve_all
 from stackd.manager.leader import LeaderRole
 from stackd.simulation.loop import run
 from stackd.simulation.stacks import a_service, a_stack
@@ -134,11 +134,12 @@ def test_exception_in_one_services_routing_labels_drops_only_that_services_route
     parse: Callable[..., LabelRoutes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(routes, "routes_in", parse)
+    monkeypatch.setattr(routes, "routing_in", parse)
     cluster = ToyCluster()
     good = ("good", a_spec(), settings(routes=(Route(host="a.test", port=80),)))
     cluster.deploy(good, ("bad", a_spec(), settings(labels=pairs({"caddy": f"{id(parse)}.test"}))))
-    table, faults = RouteTable(cluster.view, unseal), FaultLog()
-    assert (table.owner("a.test/"), table.owner("b.test/")) == (cluster.service("shop_good"), None)
+    faults = FaultLog()
+    assert [(route.name, route.service.name) for route, _ in resolve_all(cluster.view)] == [("a.test", "shop_good")]
 
     def subjects() -> list[str]:
         status = views.status_view(cluster.view, leader="host1", version="1", looks={}, faults=faults)

@@ -7,12 +7,13 @@ from typing import IO
 import click
 
 from stackd.api.cluster import CHANGE_CERTIFICATES, CLUSTER_INFO, SET_AUTOLOCK, AutolockRequest, ChangeCertificatesRequest
-from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest
+from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest, IngressRequest
 from stackd.api.node import LOCAL_NODE
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ClusterInfoView
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import SECOND, Duration
+from stackd.cli.commands.cluster.ingress_options import ingress_options
 from stackd.cli.core.groups import LazyGroup
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option, output_option
@@ -150,6 +151,7 @@ def info(invocation: Invocation) -> None:
     metavar="PROGRAM",
     help="Program that updates DNS records for dns-01 and wildcard names; must exist on all managers (`off` to remove).",
 )
+@ingress_options
 @output_option("table", "json")
 @host_option
 @pass_invocation
@@ -175,6 +177,7 @@ def update(
     backup_schedule: str | None,
     notify: tuple[str, ...],
     pushed_image_retention: Duration | None,
+    ingress: IngressRequest | None,
 ) -> None:
     """Update the cluster settings and print them."""
     if acme_email is None and (acme_directory or acme_roots):
@@ -198,6 +201,7 @@ def update(
         acme_hook="" if acme_hook == "off" else acme_hook,
         backup_to="" if backup_to == "off" else backup_to,
         backup_schedule=backup_schedule,
+        ingress=ingress,
         notify=() if notify == ("off",) else notify or None,
         pushed_image_retention_seconds=None if pushed_image_retention is None else -(-pushed_image_retention // SECOND),
     )
@@ -211,6 +215,7 @@ def update(
             raise Refused("cluster.upgrading", "cannot set --acme-eab-kid: the leader runs an older version", hint=hint)
         _check_applied("--notify", request.notify, settings.notify)
         _check_applied("--pushed-image-retention", pushed_image_retention, settings.pushed_image_retention_seconds)
+        _check_applied("the ingress options", ingress, settings.ingress)
         if cert_expiry is not None:
             daemon.call(CHANGE_CERTIFICATES, ChangeCertificatesRequest(life_seconds=cert_expiry // SECOND))
         key = _set_autolock(daemon, autolock)

@@ -1,0 +1,88 @@
+"""The options of `stackd cluster update` that configure the ingress proxies."""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Callable
+from functools import wraps
+from pathlib import Path
+from typing import Any
+
+import click
+
+from stackd.api.control.service import IngressRequest
+from stackd.base.errors import StackdError
+from stackd.spec import shorthand
+from stackd.spec.load import parse
+from stackd.spec.nodes import plain
+from stackd.spec.problems import Problems
+from stackd.spec.routing.traefik_middlewares import labels_of_configuration, middlewares_in
+
+_OPTIONS = (
+    click.option(
+        "--trusted-proxy-add",
+        multiple=True,
+        metavar="CIDR",
+        help="Believe the X-Forwarded-* headers from a CDN or load balancer in this network (repeatable).",
+    ),
+    click.option("--trusted-proxy-rm", multiple=True, metavar="CIDR", help="Remove a trusted proxy network (repeatable)."),
+    click.option(
+        "--middlewares",
+        multiple=True,
+        metavar="FILE",
+        help="Traefik dynamic configuration (YAML or TOML) whose middlewares all routes may name (repeatable; replaces the "
+        "current ones; `off` to remove them).",
+    ),
+    click.option("--access-log/--no-access-log", default=None, help="Log each request to access.log on the entry nodes."),
+    click.option("--header-limit", metavar="SIZE", help="Largest size of a request's or response's headers (default: 56k)."),
+)
+
+
+def ingress_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the ingress options to a command, which receives them as `ingress`: an IngressRequest, or None if none was given."""
+
+    @wraps(command)
+    def run(*arguments: Any, **options: Any) -> None:
+        files, limit = options.pop("middlewares"), options.pop("header_limit")
+        request = IngressRequest(
+            trust=options.pop("trusted_proxy_add"),
+            distrust=options.pop("trusted_proxy_rm"),
+            access_log=options.pop("access_log"),
+            header_limit=None if limit is None else shorthand.byte_size(limit),
+            middlewares=_read_middlewares(files) if files else None,
+        )
+        command(*arguments, **options, ingress=request if request != IngressRequest() else None)
+
+    for option in reversed(_OPTIONS):
+        run = option(run)
+    return run
+
+
+def _read_middlewares(files: tuple[str, ...]) -> dict[str, str]:
+    """Return the middlewares in Traefik's configuration files as labels, and warn of those that stackd can't apply."""
+    labels: dict[str, str] = {}
+    for file in files if files != ("off",) else ():
+        found = labels_of_configuration(_parse_file(file))
+        if repeated := middlewares_in(found).keys() & middlewares_in(labels).keys():
+            raise StackdError("cluster.setting", f"{file} defines the middleware {min(repeated)} again", hint="remove one")
+        labels |= found
+    if not labels and files != ("off",):
+        raise StackdError("cluster.setting", f"no middlewares in {', '.join(files)}", hint="define them under http.middlewares")
+    for middleware in middlewares_in(labels).values():
+        if middleware.problem is not None:
+            click.echo(f"warning: {middleware.problem.message}, so routes that use it answer 503", err=True)
+            click.echo(f"  hint: {middleware.problem.hint}", err=True)
+    return labels
+
+
+def _parse_file(file: str) -> Any:
+    try:
+        data = Path(file).read_bytes()
+        if file.lower().endswith(".toml"):
+            return tomllib.loads(data.decode("utf-8-sig"))
+    except (OSError, ValueError) as error:
+        raise StackdError("cluster.setting", f"cannot read {file}: {getattr(error, 'strerror', error)}") from error
+    problems = Problems()
+    tree = parse(data, file, problems)
+    problems.raise_errors()
+    return plain(tree)

@@ -1,0 +1,76 @@
+"""The leader's observations of the ingress proxies: request counts by route and by task, and routes that it could not send.
+
+It is kept in memory and not replicated, so a new leader starts with none.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Container, Iterable
+from functools import reduce
+from typing import NamedTuple
+
+from stackd.base.ids import TaskId
+from stackd.base.time import MINUTE, SECOND, Instant
+from stackd.engine.state.view import View
+from stackd.ingress.traffic import Counts, TrafficReport, add_counts
+
+HISTORY_NS = 5 * MINUTE
+SAMPLE_NS = 5 * SECOND
+"""Reports that arrive within this time are kept as one sample."""
+
+
+class Sample(NamedTuple):
+    """The responses that were reported from the time `at` until the next sample."""
+
+    at: Instant
+    counts: Counts
+
+
+class Series:
+    """The responses of one route or task: their `total`, and the `samples` of the last HISTORY_NS, oldest first."""
+
+    def __init__(self) -> None:
+        self.total: Counts = ()
+        self.samples: deque[Sample] = deque(maxlen=HISTORY_NS // SAMPLE_NS)
+
+    def add(self, now: Instant, counts: Counts) -> None:
+        self.total = add_counts(self.total, counts)
+        if self.samples and 0 <= now - self.samples[-1].at < SAMPLE_NS:
+            self.samples[-1] = Sample(self.samples[-1].at, add_counts(self.samples[-1].counts, counts))
+        else:
+            self.samples.append(Sample(now, counts))
+
+    def since(self, start: int) -> Counts:
+        """Return the sum of the samples that began at or after the time `start`."""
+        return total_of(sample.counts for sample in self.samples if sample.at >= start)
+
+
+def total_of(counts: Iterable[Counts]) -> Counts:
+    return reduce(add_counts, counts, ())
+
+
+class IngressActivity:
+    """The request counts of all ingress proxies. `errors` has the reason why a route answers 503, by route name, if the reason
+    is not visible in the cluster state: for example, the content of a secret.
+    """
+
+    def __init__(self, now: Callable[[], Instant] = lambda: Instant(0)) -> None:
+        self._now = now
+        self.routes: dict[str, Series] = {}
+        self.tasks: dict[TaskId, Series] = {}
+        self.errors: dict[str, str] = {}
+
+    def record(self, report: TrafficReport, routes: Container[str], view: View) -> None:
+        """Add a node's report, leaving out the counts of anything that isn't among `routes` or the cluster's tasks."""
+        now = self._now()
+        for name, counts in report.routes:
+            if name in routes:
+                self.routes.setdefault(name, Series()).add(now, counts)
+        for task, counts in report.tasks:
+            if task in view.tasks:
+                self.tasks.setdefault(task, Series()).add(now, counts)
+
+    def clear(self) -> None:
+        for table in (self.routes, self.tasks, self.errors):
+            table.clear()

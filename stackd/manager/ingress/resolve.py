@@ -1,0 +1,325 @@
+"""Completes the routers of services with what they refer to: middlewares, ports, secrets and authentication services. Pure.
+
+A route whose rules cannot all be resolved is kept with a `problem` and answers 503. Dropping it would hand its requests to the
+route for a shorter path, without the rules.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+from typing import NamedTuple
+
+import msgspec
+
+from stackd.base.errors import StackdError
+from stackd.base.ids import ServiceId
+from stackd.engine.state.model import Secret, Service
+from stackd.engine.state.ownership import is_foreign_secret, source_of
+from stackd.engine.state.routes import cluster_middlewares, label_routing, routers_of
+from stackd.engine.state.view import View
+from stackd.ingress.desired_state import route_key
+from stackd.spec.routing import values
+from stackd.spec.routing.redirects import redirects_for
+from stackd.spec.routing.router import Middleware, PathMatch, Router, Unsupported, middleware_key
+from stackd.spec.routing.rules import NO_RULES, Rules, combine
+
+MAX_MIDDLEWARES = 100
+"""Maximum number of middlewares of one router, including those in chains."""
+
+
+class AuthTarget(NamedTuple):
+    """The service and port that a route's forward authentication asks."""
+
+    service: Service
+    port: int
+    https: bool
+
+
+class ResolvedRoute(NamedTuple):
+    """A router of `service` with all of its rules. `secret` holds its users. `skipped` lists ignored settings."""
+
+    service: Service
+    router: Router
+    port: int = 0
+    rules: Rules = NO_RULES
+    secret: Secret | None = None
+    auth: AuthTarget | None = None
+    redirects_to_https: bool = False
+    problem: Unsupported | None = None
+    skipped: tuple[Unsupported, ...] = ()
+
+    @property
+    def name(self) -> str:
+        return str(self.router.route)
+
+    @property
+    def host(self) -> str:
+        return self.router.route.host
+
+    @property
+    def key(self) -> str:
+        return route_key(self.host, self.router.route.path, self.router.match)
+
+    @property
+    def needs_rules(self) -> bool:
+        """Return True if a node that runs a release without rules cannot serve the route."""
+        router = self.router
+        is_plain = router.match is PathMatch.SEGMENTS and not router.https and not router.excluded
+        return not is_plain or self.rules != NO_RULES or self.problem is not None
+
+    def covers(self, other: ResolvedRoute) -> bool:
+        """Return True if this route matches all requests that `other` matches."""
+        path, inner = self.router.route.path, other.router.route.path
+        if self.host != other.host or any(_is_below(inner, one) for one in self.router.excluded):
+            return False
+        if self.router.match is PathMatch.EXACT:
+            return self.key == other.key
+        return inner.startswith(path) if self.router.match is PathMatch.TEXT else _is_below(inner, path)
+
+
+def _is_below(path: str, prefix: str) -> bool:
+    return f"{path}/".startswith(f"{prefix.rstrip('/')}/")
+
+
+def _unresolved(message: str, hint: str) -> StackdError:
+    return StackdError("spec.route.bad", message, hint=hint)
+
+
+class RouteResolver:
+    """Resolves the routes of services against one state of the cluster."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+
+    def routes(self, service: Service) -> list[ResolvedRoute]:
+        """Return the routes of a service, one for each host name and path."""
+        routers = routers_of(self._view, service)
+        found = [self._resolve(service, router) for router in routers if router.unusable is None]
+        secure_hosts = {router.route.host for router in routers if router.terminates_tls}
+        best: dict[str, ResolvedRoute] = {}
+        for one in found:
+            is_http_redirect = one.redirects_to_https and not one.router.terminates_tls and one.host in secure_hosts
+            if not is_http_redirect and (one.key not in best or _replaces(one, best[one.key])):
+                best[one.key] = one
+        for router in routers:
+            if router.unusable is not None:
+                best |= {one.key: one for one in self._guards(service, router, list(best.values()))}
+        return list(best.values())
+
+    def _guards(self, service: Service, router: Router, served: Sequence[ResolvedRoute]) -> Iterator[ResolvedRoute]:
+        """Yield blocked routes for the requests that an unusable router may restrict, but that another would serve."""
+        for host in dict.fromkeys(one.host for one in served if router.route.host in ("", one.host)):
+            route = msgspec.structs.replace(router.route, host=host, port=served[0].port or 80)
+            guard = self._resolve(service, router._replace(route=route))
+            is_restricted = guard.rules.restricts_access or guard.problem is not None
+            above = max((one for one in served if one.covers(guard)), key=lambda one: len(one.key), default=None)
+            is_covered = (
+                above is None
+                or above.problem is not None
+                or (guard.problem is None and above.rules.access == guard.rules.access)
+            )
+            if is_restricted and not is_covered:
+                yield guard._replace(problem=router.unusable)
+
+    def _resolve(self, service: Service, router: Router) -> ResolvedRoute:
+        found = ResolvedRoute(service, router, router.route.port or self._default_port(service))
+        try:
+            middlewares = self._expand(service, router.inline)
+            rules = _combined_rules(middlewares, router)
+            found = found._replace(
+                rules=rules,
+                redirects_to_https=any(one.redirects_to_https for one in middlewares),
+                skipped=tuple(note for one in middlewares for note in one.skipped),
+            )
+            if rules.basic_auth is not None and rules.basic_auth.secret:
+                found = found._replace(secret=self._secret(service, rules.basic_auth.secret))
+            if rules.forward_auth is not None:
+                found = found._replace(auth=self._auth_target(service, values.url(rules.forward_auth.url)))
+            if rules.redirects_everything:
+                return found._replace(port=0)
+            if not found.port and self._view.ledger.running.count(service.id):
+                hint = "add the label traefik.http.services.NAME.loadbalancer.server.port, or `expose: [PORT]`"
+                raise _unresolved("neither the labels, `expose` nor the image give a port", hint)
+        except StackdError as error:
+            return found._replace(problem=Unsupported(error.message, error.hint or "correct the route"))
+        return found
+
+    def _default_port(self, service: Service) -> int:
+        """Return the port for labels that give none, or 0: the lowest in `expose`, in the image, or in `ports`."""
+        if service.settings.exposed_ports:
+            return min(service.settings.exposed_ports)
+        view = self._view
+        statuses = (view.status_of(task.id) for task in view.tasks_of_service(service.id))
+        if newest := max(((status.running_at, status.image_port) for status in statuses if status.image_port), default=None):
+            return newest[1]
+        row = view.specs.get(service.spec)
+        return min((port.target for port in row.spec.ports if port.protocol == "tcp"), default=0) if row is not None else 0
+
+    # Middlewares
+
+    def _expand(self, service: Service, first: Middleware) -> list[Middleware]:
+        """Return a middleware and all that it chains, in order. Raises StackdError if one is missing or has a problem."""
+        found: list[Middleware] = []
+        waiting = [first]
+        while waiting:
+            found.append(middleware := waiting.pop())
+            if middleware.problem is not None:
+                raise _unresolved(*middleware.problem)
+            if len(found) + len(middleware.chain) > MAX_MIDDLEWARES:
+                raise _unresolved(f"its middlewares form a cycle, or number more than {MAX_MIDDLEWARES}", "shorten the chain")
+            waiting += reversed([self._middleware(service, name) for name in middleware.chain])
+        return found
+
+    def _middleware(self, service: Service, name: str) -> Middleware:
+        """Look a middleware up in the service's labels, in its stack's, in the cluster's settings, and then in the labels of
+        the other stacks of its source. A name that ends in `@file` is looked up in the cluster's settings first.
+        """
+        key, view = middleware_key(name), self._view
+        shared = cluster_middlewares(view).get(key)
+        if shared is not None and name.lower().endswith("@file"):
+            return shared
+        if (own := dict(label_routing(view, service).middlewares).get(key)) is not None:
+            return own
+        defined = self._definitions.get((source_of(view, service.stack), key), [])
+        found = {one for stack, one in defined if stack == service.stack} or (
+            {shared} if shared else {one for _, one in defined}
+        )
+        if len(found) > 1:
+            raise _unresolved(f"several services define the middleware {name} differently", "rename all but one of them")
+        if not found:
+            hint = "define it in a label, or load Traefik's file with `stackd cluster update --middlewares FILE`"
+            raise _unresolved(f"the middleware {name} is not defined", hint)
+        return found.pop()
+
+    @cached_property
+    def _services(self) -> list[Service]:
+        return [service for service in self._view.services.values() if not service.removing]
+
+    @cached_property
+    def _definitions(self) -> dict[tuple[str, str], list[tuple[str, Middleware]]]:
+        """Return the middlewares in all services' labels, each with its stack, by source and name."""
+        found = defaultdict(list)
+        for service in self._services:
+            for name, middleware in label_routing(self._view, service).middlewares:
+                found[source_of(self._view, service.stack), name].append((service.stack, middleware))
+        return found
+
+    # Secrets and authentication services
+
+    def _secret(self, service: Service, name: str) -> Secret:
+        view = self._view
+        for secret in (view.secrets.get(name), view.secrets.get(f"{service.stack}_{name}")):
+            if secret is not None and not is_foreign_secret(view, source_of(view, service.stack), secret):
+                return secret
+        hint = f"create it with `stackd secret create {name} FILE`, with a NAME:PASSWORD line for each user"
+        raise _unresolved(f"the secret {name} does not exist, or belongs to another source", hint)
+
+    def _auth_target(self, service: Service, url: values.Url) -> AuthTarget:
+        """Find the service that a forward authentication URL names: by its DNS name, or by a host name that is routed to it.
+
+        A service of the same stack is preferred, then one of the same source. One of another source must share a network.
+        """
+        view, source, networks = self._view, source_of(self._view, service.stack), self._networks(service)
+        named = self._auth_targets.get(url.host.removeprefix("tasks."), [])
+        found = (
+            [one for one in named if one.service.stack == service.stack]
+            or [one for one in named if source_of(view, one.service.stack) == source]
+            or [one for one in named if one.port or networks & self._networks(one.service)]
+        )
+        if len({one.service.id for one in found}) != 1:
+            how_many = "several services" if found else "no service of this cluster"
+            raise _unresolved(
+                f"the forward authentication host {url.host} names {how_many}", "use http://STACK_SERVICE:PORT/PATH"
+            )
+        target = found[0] if found[0].port else AuthTarget(found[0].service, url.port, url.scheme == "https")
+        known = (view.networks.get(name) for name in self._networks(target.service))
+        statuses = (view.network_statuses.get(network.id) for network in known if network is not None)
+        if not any(status is not None and status.doorways for status in statuses):
+            message = f"entry nodes are on no network of the authentication service {target.service.name}"
+            raise _unresolved(message, f"give it a route, or attach it to the first network of {service.name}")
+        return target
+
+    @cached_property
+    def _auth_targets(self) -> dict[str, list[AuthTarget]]:
+        """Return the services by each of their DNS names (with port 0), and by the host names that are routed to them."""
+        found = defaultdict(list)
+        for service in self._services:
+            row = self._view.specs.get(service.spec)
+            aliases = [alias for network in row.spec.networks for alias in network.aliases] if row is not None else []
+            for name in {service.name, service.name.removeprefix(f"{service.stack}_"), *aliases}:
+                found[name.lower()].append(AuthTarget(service, 0, https=False))
+            for router in routers_of(self._view, service):
+                if (
+                    router.route.path == "/"
+                    and not router.unusable
+                    and (port := router.route.port or self._default_port(service))
+                ):
+                    found[router.route.host].append(AuthTarget(service, port, router.https))
+        return found
+
+    def _networks(self, service: Service) -> set[str]:
+        row = self._view.specs.get(service.spec)
+        return {one.network for one in row.spec.networks} if row is not None else set()
+
+
+def _combined_rules(middlewares: Sequence[Middleware], router: Router) -> Rules:
+    regexes = (one.regex_redirect for one in middlewares if one.regex_redirect is not None)
+    redirects = (Rules(redirects=redirects_for(regex, router.route.host, router.route.path)) for regex in regexes)
+    rules = combine([*(one.rules for one in middlewares), *redirects])
+    sign_in = next((one.sign_in for one in middlewares if one.sign_in), "")
+    if sign_in and rules.forward_auth is not None:
+        return msgspec.structs.replace(rules, forward_auth=msgspec.structs.replace(rules.forward_auth, sign_in=sign_in))
+    return rules
+
+
+def _outranks(one: Router, other: Router) -> bool:
+    """Return True if a priority label makes Traefik try the router `one` before `other`."""
+    share_entry_point = not one.entry_points or not other.entry_points or bool(one.entry_points & other.entry_points)
+    if not (one.priority or other.priority) or not (one.rule_length and other.rule_length and share_entry_point):
+        return False
+    return (one.priority or one.rule_length) > (other.priority or other.rule_length)
+
+
+def _replaces(one: ResolvedRoute, other: ResolvedRoute) -> bool:
+    """Choose between two routers of one service for the same path, which Traefik may have told apart by entry point. Unless a
+    priority decides, the more restrictive one wins.
+    """
+    if _outranks(one.router, other.router) or _outranks(other.router, one.router):
+        return _outranks(one.router, other.router)
+
+    def rank(route: ResolvedRoute) -> tuple[bool, ...]:
+        is_blocked, is_secure = route.problem is not None, route.router.terminates_tls
+        return is_blocked and is_secure, route.rules.restricts_access, is_secure, is_blocked, route.rules != NO_RULES
+
+    return rank(one) > rank(other)
+
+
+def choose_routes(routes: Sequence[ResolvedRoute]) -> dict[tuple[ServiceId, str], ResolvedRoute]:
+    """Given all routes of one host name, return the route that gets the requests of each, by service ID and route key.
+
+    That is the route itself, unless one with a higher priority covers it, or an older service has the same path.
+    """
+    ordered = sorted(routes, key=lambda one: (one.service.created_at, one.service.id))
+    with_priority = [one for one in ordered if one.router.priority]
+    first: dict[str, ResolvedRoute] = {}
+    outranked = {}
+    for one in ordered:
+        rivals = (other for other in (ordered if one.router.priority else with_priority) if other.covers(one))
+        if (higher := next((other for other in rivals if _outranks(other.router, one.router)), None)) is not None:
+            outranked[one.service.id, one.key] = higher
+        else:
+            first.setdefault(one.key, one)
+    return {(one.service.id, one.key): outranked.get((one.service.id, one.key)) or first[one.key] for one in ordered}
+
+
+def resolve_all(view: View) -> list[tuple[ResolvedRoute, ResolvedRoute]]:
+    """Return every route in the cluster, each with the route that gets its requests, sorted by name."""
+    resolver, by_host = RouteResolver(view), defaultdict(list)
+    for service in view.services.values():
+        for route in resolver.routes(service) if not service.removing else ():
+            by_host[route.host].append(route)
+    chosen = {key: winner for routes in by_host.values() for key, winner in choose_routes(routes).items()}
+    routes = sorted((one for routes in by_host.values() for one in routes), key=lambda one: (one.name, one.service.created_at))
+    return [(one, chosen[one.service.id, one.key]) for one in routes]
