@@ -58,8 +58,8 @@ class Destination(NamedTuple):
 
 @dataclass(slots=True)
 class Tables:
-    """The desired contents of HAProxy. `servers` has the address of each server by backend, `route_names` the routes by the ID under
-    which requests are counted, and `failures` the routes that can't be served, by reason.
+    """The desired contents of HAProxy. `servers` has the address of each server by backend, `route_names` the routes by the
+    ID under which requests are counted, and `failures` the routes that can't be served, by reason.
     """
 
     maps: Maps = field(default_factory=lambda: {name: {} for name in config.MAPS})

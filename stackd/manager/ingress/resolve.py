@@ -195,7 +195,7 @@ class RouteResolver:
 
     @cached_property
     def _services(self) -> list[Service]:
-        return [service for service in self._view.services.values() if not service.removing]
+        return [service for service in self._view.services.values() if not service.is_shutting_down]
 
     @cached_property
     def _definitions(self) -> dict[tuple[str, str], list[tuple[str, Middleware]]]:

@@ -264,7 +264,7 @@ class RouteTable:
                 hosts.add(host)
             self._dependent.discard(id)
             service = self._view.services.get(id)
-            for one in self._resolve(resolver, service) if service is not None and not service.removing else ():
+            for one in self._resolve(resolver, service) if service is not None and not service.is_shutting_down else ():
                 self._resolved.setdefault(id, []).append(one)
                 self._claims.setdefault(one.host, {}).setdefault(id, []).append(one)
                 hosts.add(one.host)
