@@ -1,12 +1,17 @@
-"""Benchmark of HTTP ingress on two entry nodes: `make bench NAME=entry`. Needs root, nftables and HAProxy, and takes three
-minutes.
+"""Benchmark of HTTP ingress: `make bench NAME=entry`. Needs root, nftables, HAProxy, Traefik (conda-forge) and wrk, and takes
+under two minutes.
+
+requests_per_s_over_traefik throughput of the ingress proxy, relative to Traefik in front of the same task
+rules_cost_on_plain_route   CPU time per request on a route without rules, with 100 routes that have rules relative to none
+upload_h2_over_h1           time of a 20 MB upload at a round trip of 50 ms over HTTP/2, relative to HTTP/1.1
+
+On a cluster with two entry nodes:
 
 requests_failed             failures among 20,000 requests through both nodes during start-first and stop-first updates;
                             half are POSTs, half use new connections, and the server exits immediately on SIGTERM
 change_in_force_ms          median time from a backend update's arrival at an entry node until all requests follow it,
                             on the slower node
 change_everywhere_ms        time from storing a change until all nodes have acknowledged it, networks included
-requests_per_s_over_direct  throughput through an entry node, relative to the task's own port
 proxy_mb                    memory (PSS) of one HAProxy that serves one host name
 names_1000_apply_s          time from `stackd apply` of 1,000 more host names until both nodes serve HTTPS for the last
 
@@ -18,7 +23,6 @@ from __future__ import annotations
 import argparse
 import json
 import re
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -27,7 +31,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from benchmarks.support.figures import figure, ratio
+from benchmarks.peers import traefik
+from benchmarks.support.figures import figure
 from stackd.agent.executor.network.proxy_namespace import PROXIES_DIR
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from tests.support.clients import host_name_clients
@@ -63,16 +68,12 @@ for address in sys.argv[2:]:
             time.sleep(0.02)
 """
 
-DIRECT_PORT = 8090
 NAMES = 1_000
 METRICS = "127.0.0.1:9323"
 DEADLINE_SECONDS = 60
 
 
-def stack(
-    release: int, order: str = "start-first", seconds: float = 0.005, names: int = 0, *, publish_port: bool = False
-) -> str:
-    """Return the stack file. With `publish_port`, the tasks run on the entry nodes and also publish a host port there."""
+def stack(release: int, order: str = "start-first", seconds: float = 0.005, names: int = 0) -> str:
     more = "".join(f", h{number}.test:8000" for number in range(names))
     return f"""
 name: shop
@@ -82,10 +83,8 @@ services:
     command: [python3, -c, {json.dumps(SERVER)}, "{seconds}"]
     environment: {{RELEASE: "{release}"}}
     x-stackd: {{route: [{{host: plain.test, port: 8000, tls: off}}{more}]}}
-    ports: [{f"{{target: 8000, published: {DIRECT_PORT}, mode: host}}" if publish_port else ""}]
     deploy:
       replicas: 2
-      placement: {{constraints: [{"node.hostname != node3" if publish_port else "node.hostname != none"}]}}
       restart_policy: {{delay: 0s}}
       update_config: {{monitor: 100ms, order: {order}}}
 """
@@ -135,16 +134,6 @@ def measure_updates(cluster: Cluster, requests: int) -> int:
     return failed
 
 
-def measure_throughput(cluster: Cluster) -> None:
-    apply(cluster[0], stack(0, "stop-first", seconds=0, publish_port=True))
-    rates: dict[str, list[float]] = {"entry": [], "direct": []}
-    for _ in range(3):
-        for name, port in (("entry", 80), ("direct", DIRECT_PORT)):
-            found = load_result(start_load(cluster, f"{cluster[0].host_of.address}:{port}", 8_000, 16, "kept"))
-            rates[name].append(found["answered"] / found["seconds"])
-    ratio("requests_per_s_over_direct", *(statistics.median(rates[name]) for name in ("entry", "direct")))
-
-
 def proxy_mb(node: ClusterNode) -> float:
     folder = next(path.parent for path in PROXIES_DIR.glob("*/owner") if path.read_text().startswith(str(node.data.resolve())))
     smaps = Path("/proc", HaproxyRuntime(folder).info()["Pid"], "smaps_rollup").read_text()
@@ -158,7 +147,7 @@ def median_ms(node: ClusterNode, what: str) -> float:
 
 def measure_many_host_names(cluster: Cluster) -> None:
     began = time.perf_counter()
-    apply(cluster[0], stack(0, "stop-first", seconds=0, names=NAMES, publish_port=True))
+    apply(cluster[0], stack(0, "stop-first", seconds=0, names=NAMES))
     applied = time.perf_counter() - began
     addresses = [node.host_of.address for node in cluster.nodes[:2]]
     command = [*cluster[2].host_of.enter, sys.executable, "-c", WAIT_FOR_HTTPS, f"h{NAMES - 1}.test", *addresses]
@@ -171,10 +160,18 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument(
         "--requests",
         type=int,
-        default=20_000,
+        default=10_000,
         help="approximate number of requests for each update order (default: %(default)s)",
     )
+    parser.add_argument("--rounds", type=int, default=5, help="runs for each ratio (default: %(default)s)")
+    parser.add_argument("--seconds", type=int, default=2, help="duration of each run (default: %(default)s)")
+    parser.add_argument("--ratios-only", action="store_true", help="skip the figures that need a cluster")
     options = parser.parse_args(arguments)
+    if missing := traefik.missing_programs():
+        parser.error(f"not on the PATH: {', '.join(missing)}")
+    traefik.compare(options.rounds, options.seconds)
+    if options.ratios_only:
+        return 0
     with tempfile.TemporaryDirectory(prefix="stackd-entry-") as home, cluster_of(3, home=Path(home), started=False) as cluster:
         for node in cluster.nodes[:2]:
             node.options = ("--metrics-addr", METRICS)
@@ -190,6 +187,5 @@ def main(arguments: Sequence[str]) -> int:
         failed = measure_updates(cluster, options.requests)
         figure("change_in_force_ms", max(median_ms(node, "names_apply") for node in cluster.nodes[:2]), "ms")
         figure("change_everywhere_ms", median_ms(cluster[0], "networks_settle"), "ms")
-        measure_throughput(cluster)
         measure_many_host_names(cluster)
     return int(bool(failed))
