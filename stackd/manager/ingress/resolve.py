@@ -291,7 +291,8 @@ def _replaces(one: ResolvedRoute, other: ResolvedRoute) -> bool:
 
     def rank(route: ResolvedRoute) -> tuple[bool, ...]:
         is_blocked, is_secure = route.problem is not None, route.router.terminates_tls
-        return is_blocked and is_secure, route.rules.restricts_access, is_secure, is_blocked, route.rules != NO_RULES
+        is_http_only = bool(route.router.entry_points) and not is_secure  # its unknown middleware is the usual redirect
+        return is_blocked and not is_http_only, route.rules.restricts_access, is_secure, is_blocked, route.rules != NO_RULES
 
     return rank(one) > rank(other)
 

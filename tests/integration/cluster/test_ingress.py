@@ -185,6 +185,7 @@ def test_no_ingress_request_fails_during_a_rolling_update(cluster: Cluster) -> N
 
 GUARDED = f"""
 name: guarded
+x-stackd: {{executor: auto}}
 secrets:
   admins: {{file: ./admins.txt}}
 services:
@@ -192,14 +193,13 @@ services:
     image: {IMAGE}
     command: [python3, -c, {json.dumps(SERVER)}]
     environment: {{NODE: web, RELEASE: one}}
-    x-stackd: {{executor: auto, route: [{{host: admin.test, port: 8000, users: admins}}, {{host: wrong.test, port: 1, tls: off}}]}}
+    x-stackd: {{route: [{{host: admin.test, port: 8000, users: admins}}, {{host: wrong.test, port: 1, tls: off}}]}}
     deploy: {{update_config: {{monitor: 100ms}}}}
   labelled:
     image: {IMAGE}
     command: [python3, -c, {json.dumps(SERVER)}]
     environment: {{NODE: labelled, RELEASE: one}}
     expose: [8000]
-    x-stackd: {{executor: auto}}
     deploy:
       update_config: {{monitor: 100ms}}
       labels:
