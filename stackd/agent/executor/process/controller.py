@@ -13,6 +13,8 @@ import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import NoReturn
 
+import msgspec
+
 from stackd.agent.executor.base import (
     AdoptedTask,
     ExitStatus,
@@ -227,12 +229,13 @@ class ProcessController:
         home = "/" if isolated else str(self._directory.path / "home")
         container = self._container
         if image is not None:
-            own = self._image_environment(image)
+            own = self._image_environment(image, terminal=command.terminal)
         else:  # a different user gets its own HOME
             own = tuple(entry for entry in environment_of(pid) if not (command.user and entry.startswith("HOME=")))
+            own += ("TERM=xterm",) if command.terminal else ()
         plan = MonitorPlan(
             argv=command.argv,
-            env=(*own, *(("TERM=xterm",) if command.terminal else ()), *command.env),
+            env=(*own, *command.env),
             working_dir=command.working_dir or container.working_dir or home,
             isolated=isolated,
             user=command.user or container.user,
@@ -244,13 +247,16 @@ class ProcessController:
         )
         return await ProcessExecSession.begin(pid, plan, command.rows, command.columns)
 
-    def _image_environment(self, image: Image) -> tuple[str, ...]:
-        """Return the environment that the task's image started with. Its main process may have changed or overwritten it."""
+    def _image_environment(self, image: Image, *, terminal: bool) -> tuple[str, ...]:
+        """Return the environment for a command in a task with an image. It comes from the spec, because the main process may
+        have changed or overwritten its own.
+        """
         node, record = self._host.describe(), self._directory.record()
         relayed = (record.relayed or ()) if record is not None and not self._host.isolated else ()
         context = expand_templates(self._context, node, port=relayed[0].target if relayed else 0)
         hostname = hostname_of(context if self._host.isolated else with_host_network(context, ""), node)
-        return task_environment(with_image_defaults(context.spec.container, image.settings), hostname, on_host=False)
+        container = msgspec.structs.replace(with_image_defaults(context.spec.container, image.settings), tty=terminal)
+        return task_environment(container, hostname, on_host=False)
 
     async def pause(self) -> None:
         pid = await self.pid()
