@@ -213,9 +213,18 @@ class PrivateDockerd:
         pid_file.unlink(missing_ok=True)
 
     def _remove_containers(self) -> None:
-        containers = self.docker("ps", "--all", "--quiet").split()
-        if containers:
-            self.docker("rm", "--force", "--volumes", *containers)
+        def are_removed() -> bool:
+            containers = self.docker("ps", "--all", "--quiet").split()
+            try:
+                if containers:
+                    self.docker("rm", "--force", "--volumes", *containers)
+            except RuntimeError as error:
+                if "already in progress" not in str(error):  # Swarm removes the containers of its tasks too
+                    raise
+                return False
+            return True
+
+        wait_until(are_removed, STOP_SECONDS, "the containers were not removed")
         self.docker("network", "prune", "--force")  # their bridges would outlive dockerd
 
     def _make_network(self) -> None:
