@@ -23,6 +23,8 @@ PREFIX = "traefik.http.middlewares."
 _SECRETS_FOLDER = "/run/secrets/"
 _MAX_NUMBER = 2**31 - 1
 _INDEX = re.compile(r"\[\d+\]$")
+_OLD_PREFIX = re.compile(r"\^((?:/[\w-]+)*)(/?)\(\.\*\)\$?")
+_NEW_PREFIX = re.compile(r"((?:/[\w.:+~-]+)*)(/?)\$(?:1|\{1\})")
 
 _FIXED_HEADERS = {
     "framedeny": ("X-Frame-Options", "DENY"),
@@ -58,7 +60,6 @@ _OPTIONAL_TYPES = {
 _INSTEAD = {
     "digestauth": "use a basicauth middleware, or x-stackd.route with `users: SECRET`",
     "replacepath": "use a stripprefix or addprefix middleware",
-    "replacepathregex": "use a stripprefix or addprefix middleware",
     "stripprefixregex": "use a stripprefix middleware, or x-stackd.route with `strip_path: true`",
 }
 _OTHERWISE = "remove it from the router, or replace it with a forwardauth middleware"
@@ -254,6 +255,18 @@ def _strip_prefix(options: _Options) -> Middleware:
     return Middleware(Rules(strip_prefixes=tuple(prefix for prefix in prefixes if prefix != "/")))
 
 
+def _replace_path_regex(options: _Options) -> Middleware:
+    """Read a `replacepathregex` that only exchanges one path prefix for another."""
+    old = _OLD_PREFIX.fullmatch(options.text("regex"))
+    new = _NEW_PREFIX.fullmatch(options.text("replacement"))
+    if old is None or new is None or bool(old[2]) != bool(new[2]):
+        raise _invalid("only expressions such as ^/old/(.*) to /new/$1 are supported", "use stripprefix and addprefix")
+    if old[1] and new[1]:
+        raise _invalid("it both removes and adds a prefix", "use a stripprefix and an addprefix middleware")
+    stripped = (values.path_prefix(old[1]),) if old[1] else ()
+    return Middleware(Rules(strip_prefixes=stripped, add_prefix=values.path_prefix(new[1]) if new[1] else ""))
+
+
 def _compress(options: _Options) -> Middleware:
     options.ignore("")  # the proxy chooses the content types and the encoding
     return Middleware(Rules(compress=options.text("").lower() != "false"))
@@ -277,6 +290,7 @@ _READERS: Mapping[str, Callable[[_Options], Middleware]] = {
     "ratelimit": _rate_limit,
     "redirectregex": _redirect_regex,
     "redirectscheme": _redirect_scheme,
+    "replacepathregex": _replace_path_regex,
     "sign-in": _sign_in,
     "stripprefix": _strip_prefix,
 }

@@ -11,6 +11,12 @@ from stackd.spec.routing.values import host_name, network, path_prefix
 _TOKEN = re.compile(r"""\s*(?:(&&|\|\||[!()])|(\w+)\s*\(((?:\s*(?:`[^`]*`|"[^"]*")\s*,?)*)\s*\))""")
 _ARGUMENT = re.compile(r'`([^`]*)`|"([^"]*)"')
 
+_LITERAL = r"(?:[\w/-]|\\[./-])*+"
+_LISTED_PATHS = re.compile(
+    rf"\^(/{_LITERAL})(?:\((?:\?:)?({_LITERAL}(?:\|{_LITERAL})*+)\)({_LITERAL}))?"
+    r"(\((?:\?:)?/\|\$\)|\((?:\?:)?/\.\*\)\?\$|\.\*\$?|\$|)"
+)
+
 MAX_ALTERNATIVES = 1_000
 _MAX_DEPTH = 20
 
@@ -115,7 +121,20 @@ class _Parser:
         arguments = [first or second for first, second in _ARGUMENT.findall(token[3] or "")]
         if not arguments:
             raise _syntax_error()
-        return _join([[(Condition(token[2], one, is_negated),)] for one in arguments], is_or=not is_negated)
+        matchers = (pair for one in arguments for pair in _simplified(token[2], one))
+        return _join([[(Condition(*pair, is_negated),)] for pair in matchers], is_or=not is_negated)
+
+
+def _simplified(matcher: str, argument: str) -> list[tuple[str, str]]:
+    """Return the matchers of which one must hold. A `PathRegexp` that only lists paths, such as `^/(api|admin)(/|$)`, becomes
+    `Path` or `PathPrefix` matchers.
+    """
+    listed = _LISTED_PATHS.fullmatch(argument) if matcher.lower() == "pathregexp" else None
+    if listed is None:
+        return [(matcher, argument)]
+    head, choices, tail, end = (part.replace("\\", "") for part in listed.groups(""))
+    kind, slash = "Path" if end == "$" else "PathPrefix", "/" if end.startswith("(") else ""
+    return [(kind, f"{head}{choice}{tail}{slash}") for choice in choices.split("|")]
 
 
 def _join(operands: list[Conjunctions], *, is_or: bool) -> Conjunctions:

@@ -35,6 +35,8 @@ def with_middleware(*options: str) -> str:
     ("options", "rules"),
     [
         (["redirectScheme.scheme=https"], None),
+        (["replacepathregex.regex=^/(.*)", "replacepathregex.replacement=/site/a.test/$1"], Rules(add_prefix="/site/a.test")),
+        (["replacepathregex.regex=^/api/(.*)", "replacepathregex.replacement=/${1}"], Rules(strip_prefixes=("/api",))),
         (["compress=true"], Rules(compress=True)),
         (["ipWhiteList.sourceRange=10.0.0.0/8, ::1"], Rules(allow=(("10.0.0.0/8", "::1/128"),))),
         (["stripprefix.prefixes=/a,/b/"], Rules(strip_prefixes=("/a", "/b"))),
@@ -133,6 +135,20 @@ def test_rule_may_negate_paths_and_name_clients_and_exact_paths() -> None:
     found = routes_from(f"{WEB}~routers.web.rule={rule}")
     assert [name for name, route in found.items() if route.status == 404] == ["a.test/admin", "b.test/admin"]
     assert (found["c.test/x"].match, found["c.test/x"].rules) == (PathMatch.EXACT, ALLOW)
+
+
+@pytest.mark.parametrize(
+    ("regex", "paths"),
+    [
+        ("^/(api|app/v1)(/|$)", {"/api": PathMatch.SEGMENTS, "/app/v1": PathMatch.SEGMENTS}),
+        ("^/api(/|$)", {"/api": PathMatch.SEGMENTS}),
+        (r"^/robots\.txt$", {"/robots.txt": PathMatch.EXACT}),
+        ("^/a[0-9]+", {}),
+    ],
+)
+def test_path_expression_that_only_lists_paths_becomes_routes(regex: str, paths: dict[str, PathMatch]) -> None:
+    found = routes_from(f"{WEB}~routers.web.rule=Host(`a.test`) && PathRegexp(`{regex}`)")
+    assert {route.path: route.match for route in found.values()} == paths
 
 
 @pytest.mark.parametrize(("priority", "served"), [(1, ["a.test", "a.test/api"]), (1000, ["a.test"])])
