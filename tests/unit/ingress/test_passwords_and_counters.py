@@ -1,0 +1,57 @@
+"""Password hashes, the arithmetic of request counters, the access log's size, and routes that don't fit HAProxy."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from stackd.images.model import lowest_tcp_port
+from stackd.ingress import haproxy_config
+from stackd.ingress.access_log import rotate_access_log
+from stackd.ingress.desired_state import IngressRoute, NodeIngress
+from stackd.ingress.haproxy_tables import MAX_RULES_BYTES, plan_tables
+from stackd.ingress.passwords import matches_hash
+from stackd.ingress.traffic import TrafficMeter
+from stackd.spec.routing.rules import Rules
+
+
+@pytest.mark.parametrize(
+    ("password", "hashed"),
+    [
+        (b"password", "$apr1$abcdefgh$FBwExRW4dCc8aL.OvjpIE1"),
+        (b"a password of more than sixteen bytes", "$1$salt$RY4.nILMNGjQTWBp8XxRI1"),
+        (b"password", "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="),
+    ],
+)
+def test_htpasswd_hash_matches_only_its_password(password: bytes, hashed: str) -> None:
+    assert (matches_hash(password, hashed), matches_hash(password + b"x", hashed)) == (True, False)
+
+
+def test_meter_reports_only_what_is_new_since_an_adopted_proxy_was_first_read() -> None:
+    meter, names = TrafficMeter(), {"id": "a.test"}
+    meter.record({"id": (2**32 - 1, 7)}, {("b0", "task.80"): (500,)}, names)
+    assert meter.take() is None
+    meter.record({"id": (1, 9)}, {("b0", "task.80"): (3,)}, names)
+    report = meter.take()
+    assert (report.routes, report.tasks, meter.take()) == ((("a.test", (2, 2)),), (("task", (3,)),), None)
+
+
+def test_full_access_log_is_moved_aside(tmp_path: Path) -> None:
+    log = tmp_path / "access.log"
+    log.write_text("12345")
+    rotate_access_log(log, max_bytes=5)
+    assert log.read_text() == "12345"
+    rotate_access_log(log, max_bytes=4)
+    assert (log.read_text(), (tmp_path / "access.log.1").read_text()) == ("", "12345")
+
+
+def test_route_whose_rules_are_too_large_answers_503_instead_of_falling_through() -> None:
+    large = IngressRoute(host="a.test", path="/x", service="web", port=80, rules=Rules(headers=(("A", "b" * MAX_RULES_BYTES),)))
+    tables = plan_tables(NodeIngress(ports=(80, 443), sites=(large,)), {}, (), (), has_lua=True)
+    assert list(tables.maps[haproxy_config.RULE_MAP].values()) == ["status:503"]
+    assert list(tables.failures.values()) == [[large]]
+
+
+def test_default_port_of_an_image_is_its_lowest_tcp_port() -> None:
+    assert (lowest_tcp_port(["53/udp", "9000/tcp", "8080", "x"]), lowest_tcp_port([])) == (8080, 0)
