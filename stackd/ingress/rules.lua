@@ -95,6 +95,7 @@ end
 -- Trusted proxies
 
 local function parse_address(text)
+  if #text > 100 then return nil end
   text = text:match("^%s*%[(.+)%]") or text:match("^%s*([%d.]+):%d+%s*$") or text:match("^%s*(.-)%s*$")
   text = text:lower():match("^::ffff:([%d.]+)$") or text
   local is_address = text:find("^%d+%.%d+%.%d+%.%d+$") or (text:find("^[%x:.]+$") and text:find(":"))

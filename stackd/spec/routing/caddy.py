@@ -21,7 +21,7 @@ from stackd.spec.stack import TLS_AUTO, TLS_OFF, ForwardAuth, Route
 
 _SITE = re.compile(r"caddy(_\d+)?")
 _ORDER = re.compile(r"^\d+_|_\d+$")
-_WORD = re.compile(r'\{\{.*?\}\}|"([^"]*)"|`([^`]*)`|\S+')
+_WORD = re.compile(r'\{\{[^{}]*\}\}|"([^"]*)"|`([^`]*)`|\S+')
 _UPSTREAMS = re.compile(r"\{\{\s*upstreams(?:\s+(https?|h2c))?(?:\s+(\d+))?\s*\}\}")
 _ADDRESS = re.compile(r"(?:(https?)://)?([^/:]+)(?::(80|443))?/?")
 _MAX_DEPTH = 8

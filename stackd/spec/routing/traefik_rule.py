@@ -8,7 +8,7 @@ from typing import NamedTuple
 from stackd.base.errors import StackdError
 from stackd.spec.routing.values import host_name, network, path_prefix
 
-_TOKEN = re.compile(r"""\s*(?:(&&|\|\||[!()])|(\w+)\s*\(((?:\s*(?:`[^`]*`|"[^"]*")\s*,?)*)\s*\))""")
+_TOKEN = re.compile(r"""\s*+(?:(&&|\|\||[!()])|(\w++)\s*+\(((?:\s*+(?:`[^`]*+`|"[^"]*+")\s*+,?)*+)\s*+\))""")
 _ARGUMENT = re.compile(r'`([^`]*)`|"([^"]*)"')
 
 _LITERAL = r"(?:[\w/-]|\\[./-])*+"

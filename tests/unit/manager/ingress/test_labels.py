@@ -110,6 +110,7 @@ def test_chain_uses_middlewares_of_other_services_and_of_the_cluster() -> None:
         ("PathPrefix(`/admin`)", {"a.test": 0, "a.test/admin": 503}),
         ("Host(`a.test`) && PathRegexp(`admin`)", {"a.test": 503}),
         ("Host(`a.test`", {"a.test": 503}),
+        pytest.param("Host(" + "`a` " * 100, {"a.test": 503}, id="unclosed list, which must not backtrack"),
         ("Host(`b.test`) && Method(`POST`)", {"a.test": 0}),
     ],
 )
