@@ -19,8 +19,11 @@ from stackd.ingress.traffic import LATENCY_BOUNDS_MS, STATUS_CLASSES
 
 BACKENDS = 400
 """Number of empty backends declared in haproxy.cfg, so that routes can be added without a reload. Each service port with an
-HTTP route uses one, and each costs 15 KB. There are as many again for routes with compression.
+HTTP route uses one, and each costs 15 KB.
 """
+
+COMPRESSING_BACKENDS = 150
+"""Number of further backends that compress responses. A filter on all backends would slow every request down."""
 
 MAX_CONNECTIONS = 8_000
 """Maximum number of concurrent client connections. HAProxy reserves file descriptors for them at startup."""
@@ -251,7 +254,7 @@ class Descriptors(NamedTuple):
 
 def backend_names(*, compress: bool) -> Iterator[str]:
     """Yield the names of the preallocated backends, either those that compress responses or the others."""
-    return (f"{'z' if compress else 'b'}{number}" for number in range(BACKENDS))
+    return (f"{'z' if compress else 'b'}{number}" for number in range(COMPRESSING_BACKENDS if compress else BACKENDS))
 
 
 def server_options(name: str) -> str:

@@ -108,7 +108,7 @@ def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Map
         compress: (name for name in config.backend_names(compress=compress) if name not in taken) for compress in (False, True)
     }
     for destination, target in targets.items():
-        if backend := current.get(destination.key) or next(free[destination.compress], ""):
+        if backend := current.get(destination.key) or next(free[destination.compress], "") or next(free[False], ""):
             tables.maps[config.BACKEND_MAP][destination.key] = backend
             tables.servers[backend] = servers_of(target)
 
@@ -131,6 +131,8 @@ def _rule_set(tables: Tables, site: IngressRoute, *, has_lua: bool) -> str:
         failure = f"the rules of one route are limited to {MAX_RULES_BYTES} bytes"
     else:
         failure = "rules need an HAProxy that was built with Lua" if text and not has_lua else ""
+    if _destination(site).compress and _backend(tables, site).startswith("b"):
+        tables.failures[f"served without compression, which is limited to {config.COMPRESSING_BACKENDS} services"].append(site)
     if failure:
         tables.failures[failure].append(site)
     if failure or site.status:

@@ -19,6 +19,7 @@ from tests.support.clients.browser import Browser
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
+from tests.support.images.archives import busybox_image, docker_archive
 from tests.support.images.rootfs import python_archive
 from tests.support.servers.pebble import name_server, pebble_server
 
@@ -235,6 +236,26 @@ def test_rules_from_a_stack_file_labels_and_cluster_settings_reach_the_proxy_and
     cluster.eventually(lambda: "guarded_web" in failing(), "the 5xx answers are a problem")
     run_cli(leader, "cluster", "update", "--middlewares", "off", "--trusted-proxy-rm", client, "--no-access-log")
     run_cli(leader, "stack", "rm", "guarded")
+
+
+@pytest.mark.long
+def test_label_without_a_port_gets_the_images_on_both_executors(cluster: Cluster) -> None:
+    command = ["sh", "-c", "echo found > /tmp/index.html; exec httpd -f -p 8081 -h /tmp"]
+    image = busybox_image(form=docker_archive, name="exposing:1", Cmd=command, ExposedPorts={"8081/tcp": {}, "9000/tcp": {}})
+    services = {}
+    for node in cluster.nodes[1:]:
+        node.load_image(image)
+        placement = {"constraints": [f"node.hostname == {node.name}"]}
+        services[node.name] = {
+            "image": "exposing:1",
+            "stop_grace_period": "0s",
+            "labels": {"traefik.http.routers.web.rule": f"Host(`{node.name}.test`)"},
+            "deploy": {"placement": placement, "update_config": {"monitor": "100ms"}},
+        }
+    deploy(cluster[0], json.dumps({"name": "exposing", "services": services}))
+    for name in services:
+        cluster.eventually(lambda name=name: "found" in fetch(cluster, 0, f"https://{name}.test/", "-k"), f"{name} is served")
+    run_cli(cluster[0], "stack", "rm", "exposing")
 
 
 HOOK = """#!/bin/sh

@@ -53,5 +53,15 @@ def test_route_whose_rules_are_too_large_answers_503_instead_of_falling_through(
     assert list(tables.failures.values()) == [[large]]
 
 
+def test_route_beyond_the_limit_for_compression_is_served_uncompressed_and_reported() -> None:
+    numbers = range(haproxy_config.COMPRESSING_BACKENDS + 1)
+    sites = tuple(
+        IngressRoute(host=f"h{n}.test", path="/", service=f"s{n}", port=80, rules=Rules(compress=True)) for n in numbers
+    )
+    tables = plan_tables(NodeIngress(ports=(80, 443), sites=sites), {}, (), (), has_lua=True)
+    assert tables.maps[haproxy_config.ROUTE_MAP][f"{sites[-1].host}/"].startswith("b0|")
+    assert list(tables.failures.values()) == [[sites[-1]]]
+
+
 def test_default_port_of_an_image_is_its_lowest_tcp_port() -> None:
     assert (lowest_tcp_port(["53/udp", "9000/tcp", "8080", "x"]), lowest_tcp_port([])) == (8080, 0)
