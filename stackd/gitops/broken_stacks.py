@@ -10,8 +10,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from stackd.base.errors import Problem, StackdError
-from stackd.engine.state.values import STACKS_SKIPPED
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
+
+STACKS_SKIPPED = "source.stack.skipped"
+"""The error code of a source that deployed a commit except for some stacks."""
 
 
 def without_stacks(snapshot: SourceSnapshot, problems: Mapping[str, Problem], files: Mapping[str, str]) -> SourceSnapshot:

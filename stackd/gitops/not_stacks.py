@@ -27,7 +27,7 @@ _MANIFEST = re.compile(rb"^apiVersion:", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class LoadOutcome:
-    """What loading a possible stack file showed: whether it has errors, and the paths of the other files that it read."""
+    """The result of loading a possible stack file: whether it has errors, and the paths of the other files that it read."""
 
     failed: bool
     reads: Set[str]

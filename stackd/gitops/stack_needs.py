@@ -35,7 +35,7 @@ class SeededVolume:
 
 @dataclass(frozen=True, slots=True)
 class StackNeeds:
-    """What one stack needs: allowlist entries, external objects, variables without a value, and files that git doesn't have. Of
+    """A stack's needs: allowlist entries, external objects, variables without a value, and files that git doesn't have. Of
     those, `secret_files` are env files and secrets, which may be committed encrypted. `errors` are its other errors, which need
     a change of its files. `spec` is incomplete if anything is missing.
     """

@@ -46,7 +46,7 @@ class Packed(NamedTuple):
 
 
 class PathKind(enum.Enum):
-    """What a commit has at the source path of a bind mount. A directory without files counts as missing."""
+    """The kind of entry that a commit has at the source path of a bind mount. A directory without files counts as missing."""
 
     MISSING = enum.auto()
     FILE = enum.auto()

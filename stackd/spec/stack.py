@@ -334,7 +334,7 @@ class TaskSpec(Record):
     fence: bool = False
     drain_time_ns: Annotated[Duration, since(4)] = DEFAULT_DRAIN_TIME
     docker_socket: Annotated[str, since(6)] = ""
-    """What a mount of `/var/run/docker.sock` leads to (`spec.docker_socket`). In a stored spec, "" is the Docker Engine."""
+    """The target of a mount of `/var/run/docker.sock` (`spec.docker_socket`). In a stored spec, "" is the Docker Engine."""
 
 
 class UpdateOrder(enum.StrEnum):
@@ -504,7 +504,7 @@ class ServiceSettings(Record):
 
 
 class KeyEffect(enum.StrEnum):
-    """What a Compose key does to a service: it only adds names or information, changes what the service can reach or how it is
+    """A Compose key's effect on a service: it only adds names or information, changes what the service can reach or how it is
     reached, gives access to the host, or can't be honored. SEED stands for the changed files of a seeded volume.
     """
 

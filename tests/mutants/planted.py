@@ -200,7 +200,7 @@ BUGS = (
     ),
     Bug(
         "a changed source is deployed from a stale cache",
-        "stackd.gitops.snapshot:_Parsed.is_current",
+        "stackd.gitops.reader:_Parsed.is_current",
         _returns_true,
         found_by=("tests/simulation/test_commits.py",),
     ),

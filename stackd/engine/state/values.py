@@ -339,10 +339,6 @@ class SentNotification(Record):
     source: Annotated[str, since(6)] = ""
 
 
-STACKS_SKIPPED = "source.stack.skipped"
-"""The error code of a source that deployed a commit except for some stacks (`on_error: skip-stack`)."""
-
-
 class SkippedFile(Record):
     """A file of a source that is not deployed, and why. `stack` is set if it is a stack with an error, not another kind of
     file.

@@ -21,8 +21,9 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import STACKS_SKIPPED, SYSTEM, NodeState, RolloutState, WaitReason
+from stackd.engine.state.values import SYSTEM, NodeState, RolloutState, WaitReason
 from stackd.engine.state.view import View
+from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.hints import advice_on, advice_on_node, format_advice

@@ -11,8 +11,9 @@ from stackd.engine.admit.sources import UNAPPROVED, deferral_code
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.model import Revision, Source, Stack
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import STACKS_SKIPPED, Hold, RevisionState, Suspension, Wait, WaitReason
+from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
 from stackd.engine.state.view import View
+from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import is_rolled_back, rollback_cause
 from stackd.manager.views.revisions import revision_label

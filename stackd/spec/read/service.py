@@ -84,7 +84,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         command=fields.read("command", _command, ()),
         configs=fields.read("configs", read_references, ()),
         container_name=fields.read("container_name", Value.text, ""),
-        cpu_period=fields.read("cpu_period", lambda field: field.integer(1000, 1_000_000), 0),
+        cpu_period=fields.read("cpu_period", lambda field: field.integer(0, 1_000_000), 0),
         cpu_quota=fields.read("cpu_quota", lambda field: field.integer(-1), 0),
         cpu_shares=fields.read("cpu_shares", lambda field: field.integer(0, MAX_CPU_SHARES), 0),
         cpus=fields.read("cpus", read_cpus, ""),

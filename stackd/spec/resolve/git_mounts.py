@@ -44,7 +44,7 @@ class GitMounts:
         self._pack = pack
         self._kind_of = kind_of
         self._owners = {name_of(stack, key, volume): f"volumes.{key}" for key, volume in document.volumes.items()}
-        """What each volume name is used for: a volume of the stack file, or a directory."""
+        """The owner of each volume name: a volume of the stack file, or a directory."""
         mounts = (item.value for service in document.services.values() for item in service.volumes)
         self._written = {
             posixpath.normpath(one.source)
