@@ -599,6 +599,7 @@ class StatusView(View, frozen=True, kw_only=True):
     - `problems`: all problems, starting with those that need an operator (None from an older manager).
     - `backups`: the last backup of each volume with a schedule.
     - `names`: the ingress routes.
+    - `cluster_backup`: the last backup of the cluster state, or None if it has no schedule.
     """
 
     cluster_id: str
@@ -617,6 +618,7 @@ class StatusView(View, frozen=True, kw_only=True):
     newer_images: tuple[NewerImageView, ...] = ()
     backups: tuple[BackupView, ...] = ()
     names: tuple[NameView, ...] = ()
+    cluster_backup: BackupView | None = None
 
 
 class CallerView(View, frozen=True, kw_only=True):

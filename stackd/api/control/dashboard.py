@@ -27,6 +27,7 @@ KEYS: Mapping[str, Callable[[Any], str]] = {
     "services": lambda view: view.name,
     "tasks": lambda view: view.id,
     "nodes": lambda view: view.id,
+    "volumes": lambda view: f"{view.name} {view.node_id}",
     "revisions": lambda view: view.id,
     "events": lambda view: str(view.seq),
 }

@@ -164,6 +164,7 @@ class DashboardHandlers:
             "stacks": status.stacks,
             "services": sorted((known.shown for known in self._services.values()), key=lambda shown: shown.name),
             "nodes": sorted((known.shown for known in self._nodes.values()), key=lambda shown: shown.hostname),
+            "volumes": [self._show.volume(copy) for copy in view.volumes.values()],
             "revisions": self._show.history(limit=REVISIONS_SHOWN),
             "events": self._events(view),
         }

@@ -30,6 +30,13 @@ def backup_views(view: View) -> tuple[BackupView, ...]:
     )
 
 
+def cluster_backup_view(view: View) -> BackupView | None:
+    """Return the last backup of the cluster state, or None if it has no schedule."""
+    if view.cluster is None or view.cluster.backup is None:
+        return None
+    return backup_view(None, view.cluster.last_backup or VolumeBackup(target=view.cluster.backup.to))
+
+
 def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     """Yield a problem for the cluster state and for each volume in use whose last backup failed, or whose next is late or
     paused.

@@ -45,7 +45,8 @@ def _host_name_problem(
     if certificate is None:
         what, effect = f"{host} has no certificate", "it is served over HTTP only"
     elif is_urgent:
-        what, effect = f"the certificate of {host} {_expiry(certificate.until, now)}", "clients refuse an expired certificate"
+        what = f"the certificate of {host} {_expiry(certificate.until, now)}"
+        effect = "HTTPS still works" if certificate.until > now else "clients refuse to connect over HTTPS"
     else:
         what, effect = f"the certificate of {host} could not be renewed", f"it {_expiry(certificate.until, now)}"
     return ProblemView(
@@ -73,8 +74,7 @@ def _node_problems(view: View, now: Instant) -> Iterator[ProblemView]:
                 kind="certificate",
                 subject=name,
                 what=f"the certificate of node {name} {_expiry(status.certificate.until, now)}",
-                why="the node has not renewed it",
-                effect="a node with an expired certificate cannot reconnect",
+                why="the node has not renewed it, and cannot reconnect with an expired one",
                 next=f"check the clock and the stackd log on {name}",
                 remind_daily=True,
             )

@@ -47,7 +47,6 @@ def disk_problems(view: View, _now: Instant) -> Iterator[ProblemView]:
                 subject=name,
                 what=f"the disk of {disk.path} on node {name} {state}",
                 why=usage + (" at the last report" if status.state is NodeState.DOWN else ""),
-                effect="when it is full, tasks on this node can't write to their volumes and logs",
                 next=f"free space on {name} or enlarge the disk; `stackd image prune` there removes unused images",
                 remind_daily=True,
             )

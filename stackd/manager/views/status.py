@@ -12,7 +12,7 @@ from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.ingress_activity import IngressActivity
-from stackd.manager.views.backups import backup_views
+from stackd.manager.views.backups import backup_views, cluster_backup_view
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.ingress import name_views
 from stackd.manager.views.problem_list import list_problems
@@ -68,6 +68,7 @@ def status_view(
         troubles=tuple(f"{one.what}: {one.why}" for one in problems if one.kind == "node"),
         problems=problems,
         names=names,
+        cluster_backup=cluster_backup_view(view),
     )
 
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import msgspec
 import pytest
 
-from stackd.base.time import SECOND
+from stackd.base.time import HOUR, SECOND
 from stackd.engine.admit.inputs import PutSource, ReportSource, ScaleService
-from stackd.engine.state.model import Source
+from stackd.engine.state.disks import DiskUsage
+from stackd.engine.state.model import Certificate, Source
+from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
-from stackd.spec.stack import FailureAction, Placement, UpdateConfig
+from stackd.spec.stack import ContainerSpec, FailureAction, Mount, MountType, Placement, Route, TaskSpec, UpdateConfig
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.clients.browser import Browser
 from tests.support.fakes.dashboard_cluster import a_recent_cluster, running_dashboard
@@ -18,9 +21,13 @@ from tests.support.fakes.dashboard_cluster import a_recent_cluster, running_dash
 pytestmark = pytest.mark.needs("chromium")
 
 MARKUP = "<img src=x onerror=document.title=1>"
+DATA = Mount(type=MountType.VOLUME, source="shop_data", target="/data")
+DATABASE = TaskSpec(container=ContainerSpec(image="postgres:16", mounts=(DATA,)))
 VIEWS = {
     "": "Stacks",
     "nodes": "3 nodes",
+    "names": "shop.example.com",
+    "volumes": "no route to host",
     "history": "Result",
     "events": "Users and sources",
     "stack/shop": "Placement",
@@ -33,8 +40,10 @@ def populate(cluster: ToyCluster) -> None:
     """Populate the cluster with healthy, failing, pending, rolled-back and manually scaled services, and an invalid commit."""
     safe = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.ROLLBACK))
     cluster.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x", ref="main"), principal=SYSTEM))
+    safe = msgspec.structs.replace(safe, routes=(Route(host="shop.example.com", port=80),))
+    cluster.describe_node(2, disks=(DiskUsage(path="/var/lib/docker", used_bytes=91 << 30, free_bytes=9 << 30),))
     stacks = {
-        "shop": [("web", a_spec("shop/web:1.4"), safe), ("db", a_spec("postgres:16"), settings())],
+        "shop": [("web", a_spec("shop/web:1.4"), safe), ("db", DATABASE, settings())],
         "blog": [("app", a_spec("blog:2"), settings(3))],
         "gpu": [("train", a_spec("train:1", placement=Placement(constraints=("node.labels.gpu == yes",))), settings(2))],
     }
@@ -42,13 +51,17 @@ def populate(cluster: ToyCluster) -> None:
         label = f"{number}c0d2e1f9a7b4c5d6e7f8091a2b3c4d5e6f70812"
         cluster.deploy(*services, stack=stack, source="main", label=label, author=f"Ann {MARKUP}", subject=f"Begin {MARKUP}")
     cluster.rounds(30)
-    web = [("web", a_spec(BAD), safe), ("db", a_spec("postgres:16"), settings())]
+    web = [("web", a_spec(BAD), safe), ("db", DATABASE, settings())]
     cluster.deploy(*web, stack="shop", source="main", label="5" * 40, author="Ben", subject="New images")
     cluster.rounds(40)
     cluster.deploy(("loop", a_spec(FLAPPING), settings()), stack="bad")
     cluster.rounds(20)
     cluster.submit(ScaleService(name="blog_app", replicas=2, principal=TEST_USER, override=True))
     cluster.rounds(10)
+    backup = VolumeBackup(target="nas", at=cluster.now, size_bytes=5 << 30, failed_at=cluster.now, error="no route to host")
+    cluster.put(msgspec.structs.replace(cluster.view.copies_of("shop_data")[0], backup=backup))
+    times = {"issued_at": cluster.now, "renew_at": cluster.now + 1440 * HOUR, "until": cluster.now + 2160 * HOUR}
+    cluster.put(Certificate(host="shop.example.com", chain=b"", sealed_key=b"", **times))
     error = f'shop.yaml:6:7: unknown key "{MARKUP}" in {"a1" * 40}'
     cluster.submit(ReportSource(name="main", seen="6" * 40, error=error, error_code="spec.key.unknown"))
 
@@ -146,3 +159,33 @@ def test_dashboard_disables_actions_for_a_viewer(browser: Browser) -> None:
         asked = f"{scale}.then(async answer => [answer.status, await answer.text()])"
         assert browser.run(asked % "{}")[0] == 403  # type: ignore[index]  # no CSRF header
         assert server.cluster.service().settings.replicas == 2
+
+
+def test_dashboard_shows_disks_and_a_services_host_names_and_backups(browser: Browser) -> None:
+    cluster = a_recent_cluster(3)
+    populate(cluster)
+    with running_dashboard(cluster) as server:
+        browser.open(server.link(), "the disk of /var/lib/docker on node host2 is filling up")
+        for view, text in {
+            "nodes": "91% used, 9 GiB free",
+            "stack/shop/shop_web": "until 20",
+            "stack/shop/shop_db": "5 GiB",
+        }.items():
+            browser.run(f"location.hash = '#/{view}'")
+            browser.wait_for(text)
+
+
+def test_dashboard_reports_a_failed_release_until_a_later_one_succeeds(browser: Browser) -> None:
+    cluster = a_recent_cluster(1)
+    wanted = settings(update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.ROLLBACK))
+
+    def deploy(image: str) -> None:
+        cluster.run(a_spec(image), wanted)
+        cluster.settle()
+
+    deploy("v1")
+    deploy(BAD)
+    with running_dashboard(cluster) as server:
+        assert "No problems" not in browser.open(server.link(), "1 release has failed")
+        server.apply_change(lambda _: deploy("v2"))
+        assert "No problems" in browser.wait_for("All stacks are healthy")

@@ -3,15 +3,20 @@
 import { h, patch } from './dom.js';
 import { eventsView } from './events.js';
 import { historyView } from './history.js';
+import { namesView } from './names.js';
 import { nodesView } from './nodes.js';
-import { clusterStatus, overviewView } from './overview.js';
+import { overviewView } from './overview.js';
+import { clusterStatus } from './problems.js';
 import { stackView } from './stack.js';
 import { cluster, connect, state } from './store.js';
+import { volumesView } from './volumes.js';
 import { ago, icon } from './format.js';
 
 const VIEWS = {
   '': ['Overview', overviewView],
   nodes: ['Nodes', nodesView],
+  names: ['Host names', namesView],
+  volumes: ['Volumes', volumesView],
   history: ['History', historyView],
   events: ['Events', eventsView],
   stack: ['', stackView],
@@ -102,13 +107,15 @@ function header(current) {
   ];
 }
 
-/** Open the search dialog for stacks, services, nodes and commits. */
+/** Open the search dialog for stacks, services, nodes, host names, volumes and commits. */
 function openSearch() {
   const dialog = document.getElementById('dialog');
   const all = [
     ...[...state.services.values()].map((service) => [service.name, 'service', `#/stack/${service.stack}/${service.name}`]),
     ...[...state.stacks.keys()].map((name) => [name, 'stack', '#/stack/' + name]),
     ...[...state.nodes.values()].map((node) => [node.hostname, 'node', '#/nodes']),
+    ...(cluster().names ?? []).map((route) => [route.name, 'host name', '#/names']),
+    ...[...new Set([...state.volumes.values()].map((volume) => volume.name))].map((name) => [name, 'volume', '#/volumes']),
     ...[...state.revisions.values()].map((revision) => [
       `${revision.commit.slice(0, 7)} ${revision.subject}`,
       'commit',
@@ -132,8 +139,8 @@ function openSearch() {
         h('h2.visually-hidden', { id: 'dialog-title' }, 'Search'),
         h('input', {
           type: 'search',
-          placeholder: 'Stack, service, node or commit',
-          'aria-label': 'Stack, service, node or commit',
+          placeholder: 'Stack, service, node, host name, volume or commit',
+          'aria-label': 'Stack, service, node, host name, volume or commit',
           oninput: (event) => {
             text = event.target.value.toLowerCase();
             show();

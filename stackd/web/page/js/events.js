@@ -65,6 +65,7 @@ export function eventsView(ui) {
     h(
       'ol.rows.events',
       { key: 'list' },
+      h('li.headings', { key: 'headings', 'aria-hidden': 'true' }, ['Time', 'Event', 'Subject', 'Message', 'By'].map((text) => h('span', {}, text))),
       collapseRepeats(events)
         .map((event) =>
           h(

@@ -32,11 +32,23 @@ function refreshTime(time) {
 setInterval(() => document.hidden || document.querySelectorAll('time[data-after]').forEach(refreshTime), 1000);
 
 export const clock = (at) => new Date(at).toLocaleTimeString([], { hour12: false });
-export const bytes = (n) => (n >= 2 ** 30 ? `${+(n / 2 ** 30).toFixed(1)} GB` : `${Math.round(n / 2 ** 20)} MB`);
+export const day = (at) => h('time', { datetime: at, title: new Date(at).toLocaleString() }, at.slice(0, 10));
+
+export function bytes(count) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, count)) / 10));
+  return `${+(count / 1024 ** power).toFixed(1)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
+}
+
 export const shortHash = (commit) => commit.slice(0, 7);
-export const tag = (image) => image.slice(image.lastIndexOf(':') + 1);
+/** Return an image's tag, or else the start of its digest, or else its name. */
+export function tag(image) {
+  const [name, digest] = image.split('@');
+  return name.slice(name.lastIndexOf('/') + 1).split(':')[1] ?? (digest ? digest.slice(7, 19) : name);
+}
+
 export const plural = (count, one, many = one + 's') => `${count} ${count === 1 ? one : many}`;
-export const unscopedName = (service) => service.name.slice(service.stack.length + 1);
+export const unscopedName = (service) =>
+  service.name.startsWith(service.stack + '_') ? service.name.slice(service.stack.length + 1) : service.name;
 
 const SHAPES = {
   ok: ['circle', 'M4.6 8.3l2.3 2.3 4.5-5'],
@@ -71,6 +83,26 @@ export const STATUS_CLASS = {
 
 export const badge = (word) => h('span.badge.' + STATUS_CLASS[word], {}, icon(STATUS_CLASS[word]), word.replaceAll('_', ' '));
 
+/** Render a short text with the icon of its status. */
+export const labelled = (status, ...text) => h('span.labelled', {}, icon(status), h('span', {}, text));
+
+export const serviceLink = (name, text = name) =>
+  state.services.has(name) ? h('a', { href: `#/stack/${state.services.get(name).stack}/${name}` }, text) : text;
+
+/** Render a table that scrolls sideways on a narrow screen, or nothing if it has no rows. */
+export const table = (headings, rows) =>
+  rows.length > 0 &&
+  h(
+    'div.scroll',
+    {},
+    h(
+      'table',
+      {},
+      h('thead', {}, h('tr', {}, headings.map((text) => h('th', { scope: 'col' }, text)))),
+      h('tbody', {}, rows.map((cells) => h('tr', {}, cells.map((cell) => h('td', {}, cell))))),
+    ),
+  );
+
 /** Render text, turning the parts in backticks into <code> elements. */
 export const withCode = (text) => text.split('`').map((part, i) => (i % 2 ? h('code', {}, part) : part));
 
@@ -82,7 +114,8 @@ export function slotStatus(list) {
   if (running) return running.current ? ['new', 'running'] : ['old', 'running the previous version'];
   if (task.state === 'complete') return ['done', 'done'];
   if (task.state === 'pending') return ['wait', 'waiting for a node'];
-  if (list.some((each) => each.state === 'failed')) return ['fail', 'failing'];
+  if (list.some((each) => each.state === 'failed' || each.state === 'rejected')) return ['fail', 'failing'];
+  if (['shutdown', 'remove'].includes(task.desired_state)) return ['done', 'stopped'];
   return ['starting', 'starting'];
 }
 
@@ -105,9 +138,7 @@ export function squares(service, slots = slotsByService.get(service.name) ?? new
 /** Format the number of running and desired tasks, or of completed runs for a job. */
 export function count(service) {
   if (service.mode.endsWith('job')) return `${service.completed} of ${service.replicas} done`;
-  const slots = [...(slotsByService.get(service.name)?.values() ?? [])];
-  const running = slots.filter((list) => /running/.test(slotStatus(list)[1])).length;
-  return running === slots.length ? `${running}` : `${running} of ${slots.length}`;
+  return `${service.running} of ${service.replicas}`;
 }
 
 /** Render the running image tag, or the old and new tags during an update. */

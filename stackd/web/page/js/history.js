@@ -2,7 +2,7 @@
 
 import { actionButton } from './actions.js';
 import { h } from './dom.js';
-import { field } from './overview.js';
+import { field } from './problems.js';
 import { state } from './store.js';
 import { ago, authorOf, badge, duration, plural, shortHash } from './format.js';
 

@@ -14,7 +14,7 @@ const make = (tag, props = {}, ...children) => {
 export function logPane(root, services) {
   const search = make('input', { type: 'search', placeholder: 'Search the logs', ariaLabel: 'Search the logs' });
   const filter = make('input', { type: 'checkbox' }),
-    errors = make('input', { type: 'checkbox' });
+    stderr = make('input', { type: 'checkbox' });
   const found = make('span', { className: 'muted', role: 'status' });
   const list = make('ol', { tabIndex: 0, ariaLabel: 'Log lines, oldest first' });
   const latest = make('button', { type: 'button', className: 'latest', hidden: true, textContent: 'Jump to latest' });
@@ -25,7 +25,7 @@ export function logPane(root, services) {
       { className: 'bar' },
       search,
       make('label', {}, filter, ' Only matches'),
-      make('label', {}, errors, ' Only errors'),
+      make('label', {}, stderr, ' Only stderr'),
       found,
     ),
     list,
@@ -45,7 +45,7 @@ export function logPane(root, services) {
   const show = (line) => {
     const el = make(
       'li',
-      { className: line.stream === 'stderr' ? 'error' : '' },
+      { className: line.stream, title: line.stream },
       make('time', { textContent: clock(line.at), dateTime: line.at }),
       make('b', {
         textContent: services.length > 1 ? line.task : line.task.slice(line.task.lastIndexOf('.') + 1),
@@ -69,7 +69,7 @@ export function logPane(root, services) {
             line.line.slice(at + text.length),
           ]),
     );
-    el.hidden = (filter.checked && text && at < 0) || (errors.checked && line.stream !== 'stderr');
+    el.hidden = (filter.checked && text && at < 0) || (stderr.checked && line.stream !== 'stderr');
     return at >= 0;
   };
 
@@ -94,7 +94,7 @@ export function logPane(root, services) {
       list.querySelector('li:not([hidden]) mark:last-of-type')?.scrollIntoView({ block: 'nearest' });
     else if (follow) bottom();
   };
-  search.oninput = filter.onchange = errors.onchange = applyFilters;
+  search.oninput = filter.onchange = stderr.onchange = applyFilters;
 
   // Every connection, including a reconnect, starts with the last lines of each task, so clear the list first.
   const stream = new EventSource('logs?services=' + services.map(encodeURIComponent).join(','));

@@ -1,8 +1,9 @@
-// The Nodes view: each node's tasks and free resources. Hovering over a service highlights its tasks on all nodes.
+// The Nodes view: each node's tasks, reservations and disks. Hovering over a service highlights its tasks on all nodes.
 
 import { actionButton } from './actions.js';
 import { h, memo } from './dom.js';
-import { slotsByService, state, tasksByNode } from './store.js';
+import { problemSection } from './problems.js';
+import { problems, slotsByService, state, tasksByNode } from './store.js';
 import { bytes, icon, plural, slotStatus, unscopedName } from './format.js';
 
 export function nodesView(ui) {
@@ -12,8 +13,9 @@ export function nodesView(ui) {
       'header.title',
       { key: 'title' },
       h('h1', {}, plural(nodes.length, 'node')),
-      h('p.muted', {}, 'Free resources are those not reserved by any task.'),
+      h('p.muted', {}, 'CPU and memory show what tasks have reserved, not what they use.'),
     ),
+    problemSection((problem) => nodes.some((node) => node.hostname === problem.subject)),
     waiting(tasksByNode.get('') ?? []),
     h(
       'div.nodes',
@@ -28,7 +30,7 @@ export function nodesView(ui) {
 
 function waiting(tasks) {
   if (!tasks.length) return null;
-  const problems = [...state.problems.values()].filter((problem) => problem.kind === 'waiting');
+  const reasons = new Set(problems().filter((problem) => problem.kind === 'waiting').map((problem) => problem.why));
   return h(
     'section.waiting',
     { key: 'waiting' },
@@ -38,7 +40,7 @@ function waiting(tasks) {
       {},
       h('strong', {}, `${plural(tasks.length, 'task')} waiting for a node: `),
       [...new Set(tasks.map((task) => task.service))].join(', '),
-      problems.map((problem) => [': ', problem.why]),
+      [...reasons].map((why) => [': ', why]),
     ),
   );
 }
@@ -46,17 +48,17 @@ function waiting(tasks) {
 function nodeCard(ui, node, tasks) {
   const cpus = node.reserved_cpus,
     memory = node.reserved_memory_bytes;
-  const free = [`${+(node.cpus - cpus).toFixed(2)} of ${node.cpus}`, bytes(node.memory_bytes - memory)];
+  const disks = node.disks ?? [];
   const services = [...Map.groupBy(tasks, (task) => task.service)].sort(([a], [b]) => (a < b ? -1 : 1));
   return h(
     'article.node',
     { key: node.id },
-    h('h2', {}, icon(node.state === 'ready' ? 'ok' : 'bad'), node.hostname),
+    h('h2', {}, icon(node.state !== 'ready' ? 'bad' : node.message || disks.some((disk) => disk.filling) ? 'warn' : 'ok'), node.hostname),
     h(
       'p.muted',
       {},
       [
-        node.state,
+        node.unhealthy ? 'unhealthy' : node.state,
         node.availability !== 'active' && node.availability,
         node.manager_status === 'leader' ? 'leader' : node.role,
         ...Object.entries(node.labels).map((pair) => pair.join('=')),
@@ -64,7 +66,13 @@ function nodeCard(ui, node, tasks) {
         .filter(Boolean)
         .join(' · '),
     ),
-    h('div.gauges', {}, gauge('CPU', cpus / node.cpus, free[0]), gauge('Memory', memory / node.memory_bytes, free[1])),
+    h(
+      'div.gauges',
+      {},
+      gauge('CPU', cpus / node.cpus, `${+cpus.toFixed(2)} of ${node.cpus} reserved`),
+      gauge('Memory', memory / node.memory_bytes, `${bytes(memory)} of ${bytes(node.memory_bytes)} reserved`),
+      disks.map(diskGauge),
+    ),
     h(
       'ul.services',
       {},
@@ -99,11 +107,17 @@ function nodeCard(ui, node, tasks) {
 const taskStatus = (task) =>
   slotStatus(task.state === 'running' ? [task] : (slotsByService.get(task.service)?.get(task.slot || task.node) ?? [task]))[0];
 
-const gauge = (name, share, free) =>
+function diskGauge(disk) {
+  const usage = disk.inodes_percent > disk.percent ? `${disk.inodes_percent}% of inodes used` : `${disk.percent}% used`;
+  const share = Math.max(disk.percent, disk.inodes_percent) / 100;
+  return gauge(['Disk ', h('span.muted', {}, disk.path)], share, `${usage}, ${bytes(disk.free_bytes)} free`, disk.filling);
+}
+
+const gauge = (name, share, text, isAlarming = false) =>
   h(
     'div',
-    {},
+    { class: isAlarming ? 'alarming' : null },
     h('span', {}, name),
-    h('span.gauge', { 'aria-hidden': 'true', style: { '--share': `${Math.min(100, Math.round(share * 100))}%` } }),
-    h('span', {}, free, ' free'),
+    h('span', {}, text),
+    h('span.gauge', { 'aria-hidden': 'true', style: { '--share': `${Math.min(100, Math.round(share * 100) || 0)}%` } }),
   );

@@ -3,8 +3,8 @@
 import { actionButton } from './actions.js';
 import { h, memo } from './dom.js';
 import { eventLabel, shortenHashes } from './events.js';
-import { now, slotsByService, state } from './store.js';
-import { whyButton } from './why.js';
+import { clusterStatus, failedReleases, isRolling, problemCard, releaseCard } from './problems.js';
+import { now, problems, slotsByService, state } from './store.js';
 import {
   ago,
   authorOf,
@@ -18,28 +18,13 @@ import {
   revisionOf,
   shortHash,
   squares,
-  tag,
   unscopedName,
   versions,
-  withCode,
 } from './format.js';
 
-/** Return the cluster's overall status and a one-line summary. Also used for the tab's title and icon. */
-export function clusterStatus() {
-  const urgent = [...state.problems.values()].filter((problem) => problem.level === 'act').length;
-  const rolling = [...state.services.values()].filter(isRolling).length;
-  const differ = [...state.stacks.values()].filter((stack) => stack.source && stack.sync !== 'synced').length;
-  if (!state.stacks.size) return { status: 'idle', text: 'Nothing is deployed yet' };
-  if (urgent) return { status: 'bad', text: `${plural(urgent, 'problem needs', 'problems need')} attention` };
-  if (rolling) return { status: 'progress', text: `Rolling out ${plural(rolling, 'service')}; no problems` };
-  if (differ) return { status: 'warn', text: `${plural(differ, 'stack is', 'stacks are')} out of sync` };
-  return { status: 'ok', text: 'All stacks are healthy' };
-}
-
 export function overviewView(ui) {
-  const problems = [...state.problems.values()];
-  const urgent = problems.filter((problem) => problem.level === 'act');
-  const warnings = problems.filter((problem) => problem.level !== 'act');
+  const urgent = problems().filter((problem) => problem.level === 'act');
+  const warnings = problems().filter((problem) => problem.level !== 'act');
   const rolling = [...state.services.values()].filter(isRolling);
   return [
     h(
@@ -59,20 +44,10 @@ export function overviewView(ui) {
       h(
         'div.attention',
         {},
-        h(
-          'section',
-          { key: 'act', 'aria-label': 'Needs attention' },
-          urgent.length
-            ? [h('h2', {}, 'Needs attention'), urgent.map((problem) => problemCard(problem))]
-            : h('p.no-problems', {}, icon('ok'), 'No problems.'),
-        ),
-        warnings.length > 0 &&
-          h(
-            'section',
-            { key: 'warnings' },
-            h('h2', {}, 'Warnings'),
-            warnings.map((problem) => problemCard(problem)),
-          ),
+        cards('Needs attention', urgent.map((problem) => problemCard(problem))),
+        cards('Failed releases', failedReleases().map(releaseCard)),
+        cards('Warnings', warnings.map((problem) => problemCard(problem))),
+        clusterStatus().status === 'ok' && h('p.no-problems', { key: 'none' }, icon('ok'), 'No problems.'),
         latest(),
       ),
       h('section', { 'aria-label': 'Stacks' }, stackListHeader(ui), stackList(ui)),
@@ -80,7 +55,7 @@ export function overviewView(ui) {
   ];
 }
 
-export const isRolling = (service) => service.rollout?.state === 'updating' || service.rollout?.state === 'rollback_started';
+const cards = (title, list) => list.length > 0 && h('section', { key: title, 'aria-label': title }, h('h2', {}, title), list);
 
 function headline() {
   const { status, text } = clusterStatus();
@@ -169,78 +144,6 @@ function sourceLine(source) {
   );
 }
 
-/** Actions offered for each kind of problem. */
-const PROBLEM_ACTIONS = {
-  paused: ['resume', 'rollback'],
-  failing: ['rollback'],
-  'given-up': ['restart', 'rollback'],
-  'by-hand': ['sync'],
-  'held-back': ['prune'],
-  approval: ['approve'],
-  held: ['follow'],
-  suspended: ['follow'],
-};
-
-/** Render a problem with its cause and actions. In the service's own view, omit what that view already shows. */
-export function problemCard(problem, inServiceView = false) {
-  const service = state.services.get(problem.subject),
-    source = state.sources.get(problem.subject) ?? state.sources.get(state.stacks.get(problem.stack)?.source);
-  const change = service && revisionOf(problem.revision);
-  const fields = change ? change.changes.filter((each) => each.service === problem.subject && each.before) : [];
-  const params = { service: service?.name, source: source?.name, commit: source?.awaits };
-  const severity = problem.level === 'act' ? (problem.kind === 'waiting' ? 'warn' : 'bad') : 'idle';
-  return h(
-    'article.problem.' + problem.level,
-    { key: `${problem.kind} ${problem.subject} ${problem.what}` },
-    icon(severity),
-    h(
-      'div',
-      {},
-      h(
-        inServiceView ? 'h2' : 'h3',
-        {},
-        service && !inServiceView
-          ? h('a', { href: `#/stack/${service.stack}/${service.name}` }, problem.what)
-          : h('span', {}, problem.what),
-        h('span.muted', {}, ago(problem.since, '')),
-      ),
-      problem.why && h('p', {}, problem.why),
-      problem.effect && h('p.effect', {}, 'Now: ', problem.effect),
-      problem.evidence.length > 0 && h('pre.evidence', { title: 'Last log lines' }, problem.evidence.join('\n')),
-      change &&
-        !inServiceView &&
-        h(
-          'p.muted.changed-in',
-          {},
-          'Changed in ',
-          h('code', {}, shortHash(change.commit)),
-          ' by ',
-          authorOf(change),
-          fields.length > 0 && [': ', fields.map(field)],
-        ),
-      h(
-        'p.actions',
-        {},
-        service && !inServiceView && h('a.button', { key: 'logs', href: `#/stack/${service.stack}/${service.name}` }, 'Logs'),
-        service && !inServiceView && whyButton(service.name),
-        (PROBLEM_ACTIONS[problem.kind] ?? []).map((name) => actionButton(name, params)),
-        problem.next && h('span.muted', {}, withCode(problem.next)),
-      ),
-    ),
-  );
-}
-
-/** Render a changed field's old and new values, with its file and line as the tooltip. */
-export function field(change) {
-  if (!change.before && !change.after) return null;
-  const name = change.after.slice(0, change.after.indexOf('=') + 1); // an environment variable's name, shown only once
-  const [before, after] =
-    change.field === 'image'
-      ? [tag(change.before), tag(change.after)]
-      : [change.before, change.before.startsWith(name) ? change.after.slice(name.length) : change.after];
-  return h('span.field', { title: `${change.file}:${change.line}` }, before, ' → ', h('b', {}, after));
-}
-
 export function rollout(service) {
   const cause = lastRevisionOf([service.name]);
   const { done, total, started_at: since } = service.rollout;
@@ -296,6 +199,7 @@ function stackList(ui) {
   return h(
     'ul.stacks',
     {},
+    stacks.length > 0 && columnHeadings(),
     stacks.map((stack) => {
       const own = services.get(stack.name) ?? [];
       const cause = lastRevisionOf(own.map((service) => service.name));
@@ -327,11 +231,24 @@ function stackList(ui) {
   );
 }
 
+const columnHeadings = () =>
+  h(
+    'li.stack.headings',
+    { key: ' headings', 'aria-hidden': 'true' },
+    h('span.name', {}, 'Stack'),
+    h(
+      'ul.services',
+      {},
+      h('li', {}, h('span', {}, 'Service'), h('span', {}, 'Tasks'), h('span.count', {}, 'Running'), h('span.version', {}, 'Image tag')),
+    ),
+    h('span.cause', {}, 'Last change'),
+  );
+
 function serviceLine(service) {
   return h(
     'li',
     { key: service.name },
-    h('a', { href: `#/stack/${service.stack}/${service.name}` }, unscopedName(service)),
+    h('a', { href: `#/stack/${service.stack}/${service.name}`, title: service.name }, unscopedName(service)),
     squares(service),
     h('span.count', {}, count(service)),
     h(

@@ -4,15 +4,17 @@
 import { actionButton } from './actions.js';
 import { h } from './dom.js';
 import { logPane } from './logs.js';
-import { field, isRolling, problemCard, rollout } from './overview.js';
+import { routeTable } from './names.js';
+import { rollout } from './overview.js';
+import { field, isRolling, problemSection } from './problems.js';
 import { cluster, slotsByService, state } from './store.js';
+import { serviceOf, volumeTable } from './volumes.js';
 import { whyButton } from './why.js';
 import {
   ago,
   authorOf,
   badge,
   count,
-  icon,
   lastRevisionOf,
   plural,
   shortHash,
@@ -33,14 +35,16 @@ export function stackView(ui, name, only) {
     ];
   const names = shown.map((service) => service.name),
     service = only && shown[0];
-  const problems = [...state.problems.values()].filter((problem) => names.includes(problem.subject));
+  const routes = (cluster().names ?? []).filter((route) => names.includes(route.service));
+  const volumes = [...state.volumes.values()].filter((volume) => volume.used_by.some((task) => names.includes(serviceOf(task))));
+  const subjects = new Set([...names, ...routes.flatMap((route) => [route.name, route.name.split('/')[0]]), ...volumes.map((volume) => volume.name)]);
   return [
     h(
       'header.title',
       { key: 'title' },
       h('h1', {}, only ? unscopedName(service) : name),
       badge(only ? service.health : stack.health),
-      badge(stack.sync),
+      stack.source && badge(stack.sync),
       h(
         'p.actions',
         {},
@@ -69,12 +73,9 @@ export function stackView(ui, name, only) {
           ),
         ),
       ),
-    problems.length > 0 &&
-      h(
-        'section',
-        { key: 'problems', 'aria-label': 'Problems' },
-        problems.map((problem) => problemCard(problem, true)),
-      ),
+    problemSection((problem) => subjects.has(problem.subject) || (problem.stack === name && !(only && state.services.has(problem.subject))), true),
+    routes.length > 0 && h('section.wide', { key: 'routes' }, h('h2', {}, 'Host names'), routeTable(routes)),
+    volumes.length > 0 && h('section.wide', { key: 'volumes' }, h('h2', {}, 'Volumes'), volumeTable(volumes)),
     h(
       'div.columns.even',
       { key: 'columns' },
@@ -157,7 +158,7 @@ function slots(ui, service, named) {
           h(
             'tr',
             {},
-            ['Task', 'Node', 'State', 'Version', 'History'].map((text) => h('th', { scope: 'col' }, text)),
+            ['Task', 'Node', 'State', 'Image tag', 'History'].map((text) => h('th', { scope: 'col' }, text)),
           ),
         ),
         list.map(([slot, tasks]) => slotRows(ui, service, slot, tasks)),
@@ -217,12 +218,12 @@ function placement(services) {
   return h(
     'section',
     { key: 'placement' },
-    h('h2', {}, 'Placement'),
+    h('h2', {}, 'Placement ', h('span.muted', {}, '(running tasks per node)')),
     h(
       'ul.placement',
       {},
       [...state.nodes.values()].map(({ hostname: node }) =>
-        h('li', { key: node }, h('a', { href: '#/nodes' }, node), ' ', here[node] ?? icon('idle')),
+        h('li', { key: node }, h('a', { href: '#/nodes' }, node), ' ', h('b', {}, here[node] ?? 0)),
       ),
     ),
   );

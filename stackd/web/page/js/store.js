@@ -9,6 +9,7 @@ const KEYS = {
   tasks: 'id',
   nodes: 'id',
   problems: (problem) => `${problem.kind} ${problem.subject} ${problem.what}`,
+  volumes: (volume) => `${volume.name} ${volume.node_id}`,
   revisions: 'id',
   events: 'seq',
 };
@@ -23,6 +24,8 @@ export const tasksByNode = new Map();
 export const now = () => Date.now();
 export const csrf = () => state.me.csrf ?? '';
 export const cluster = () => [...state.clusters.values()][0] ?? {};
+/** Return the cluster's problems, the most urgent first. */
+export const problems = () => cluster().problems ?? [];
 
 /** Subscribe to state updates, calling `changed` after each message. Every connection starts with a full snapshot, so
  *  updates missed during a disconnect don't matter. */

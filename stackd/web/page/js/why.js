@@ -1,7 +1,7 @@
 // The "Why?" dialog, equivalent to `stackd why`: why nodes rejected a service's pending tasks, and the task history.
 
 import { h, patch } from './dom.js';
-import { ago, shortHash, withCode } from './format.js';
+import { ago, shortHash, table, withCode } from './format.js';
 
 /** Return a button that opens the "Why?" dialog for a service. */
 export const whyButton = (name) => h('button', { key: 'why', type: 'button', onclick: () => open(name) }, 'Why?');
@@ -49,17 +49,4 @@ const steps = (list) =>
       ago(step.at),
       [step.why, step.revision && [', revision ', h('code', {}, shortHash(step.revision)), step.file && ` ${step.file}:${step.line}`]],
     ]),
-  );
-
-const table = (heads, rows) =>
-  rows.length > 0 &&
-  h(
-    'div.scroll',
-    {},
-    h(
-      'table',
-      {},
-      h('thead', {}, h('tr', {}, heads.map((text) => h('th', { scope: 'col' }, text)))),
-      h('tbody', {}, rows.map((cells) => h('tr', {}, cells.map((cell) => h('td', {}, cell))))),
-    ),
   );

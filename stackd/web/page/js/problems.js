@@ -1,0 +1,142 @@
+// The cluster's overall status, and the cards that show its problems and failed releases.
+
+import { actionButton } from './actions.js';
+import { h } from './dom.js';
+import { problems, state } from './store.js';
+import { whyButton } from './why.js';
+import { ago, authorOf, icon, plural, revisionOf, shortHash, tag, withCode } from './format.js';
+
+export const isRolling = (service) => service.rollout?.state === 'updating' || service.rollout?.state === 'rollback_started';
+
+/** Return the cluster's overall status and a one-line summary. Also used for the tab's title and icon. */
+export function clusterStatus() {
+  const stacks = [...state.stacks.values()];
+  const urgent = problems().filter((problem) => problem.level === 'act').length;
+  const failed = failedReleases().length;
+  const unhealthy = stacks.filter((stack) => stack.health === 'degraded' || stack.health === 'failed').length;
+  const rolling = [...state.services.values()].filter(isRolling).length;
+  const starting = stacks.filter((stack) => stack.health === 'progressing').length;
+  const differ = stacks.filter((stack) => stack.source && stack.sync !== 'synced').length;
+  const are = (count) => plural(count, 'stack is', 'stacks are');
+  if (urgent) return { status: 'bad', text: `${plural(urgent, 'problem needs', 'problems need')} attention` };
+  if (failed) return { status: 'warn', text: `${plural(failed, 'release has', 'releases have')} failed` };
+  if (unhealthy) return { status: 'warn', text: `${are(unhealthy)} degraded` };
+  if (rolling) return { status: 'progress', text: `Rolling out ${plural(rolling, 'service')}` };
+  if (starting) return { status: 'progress', text: `${are(starting)} progressing` };
+  if (differ) return { status: 'warn', text: `${are(differ)} out of sync` };
+  if (problems().length) return { status: 'warn', text: plural(problems().length, 'warning') };
+  if (!stacks.length) return { status: 'idle', text: 'Nothing is deployed yet' };
+  return { status: 'ok', text: 'All stacks are healthy' };
+}
+
+/** Return the revisions that failed, and that are the latest attempt to deploy one of the stacks. A rollback is no attempt. */
+export function failedReleases() {
+  const attempts = [...state.revisions.values()]
+    .filter((revision) => !revision.back_from)
+    .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
+  const latest = new Map();
+  for (const revision of attempts) for (const stack of revision.stacks) if (!latest.has(stack)) latest.set(stack, revision);
+  const current = new Set([...state.stacks.keys()].map((stack) => latest.get(stack)));
+  return attempts.filter((revision) => current.has(revision) && ['failed', 'rolled_back'].includes(revision.result));
+}
+
+export const releaseCard = (revision) =>
+  h(
+    'article.problem',
+    { key: revision.id },
+    icon('warn'),
+    h(
+      'div',
+      {},
+      h(
+        'h3',
+        {},
+        h('a', { href: '#/history' }, `Release ${shortHash(revision.commit)} ${revision.result === 'failed' ? 'failed' : 'was rolled back'}`),
+        h('span.muted', {}, ago(revision.finished_at ?? revision.deployed_at, '')),
+      ),
+      h('p', {}, revision.message),
+      h('p.muted', {}, revision.subject && [h('q', {}, revision.subject), ' '], 'by ', authorOf(revision)),
+    ),
+  );
+
+/** Render the problems that `matches` accepts, for the top of a view. */
+export function problemSection(matches, inServiceView = false) {
+  const found = problems().filter(matches);
+  return (
+    found.length > 0 &&
+    h('section', { key: 'problems', 'aria-label': 'Problems' }, found.map((problem) => problemCard(problem, inServiceView)))
+  );
+}
+
+/** Actions offered for each kind of problem. */
+const PROBLEM_ACTIONS = {
+  paused: ['resume', 'rollback'],
+  failing: ['rollback'],
+  'given-up': ['restart', 'rollback'],
+  'by-hand': ['sync'],
+  'held-back': ['prune'],
+  approval: ['approve'],
+  held: ['follow'],
+  suspended: ['follow'],
+};
+
+/** Render a problem with its cause and actions. In the service's own view, omit what that view already shows. */
+export function problemCard(problem, inServiceView = false) {
+  const service = state.services.get(problem.subject),
+    source = state.sources.get(problem.subject) ?? state.sources.get(state.stacks.get(problem.stack)?.source);
+  const change = service && revisionOf(problem.revision);
+  const fields = change ? change.changes.filter((each) => each.service === problem.subject && each.before) : [];
+  const params = { service: service?.name, source: source?.name, commit: source?.awaits };
+  const severity = problem.level === 'act' ? 'bad' : 'warn';
+  const actions = problem.kind === 'failing' && !problem.next.includes('rollback') ? [] : (PROBLEM_ACTIONS[problem.kind] ?? []);
+  return h(
+    'article.problem.' + problem.level,
+    { key: `${problem.kind} ${problem.subject} ${problem.what}` },
+    icon(severity),
+    h(
+      'div',
+      {},
+      h(
+        inServiceView ? 'h2' : 'h3',
+        {},
+        service && !inServiceView
+          ? h('a', { href: `#/stack/${service.stack}/${service.name}` }, problem.what)
+          : h('span', {}, problem.what),
+        problem.since && h('span.muted', {}, ago(problem.since, '')),
+      ),
+      problem.why && h('p', {}, withCode(problem.why)),
+      problem.effect && h('p.effect', {}, 'Now: ', problem.effect),
+      problem.evidence.length > 0 && h('pre.evidence', { title: 'Last log lines' }, problem.evidence.join('\n')),
+      change &&
+        !inServiceView &&
+        h(
+          'p.muted.changed-in',
+          {},
+          'Changed in ',
+          h('code', {}, shortHash(change.commit)),
+          ' by ',
+          authorOf(change),
+          fields.length > 0 && [': ', fields.map(field)],
+        ),
+      h(
+        'p.actions',
+        {},
+        service && !inServiceView && h('a.button', { key: 'logs', href: `#/stack/${service.stack}/${service.name}` }, 'Logs'),
+        service && !inServiceView && whyButton(service.name),
+        actions.map((name) => actionButton(name, params)),
+        problem.next && h('span.muted', {}, withCode(problem.next)),
+      ),
+    ),
+  );
+}
+
+/** Render a changed field's old and new values, with its file and line as the tooltip. */
+export function field(change) {
+  if (!change.before && !change.after) return null;
+  const name = change.after.slice(0, change.after.indexOf('=') + 1); // an environment variable's name, shown only once
+  const [before, after] =
+    change.field === 'image'
+      ? [tag(change.before), tag(change.after)]
+      : [change.before, change.before.startsWith(name) ? change.after.slice(name.length) : change.after];
+  return h('span.field', { title: `${change.file}:${change.line}` }, before, ' → ', h('b', {}, after));
+}

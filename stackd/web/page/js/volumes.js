@@ -1,0 +1,57 @@
+// The Volumes view: where each volume's data is, which tasks use it, and its last backup.
+
+import { h } from './dom.js';
+import { problemSection } from './problems.js';
+import { cluster, problems, state } from './store.js';
+import { ago, bytes, labelled, serviceLink, table, withCode } from './format.js';
+
+export function volumesView() {
+  const volumes = [...state.volumes.values()],
+    backup = cluster().cluster_backup;
+  return [
+    h('header.title', { key: 'title' }, h('h1', {}, 'Volumes and backups')),
+    problemSection((problem) => /backup|volume/.test(problem.kind) || problem.kind === 'disk'),
+    h('section', { key: 'volumes' }, volumeTable(volumes) || h('p', {}, 'No service has a volume.')),
+    h(
+      'section.spaced',
+      { key: 'cluster' },
+      h('h2', {}, 'Cluster state'),
+      backup
+        ? table(['Last backup', 'Size', 'Target'], [backupCells('cluster', backup)])
+        : h('p', {}, withCode('It has no scheduled backup. Run `stackd cluster update --backup-to TARGET` to get one.')),
+    ),
+  ];
+}
+
+/** Return the name of the service of a task name such as `shop_db.1`. */
+export const serviceOf = (task) => task.replace(/\.\d+$/, '');
+
+export const volumeTable = (volumes) =>
+  table(
+    ['Volume', 'Node', 'Used by', 'Last backup', 'Size', 'Target'],
+    volumes
+      .toSorted((a, b) => a.name.localeCompare(b.name) || a.node.localeCompare(b.node))
+      .map((volume) => [
+        volume.name,
+        volume.node_state === 'ready' ? volume.node : labelled('bad', `${volume.node} (${volume.node_state})`),
+        volume.used_by.length
+          ? volume.used_by.map((task, i) => [i > 0 && ', ', serviceLink(serviceOf(task), task)])
+          : h('span.muted', {}, `nothing (${volume.state})`),
+        ...backupCells(volume.name, volume.backup ?? scheduled(volume)),
+      ]),
+  );
+
+const scheduled = (volume) => cluster().backups?.find((backup) => backup.volume === volume.name && backup.node === volume.node);
+
+function backupCells(subject, backup) {
+  if (!backup) return [labelled('idle', 'not scheduled'), '', ''];
+  const hasProblem = problems().some((problem) => problem.kind.includes('backup') && problem.subject === subject);
+  return [
+    [
+      labelled(backup.error ? 'bad' : hasProblem ? 'warn' : backup.at ? 'ok' : 'idle', ago(backup.at)),
+      backup.error && h('p.muted', {}, 'Failed ', ago(backup.failed_at), ': ', backup.error),
+    ],
+    backup.at ? bytes(backup.size_bytes) : '',
+    backup.target,
+  ];
+}
