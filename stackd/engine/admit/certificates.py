@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from stackd.engine.admit.inputs import Applied, PutCertificates
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Certificate, CertificateOrder
@@ -21,4 +23,6 @@ def put_certificates(draft: Draft, given: PutCertificates) -> Applied:
         draft.delete(CertificateOrder, host)
     for host in given.removed:
         draft.delete(Certificate, host)
+    if given.expiries is not None and draft.cluster is not None:
+        draft.put(msgspec.structs.replace(draft.cluster, certificate_expiries=given.expiries))
     return Applied(changed=True, version=draft.next_version)

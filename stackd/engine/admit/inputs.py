@@ -11,7 +11,7 @@ from typing import Annotated, ClassVar, Literal
 from stackd.base.ids import NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
-from stackd.base.time import Duration
+from stackd.base.time import Duration, Instant
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Blob, Certificate, CertificateAuthority, CertificateOrder, Node, Source, SpecRow
 from stackd.engine.state.status import TaskStatus, VolumeBackup
@@ -633,12 +633,15 @@ class RestartVolumeUsers(Record):
 
 
 class PutCertificates(Record):
-    """Command to store issued TLS `certificates` and pending ACME `orders`, and to delete the `removed` and `finished` ones."""
+    """Command to store issued TLS `certificates` and pending ACME `orders`, and to delete the `removed` and `finished` ones.
+    `expiries` replaces the recorded expiry times of the certificates in secrets.
+    """
 
     certificates: tuple[Certificate, ...] = ()
     removed: tuple[str, ...] = ()
     orders: tuple[CertificateOrder, ...] = ()
     finished: tuple[str, ...] = ()
+    expiries: Annotated[tuple[tuple[str, Instant], ...] | None, since(6)] = None
 
 
 class MoveVolumes(Record):

@@ -111,6 +111,7 @@ class Cluster(Record, tag="cluster"):
     - `notify`, `notified`, `notify_error`: the secrets with the cluster-wide notification targets, the notifications sent to
       them, and the last delivery error.
     - `pushed_image_retention_ns`: the age at which a pushed image that nothing needs is removed; 0 keeps all.
+    - `certificate_expiries`: the expiry of each user-supplied certificate that a route uses, by the name of its secret.
     """
 
     id: str
@@ -141,6 +142,7 @@ class Cluster(Record, tag="cluster"):
     pushed_image_retention_ns: Annotated[Duration, since(6)] = Duration(0)
     paused_backups: Annotated[tuple[BackupPause, ...], since(6)] = ()
     ingress: Annotated[IngressSettings, since(ROUTE_RULES_LEVEL)] = IngressSettings()
+    certificate_expiries: Annotated[tuple[tuple[str, Instant], ...], since(6)] = ()
 
 
 ENTRY_LABEL = "stackd.entry"

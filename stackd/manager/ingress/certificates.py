@@ -26,6 +26,9 @@ RENEWAL_CHECK_SECONDS = 15.0
 
 CERTIFICATES_PER_ENTRY = 50
 
+EXPIRIES_LEVEL = 6
+"""Feature level from which the expiry times of user-supplied certificates are stored."""
+
 ROOT = ""
 """The pseudo host name under which the certificates table stores the root of the CA that signs certificates for private host
 names.
@@ -76,11 +79,13 @@ class CertificateReconciler:
         expired = tuple(
             row.host for row in view.certificates.values() if row.host and row.host not in wanted and row.until < now
         )
-        bad = {one.host: one for one in self._bad_secrets(view)}
+        bad, expiries = self._check_secrets(view)
         given_up = tuple(row.host for row in view.name_orders.values() if row.host not in wanted and row.host not in bad)
         failures = tuple(order for host, order in bad.items() if view.name_orders.get(host) != order)
         if expired or given_up or failures:
             await self._submit(PutCertificates(removed=expired, finished=given_up, orders=failures))
+        if expiries != view.cluster.certificate_expiries and view.cluster.feature_level >= EXPIRIES_LEVEL:
+            await self._submit(PutCertificates(expiries=expiries))
         if due:
             await self._sign(view, due, now)
         self._orders.set_hosts(
@@ -89,16 +94,20 @@ class CertificateReconciler:
             )
         )
 
-    def _bad_secrets(self, view: View) -> Iterator[CertificateOrder]:
-        """Yield an error record for each ingress host name whose user-supplied TLS certificate, stored as a secret, is missing
-        or invalid.
+    def _check_secrets(self, view: View) -> tuple[dict[str, CertificateOrder], tuple[tuple[str, Instant], ...]]:
+        """Read the user-supplied TLS certificates of all routes. Return an error record for each host name whose secret is
+        missing or invalid, and the expiry time of each valid secret.
         """
+        bad: dict[str, CertificateOrder] = {}
+        expiries: dict[str, Instant] = {}
         for service in view.services.values() if has_ingress_node(view) else ():
             for route in service.settings.routes if not service.removing else ():
                 try:
-                    custom_certificate(view, service, route, self._sealer.open_blob)
+                    if pem := custom_certificate(view, service, route, self._sealer.open_blob):
+                        expiries[route.tls] = expiries.get(route.tls) or internal_ca.certificate_expiry(pem)
                 except StackdError as error:
-                    yield CertificateOrder(host=route.host, trouble=f"secret {route.tls}: {error.message}")
+                    bad[route.host] = CertificateOrder(host=route.host, trouble=f"secret {route.tls}: {error.message}")
+        return bad, tuple(sorted(expiries.items()))
 
     async def _sign(self, view: View, hosts: Sequence[str], now: Instant) -> None:
         """Issue TLS certificates for private host names from the cluster's own CA. They are stored in batches, so that each

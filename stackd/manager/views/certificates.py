@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.api.views import ProblemView, rfc3339
-from stackd.base.time import Instant
+from stackd.base.time import HOUR, Instant
 from stackd.engine.state.model import Certificate, CertificateOrder
 from stackd.engine.state.routes import routes_of
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import ACT, KNOW
+
+SECRET_WARNING_NS, SECRET_PROBLEM_NS = 21 * 24 * HOUR, 7 * 24 * HOUR
+"""Times before its expiry from which a user-supplied certificate is a warning, and a problem."""
 
 NODE_LIFETIME_LEFT = 0.1
 """Share of a node certificate's lifetime below which its renewal is overdue."""
@@ -20,6 +23,7 @@ NODE_LIFETIME_LEFT = 0.1
 def certificate_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     """Yield a problem for each certificate that is near its expiry or cannot be obtained."""
     yield from _host_name_problems(view, now)
+    yield from _secret_problems(view, now)
     yield from _node_problems(view, now)
 
 
@@ -61,6 +65,22 @@ def _host_name_problem(
         next="fix the cause; check that the name leads to an entry node, and the ACME settings in `stackd cluster info`",
         remind_daily=is_urgent,
     )
+
+
+def _secret_problems(view: View, now: Instant) -> Iterator[ProblemView]:
+    for name, until in view.cluster.certificate_expiries if view.cluster is not None else ():
+        if until - now < SECRET_WARNING_NS and (secret := view.secrets.get(name)) is not None:
+            is_urgent = until - now < SECRET_PROBLEM_NS
+            yield ProblemView(
+                level=ACT if is_urgent else KNOW,
+                kind="certificate",
+                subject=name,
+                stack=secret.stack,
+                what=f"the certificate in the secret {name} {_expiry(until, now)}",
+                why="stackd does not renew certificates from secrets",
+                next="put a new certificate and its key into the secret",
+                remind_daily=is_urgent,
+            )
 
 
 def _node_problems(view: View, now: Instant) -> Iterator[ProblemView]:

@@ -76,13 +76,18 @@ def _route_view(
         service=resolved.service.name,
         port=resolved.port,
         https=has_https,
-        https_until=rfc3339(certificate.until) if certificate is not None else None,
+        https_until=rfc3339(certificate.until if certificate is not None else _secret_expiry(view, route.tls)),
         message=lacking or (_renewal_error(certificate, order) if has_https else _http_only_reason(view, route, order)),
         served=not lacking,
         https_renews_at=rfc3339(certificate.renew_at) if certificate is not None else None,
         rules=resolved.rules.names,
         traffic=traffic_view(activity.routes.get(resolved.name), now) if resolved is winner else None,
     )
+
+
+def _secret_expiry(view: View, secret: str) -> Instant:
+    """Return when the user-supplied certificate in a secret expires, or 0 if that is not known."""
+    return dict(view.cluster.certificate_expiries if view.cluster is not None else ()).get(secret, Instant(0))
 
 
 def _unserved_reason(view: View, route: ResolvedRoute, winner: ResolvedRoute) -> str:

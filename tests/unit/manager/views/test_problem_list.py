@@ -5,17 +5,27 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.api.views import StatusView
+from stackd.api.control.service import CREATE_SECRET, FileRequest
+from stackd.api.views import StatusView, rfc3339
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import HOUR, MINUTE, SECOND, Instant
-from stackd.engine.admit.inputs import UpdateCluster
+from stackd.engine.admit.inputs import RaiseLevel, UpdateCluster, UpdateNode
 from stackd.engine.state.disks import DiskUsage
-from stackd.engine.state.model import Certificate
+from stackd.engine.state.model import ENTRY_LABEL, Certificate
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, ManagerStatus, NodeCondition
 from stackd.manager import views
+from stackd.manager.ingress.acme_orders import AcmeOrders
+from stackd.manager.ingress.certificates import CertificateReconciler
+from stackd.manager.views.certificates import certificate_problems
+from stackd.manager.views.ingress import name_views
+from stackd.security import internal_ca
+from stackd.simulation.loop import VirtualClock
+from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import BackupSettings, FailureAction, Placement, Route, ServiceMode, ServiceSettings, UpdateConfig
 from tests.support.builders.engine import BAD, ToyCluster, a_spec, settings
+from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
 
 DAY = 24 * HOUR
 
@@ -139,3 +149,23 @@ def test_connected_node_that_cannot_run_tasks_is_called_unhealthy() -> None:
     cluster = ToyCluster()
     cluster.report_condition(1, NodeCondition(reason="no space left in Docker's data directory"))
     assert listed(cluster) == [("act", "node host1 is unhealthy")]
+
+
+def test_certificate_from_a_secret_is_reported_before_it_expires() -> None:
+    async def story(manager: LiveManager) -> None:
+        now, clock = manager.view.now, VirtualClock()
+        pair = b"".join(internal_ca.issue(*internal_ca.new_root("c", now), "app.test", now))
+        await manager.submit(
+            RaiseLevel(level=FEATURE_LEVEL), UpdateNode(id=NODE, labels=((ENTRY_LABEL, "on"),), principal=SYSTEM)
+        )
+        await manager.calls.call(CREATE_SECRET, FileRequest(name="own", data=pair), ANN)
+        routed = settings(routes=(Route(host="app.test", port=80, tls="own"),))
+        await manager.apply(a_stack("shop", msgspec.structs.replace(a_service(), settings=routed)))
+        orders = AcmeOrders(lambda: manager.view, manager.writer.submit, manager.key, clock, lambda: 0.0, lambda: 0)
+        await CertificateReconciler(lambda: manager.view, manager.writer.submit, manager.key, clock, orders).reconcile()
+        until = internal_ca.certificate_expiry(pair)
+        levels = [[one.level for one in certificate_problems(manager.view, until - days * DAY)] for days in (22, 20, 6)]
+        assert levels == [[], ["know"], ["act"]]
+        assert name_views(manager.view)[0].https_until == rfc3339(until)
+
+    play(story)
