@@ -13,6 +13,8 @@ from stackd.engine.state.disks import DiskUsage
 from stackd.engine.state.model import Certificate, Source
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
+from stackd.ingress.traffic import STATUS_CLASSES
+from stackd.manager.core.ingress_activity import Series
 from stackd.spec.stack import ContainerSpec, FailureAction, Mount, MountType, Placement, Route, TaskSpec, UpdateConfig
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.clients.browser import Browser
@@ -189,3 +191,20 @@ def test_dashboard_reports_a_failed_release_until_a_later_one_succeeds(browser: 
         assert "No problems" not in browser.open(server.link(), "1 release has failed")
         server.apply_change(lambda _: deploy("v2"))
         assert "No problems" in browser.wait_for("All stacks are healthy")
+
+
+def test_dashboard_shows_the_traffic_of_a_host_name(browser: Browser) -> None:
+    cluster = a_recent_cluster(1)
+    cluster.run(wanted=settings(routes=(Route(host="shop.example.com", port=80),)))
+    cluster.settle()
+    responses = tuple({"2xx": 30, "5xx": 90}.get(status, 0) for status in STATUS_CLASSES)
+    with running_dashboard(cluster) as server:
+        server.ingress_activity.routes.setdefault("shop.example.com", Series()).add(cluster.now, responses)
+        browser.open(server.link(), "Stacks")
+        browser.run("location.hash = '#/names'")
+        browser.wait_for("Requests/s")
+        assert browser.run("[...document.querySelectorAll('td')].slice(3, 6).map(cell => cell.textContent)") == [
+            "2",
+            "0%",
+            "75%",
+        ]

@@ -24,6 +24,7 @@ from stackd.manager import views
 from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.faults import FaultLog
+from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.watermark import Watermark
 from stackd.manager.views.contained import ContainedViews
 from stackd.web.server import LOOPBACK, DashboardApp
@@ -49,6 +50,7 @@ class DashboardServer:
     def __init__(self, cluster: ToyCluster, role: UserRole = UserRole.ADMIN, lines: Sequence[str] = ()) -> None:
         self.cluster = cluster
         self.faults = FaultLog(strict=True)
+        self.ingress_activity = IngressActivity()
         self.applied = Watermark(cluster.store.index)
         self._listener: Callable[[Changes], None] = lambda _changes: None
         self.port = 0
@@ -82,7 +84,9 @@ class DashboardServer:
         self.applied.advance(self.cluster.store.index)
 
     def _status(self, troubles: views.Troubles | None = None) -> Any:
-        return views.status_view(self.view, leader="host1", version="1.0", looks={}, troubles=troubles)
+        return views.status_view(
+            self.view, leader="host1", version="1.0", looks={}, troubles=troubles, activity=self.ingress_activity
+        )
 
     @handles(WHO)
     async def who(self, request: Empty, caller: Caller) -> CallerView:

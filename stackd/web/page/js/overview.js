@@ -189,7 +189,8 @@ function stackListHeader(ui) {
   );
 }
 
-const hasIssues = (stack) => (stack.source && stack.sync !== 'synced') || stack.health !== 'healthy';
+const hasIssues = (stack) =>
+  (stack.source && stack.sync !== 'synced') || stack.health !== 'healthy' || problems().some((problem) => problem.stack === stack.name);
 
 function stackList(ui) {
   const stacks = [...state.stacks.values()]

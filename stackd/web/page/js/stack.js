@@ -73,7 +73,7 @@ export function stackView(ui, name, only) {
           ),
         ),
       ),
-    problemSection((problem) => subjects.has(problem.subject) || (problem.stack === name && !(only && state.services.has(problem.subject))), true),
+    problemSection((problem) => subjects.has(problem.subject) || (problem.stack === name && (!only || problem.subject === name)), true),
     routes.length > 0 && h('section.wide', { key: 'routes' }, h('h2', {}, 'Host names'), routeTable(routes)),
     volumes.length > 0 && h('section.wide', { key: 'volumes' }, h('h2', {}, 'Volumes'), volumeTable(volumes)),
     h(
