@@ -45,6 +45,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
 from stackd.daemon.docker_api.leader_retry import call_leader
 from stackd.daemon.roles.base import IDLE, LOCKED, MANAGER, NO_CLUSTER, WORKER
+from stackd.daemon.roles.worker import PROMOTION
 from stackd.docker_api import swarm
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import decode_json_object
@@ -72,6 +73,7 @@ _LAST_MANAGER = (
     "You are attempting to leave the swarm on a node that is participating as a manager. Removing the last manager erases all "
     "current state of the swarm. Use `--force` to ignore this message."
 )
+_JOIN_TIMEOUT = "Timeout was reached before node joined. The attempt to join the swarm will continue in the background."
 _LEAVE_LOCKED = "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message."
 
 
@@ -190,7 +192,9 @@ class SwarmHandlers:
                 availability=availability,
             )
             try:
-                await own.call(JOIN_CLUSTER, request, caller)
+                joined = await own.call(JOIN_CLUSTER, request, caller)
+                if joined.message.startswith(PROMOTION):
+                    raise HttpError(503, f"{_JOIN_TIMEOUT} It is waiting for {joined.message}.")
                 return
             except StackdError as error:
                 if error.code != "api.manager.unreachable" or attempt == len(options.remote_addrs):

@@ -50,6 +50,7 @@ from stackd.daemon.roles.attached_containers import attach, detach
 from stackd.daemon.roles.listen_addresses import Addresses, check_free, resolve_addresses
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
+from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.identity import Identity
 from stackd.engine.admit.inputs import CreateAuthority, UpdateCluster
 from stackd.engine.state.host_policy import DATA_FOLDERS, EVERYTHING
@@ -154,9 +155,9 @@ class NodeHandlers:
             if self._supervisor.role.state != base.IDLE:
                 raise _in_cluster("run `stackd cluster leave` to leave that cluster first")
             requested = self._requested_addresses(request.listen, request.advertise)
-            resolve_addresses(*requested, seen_as=_PLACEHOLDER_ADDRESS)
+            listen = resolve_addresses(*requested, seen_as=_PLACEHOLDER_ADDRESS).listen
             key = self._data_dir.joining_key()
-            response = await self._request_join(request, key)
+            response = await self._request_join(request, key, listen)
             addresses = resolve_addresses(*requested, seen_as=response.peer)
             self._data_dir.save_membership(
                 self._supervisor.with_executor(_identity_in(response, addresses)),
@@ -167,6 +168,9 @@ class NodeHandlers:
             )
             self._progress = "joined, connecting to the leader"
             await self._switch_role(lambda: self._supervisor.welcomed.is_set() and self._has_its_role())
+            if isinstance(role := self._supervisor.current_role, WorkerRole) and role.promotion_error:
+                text = f"this node has joined, but cannot become a manager: {role.promotion_error}"
+                raise Unavailable("daemon.join.not_promoted", text, hint="it keeps trying; `stackd cluster leave` gives up")
         return await self.info(Empty(), caller)
 
     @handles(LEAVE_CLUSTER)
@@ -238,13 +242,17 @@ class NodeHandlers:
 
     # Joining
 
-    async def _request_join(self, request: JoinClusterRequest, key: NodeKey) -> JoinResponse:
+    async def _request_join(self, request: JoinClusterRequest, key: NodeKey, listen: ManagerAddress) -> JoinResponse:
         """Send a request to join the cluster to the manager that the user named, and return the response. The user may give the
         manager's main port or its port for joining nodes, which is two higher.
         """
         token = JoinToken.parse(request.token)
         join_request = JoinRequest(
-            secret=token.secret, request=key.request(), hostname=socket.gethostname(), availability=request.availability
+            secret=token.secret,
+            request=key.request(),
+            hostname=socket.gethostname(),
+            availability=request.availability,
+            listen_error=_listen_error(listen),
         )
         last: StackdError | None = None
         for address in _join_addresses(request.manager):
@@ -365,6 +373,14 @@ class NodeHandlers:
         if credentials is None or credentials.presented.node.role is Role.WORKER:
             return role is not None
         return isinstance(role, ManagerRole) and role.manager.managers.leader_address != ""
+
+
+def _listen_error(listen: ManagerAddress) -> str:
+    try:
+        check_free(listen)
+    except Refused as error:
+        return error.message
+    return ""
 
 
 def _join_addresses(text: str) -> tuple[str, ...]:

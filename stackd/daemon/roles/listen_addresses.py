@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import ipaddress
+import re
 import socket
 import struct
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ ALL_INTERFACES = "0.0.0.0"
 _ROUTE_PROBE_ADDRESS = ("192.0.2.1", 9)
 """A documentation address (RFC 5737) used to find the default route's source address. No packet is sent to it."""
 _SIOCGIFADDR = 0x8915
+_DOCKER_BRIDGE = re.compile(r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,9 +94,9 @@ def _own_address() -> str:
 
 
 def _addresses(probe: socket.socket) -> Iterator[str]:
-    """Yield the IPv4 address of each non-loopback interface."""
+    """Yield the IPv4 address of each interface, except for the loopback and Docker's bridges, which no other host reaches."""
     for _, name in socket.if_nameindex():
-        address = _address_of(probe, name)
+        address = "" if _DOCKER_BRIDGE.fullmatch(name) else _address_of(probe, name)
         if address and not ipaddress.ip_address(address).is_loopback:
             yield address
 

@@ -22,6 +22,9 @@ from stackd.util.retry import Backoff
 
 log = logging.getLogger(__name__)
 
+PROMOTION = "its promotion to manager"
+"""What a worker with a manager's certificate says that it is waiting for."""
+
 RETRY_FIRST_SECONDS = 0.25
 RETRY_MAX_SECONDS = 10.0
 """Limit of the backoff between attempts to become a manager. An election or another membership change may be in progress."""
@@ -40,14 +43,15 @@ class WorkerRole:
         """The key that unlocks the managers' keys at startup, received when this worker is promoted, or "" if autolock is
         off.
         """
-        self._last_error = ""
+        self.promotion_error = ""
+        """Why the last attempt to become a manager failed, or ""."""
         self._renewed = asyncio.Event()
 
     @property
     def message(self) -> str:
         if not self._is_promoted():
             return ""
-        return f"its promotion to manager: {self._last_error}" if self._last_error else "its promotion to manager"
+        return f"{PROMOTION}: {self.promotion_error}" if self.promotion_error else PROMOTION
 
     async def connect(self) -> Stream[FromManager, FromAgent]:
         return await self._manager_client.stream()
@@ -66,7 +70,7 @@ class WorkerRole:
                 await self._prepare()
                 return
             except StackdError as error:
-                self._last_error = error.message
+                self.promotion_error = error.message
                 log.warning("failed to become a manager, retrying: code=%s reason=%s", error.code, error.message)
             await asyncio.sleep(backoff.next_delay())
 

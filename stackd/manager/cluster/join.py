@@ -43,7 +43,8 @@ class JoinHandlers:
     async def join(self, request: JoinRequest) -> JoinResponse | Redirect:
         """Admit a node that presents a join token.
 
-        Raises Refused with cluster.token.wrong or cluster.availability.bad, NotLeader, or the error of the engine or the CA.
+        Raises Refused with cluster.token.wrong, cluster.availability.bad or api.listen.failed, NotLeader, or the error of the
+        engine or the CA.
         """
         if (leader := self._managers.remote_leader()) is not None:
             return Redirect(address=leader.joiners)
@@ -54,6 +55,9 @@ class JoinHandlers:
                 "the join token is invalid or has been rotated",
                 hint="run `stackd cluster join-token worker` on a manager to get the current token",
             )
+        if role is Role.MANAGER and request.listen_error:
+            hint = "free the port or choose another with --listen-addr, or join as a worker"
+            raise Refused("api.listen.failed", f"cannot join as a manager: {request.listen_error}", hint=hint)
         node_id = node_id_of(request.request)
         return self._response(node_id, await self._admit(node_id, role, request), request.peer)
 
