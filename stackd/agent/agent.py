@@ -108,6 +108,7 @@ class Agent:
         entropy: Entropy,
         *,
         certificate: Callable[[], NodeCertificate | None] = lambda: None,
+        data_path_address: Callable[[], str] = str,
         on_config: Callable[[NodeConfig], None] = lambda _standing: None,
         on_goodbye: Callable[[Goodbye], None] = lambda _goodbye: None,
         files: MountedFiles | None = None,
@@ -147,6 +148,7 @@ class Agent:
             self._mesh,
             self._ingress,
             fetches_files=files is not None,
+            data_path_address=data_path_address,
             has_backup_cache=cache is not None,
             monitor=monitor,
         )

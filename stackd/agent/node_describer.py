@@ -45,6 +45,7 @@ class NodeDescriber:
         *,
         fetches_files: bool,
         has_backup_cache: bool,
+        data_path_address: Callable[[], str] = str,
         monitor: HostMonitor | None = None,
     ) -> None:
         self.description = NodeDescription(hostname=node_id)
@@ -58,6 +59,7 @@ class NodeDescriber:
         self._store = store
         self._mesh = mesh
         self._ingress = ingress
+        self._data_path_address = data_path_address
         self._fetches_files = fetches_files
         self._has_backup_cache = has_backup_cache
         self._monitor = monitor
@@ -96,7 +98,9 @@ class NodeDescriber:
             features += (BACKUP_FEATURE, EXEMPT_FEATURE)
         if self._executor.images.collector is not None:
             features.append(COLLECTS_IMAGES_FEATURE)
-        description = msgspec.structs.replace(description, features=tuple(features), disks=self._disks)
+        description = msgspec.structs.replace(
+            description, features=tuple(features), disks=self._disks, data_path_address=self._data_path_address()
+        )
         description = self._ingress.add_features(self._mesh.add_features(description))
         if self._monitor is not None:
             description = self._monitor.add_results(description)

@@ -23,6 +23,11 @@ class InitRequest(Message, frozen=True, kw_only=True):
     advertise: str = ""
     root: bytes = b""
     key: bytes = b""
+    force_new: bool = False
+    """If the node is a manager already, make it the only one, to recover from a lost quorum."""
+    data_path_address: str = ""
+    data_path_port: int = 0
+    """The node's IP address or interface for traffic between tasks, and the cluster's UDP port for it, if not the defaults."""
 
     def __repr__(self) -> str:
         return f"InitRequest(listen={self.listen!r}, advertise={self.advertise!r})"
@@ -36,6 +41,7 @@ class JoinClusterRequest(Message, frozen=True, kw_only=True):
     listen: str = ""
     advertise: str = ""
     availability: str = "active"
+    data_path_address: str = ""
 
     def __repr__(self) -> str:
         return f"JoinClusterRequest(manager={self.manager!r})"

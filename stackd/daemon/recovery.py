@@ -12,6 +12,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+import msgspec
+
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId, new_id
 from stackd.base.time import Instant
@@ -85,7 +87,8 @@ def restore_node(
         with open_backup(backup, old_keys.cluster.sealer(Purpose.BACKUP)) as opened:
             cluster, view = opened.identity.cluster, _state_in(opened)
         addresses = resolve_addresses(listen, advertise) if view.authority is not None else None
-        identity = _new_identity(options, cluster, addresses)
+        port = view.cluster.data_path_port if view.cluster is not None else 0
+        identity = msgspec.structs.replace(_new_identity(options, cluster, addresses), data_path_port=port)
         try:
             _write_manager_state(directory, backup, old_keys, identity, addresses, view.authority)
         except BaseException:

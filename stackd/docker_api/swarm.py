@@ -22,12 +22,10 @@ from stackd.engine.state.model import DOCKER_API_LEVEL, Cluster
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
+from stackd.net.constants import DEFAULT_VXLAN_PORT
 from stackd.spec.docker.body import Body, omit_empty
 from stackd.spec.stack import LogDriver
 from stackd.takeover import swarm_types
-
-NETWORKS_PORT = 2377
-"""The UDP port for overlay traffic between nodes."""
 
 NAME = "default"
 """The fixed name of every swarm."""
@@ -86,7 +84,7 @@ def cluster_body(view: View) -> Body:
         "RootRotationInProgress": authority is not None and authority.rotation is not None,
         "DefaultAddrPool": list(cluster.address_pools),
         "SubnetSize": cluster.subnet_bits,
-        "DataPathPort": NETWORKS_PORT,
+        "DataPathPort": cluster.data_path_port or DEFAULT_VXLAN_PORT,
     }
 
 
@@ -305,13 +303,3 @@ DEFAULT_LISTEN_ADDRESS = "0.0.0.0:2377"
 
 DEFAULT_SUBNET_BITS = 24
 """The subnet prefix length that Docker clients send by default."""
-
-
-def check_data_path(given: InitRequest | JoinRequest) -> None:
-    """Raise HttpError if the request sets a separate data path address or port, which stackd doesn't support."""
-    port = given.data_path_port if isinstance(given, InitRequest) else 0
-    if given.data_path_addr and given.data_path_addr != given.advertise_addr.partition(":")[0]:
-        text = "overlay traffic always uses the node's advertise address: set it with --advertise-addr"
-        raise HttpError(400, f"{text}, and omit --data-path-addr")
-    if port not in (0, NETWORKS_PORT):
-        raise HttpError(400, f"overlay traffic always uses port {NETWORKS_PORT}: omit --data-path-port")

@@ -102,6 +102,7 @@ class JoinResponse(msgspec.Struct, frozen=True, kw_only=True, tag="joined"):
     roots: bytes
     managers: tuple[str, ...]
     peer: str = ""
+    data_path_port: int = 0
 
 
 class Redirect(msgspec.Struct, frozen=True, kw_only=True, tag="ask"):

@@ -26,7 +26,7 @@ from stackd.api.cluster import (
     RotateRootRequest,
     UpdateNodeRequest,
 )
-from stackd.api.control.service import NODES, UPDATE_CLUSTER, ClusterRequest
+from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest
 from stackd.api.node import (
     INIT_CLUSTER,
     JOIN_CLUSTER,
@@ -44,17 +44,16 @@ from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
 from stackd.daemon.docker_api.leader_retry import call_leader
-from stackd.daemon.roles.base import IDLE, LOCKED, MANAGER, NO_CLUSTER, WORKER
+from stackd.daemon.roles.base import IDLE, LOCKED, MANAGER, NO_CLUSTER
 from stackd.daemon.roles.worker import PROMOTION
 from stackd.docker_api import swarm
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import decode_json_object
 from stackd.engine.state.values import Availability, Role
 from stackd.http.messages import HttpError
+from stackd.net.constants import DEFAULT_VXLAN_PORT
 
 T = TypeVar("T")
-
-_IN_A_CLUSTER = (WORKER, MANAGER, LOCKED)
 
 Read = Callable[[str], Awaitable[Any]]
 """Function that returns the decoded JSON response to a Docker API GET request for a path such as `swarm`."""
@@ -141,18 +140,17 @@ class SwarmHandlers:
 
     async def _init(self, options: swarm.InitRequest, caller: Caller, read: Read) -> str:
         own, availability = self._require_local("init"), _availability(options.availability)
-        if options.force_new_cluster and (local_node := await own.call(LOCAL_NODE, Empty(), caller)).state in _IN_A_CLUSTER:
-            if local_node.state == MANAGER and not await self._has_other_managers(caller, local_node.node_id):
-                return local_node.node_id
-            text = "to recover from a lost quorum, run `stackd cluster force-new`"
-            raise HttpError(400, f"{text} while the manager's daemon is stopped")
-        swarm.check_data_path(options)
+        if options.force_new_cluster and (await own.call(LOCAL_NODE, Empty(), caller)).state == MANAGER:
+            recovery = InitRequest(listen=_listen(options.listen_addr), advertise=options.advertise_addr, force_new=True)
+            return (await own.call(INIT_CLUSTER, recovery, caller)).node_id
         change = swarm.swarm_change(swarm.DEFAULT_SPEC, options.spec)
         request = InitRequest(
             listen=_listen(options.listen_addr),
             advertise=options.advertise_addr,
             root=change.root.encode(),
             key=change.key.encode(),
+            data_path_address=options.data_path_addr,
+            data_path_port=0 if options.data_path_port == DEFAULT_VXLAN_PORT else options.data_path_port,
         )
         node = (await own.call(INIT_CLUSTER, request, caller)).node_id
         networks = ClusterRequest(
@@ -170,17 +168,8 @@ class SwarmHandlers:
             await call_leader(self._cluster, UPDATE_NODE, UpdateNodeRequest(name=node, availability=availability), caller)
         return node
 
-    async def _has_other_managers(self, caller: Caller, me: str) -> bool:
-        """Return True if the cluster has other managers, or if that is unknown because there is no leader."""
-        try:
-            nodes = (await self._cluster().call(NODES, Empty(), caller)).items
-        except StackdError:
-            return True
-        return any(node.role == Role.MANAGER and node.id != me for node in nodes)
-
     async def _join(self, options: swarm.JoinRequest, caller: Caller) -> None:
         own, availability = self._require_local("join"), _availability(options.availability)
-        swarm.check_data_path(options)
         if not options.remote_addrs:
             raise HttpError(400, "at least one manager address is required to join")
         for attempt, manager in enumerate(options.remote_addrs, 1):
@@ -190,6 +179,7 @@ class SwarmHandlers:
                 listen=_listen(options.listen_addr),
                 advertise=options.advertise_addr,
                 availability=availability,
+                data_path_address=options.data_path_addr,
             )
             try:
                 joined = await own.call(JOIN_CLUSTER, request, caller)

@@ -7,13 +7,13 @@ from collections.abc import Collection, Iterator, Sequence
 from stackd.api.views import NETWORK_PROBLEM, NodeView, ProblemView
 from stackd.daemon.doctor.facts import HostFacts
 from stackd.daemon.doctor.finding import Finding, Level
-from stackd.net.constants import VXLAN_PORT, WIREGUARD_PORT
+from stackd.net.constants import DEFAULT_VXLAN_PORT, WIREGUARD_PORT
 from stackd.net.firewall.commands import FIREWALLD, UFW, open_port
 from stackd.net.probes.paths import PATH_NAMES
 
 MAX_NODES_SHOWN = 5
 
-_UDP_PORTS = f"{VXLAN_PORT}-{WIREGUARD_PORT}"
+_UDP_PORTS = f"{DEFAULT_VXLAN_PORT}-{WIREGUARD_PORT}"
 
 
 def check_firewall(facts: HostFacts) -> Finding:
@@ -28,8 +28,8 @@ def check_firewall(facts: HostFacts) -> Finding:
     return Finding(
         name="firewall",
         level=Level.WARNING,
-        message=f"{name} is active, but published ports bypass it. A cluster needs {VXLAN_PORT}/udp and {WIREGUARD_PORT}/udp "
-        f"open between nodes, {tcp_ports}/tcp on managers, and 80/tcp and 443/tcp on entry nodes",
+        message=f"{name} is active, but published ports bypass it. A cluster needs {DEFAULT_VXLAN_PORT}/udp "
+        f"and {WIREGUARD_PORT}/udp open between nodes, {tcp_ports}/tcp on managers, and 80/tcp and 443/tcp on entry nodes",
         remedy=f"for the address of each other node, run `{'` and `'.join(commands)}`; to restrict published ports, see "
         "docs/firewalls.md",
         matters=True,

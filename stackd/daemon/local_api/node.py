@@ -47,7 +47,14 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.local_api.adoption import plan_adoption, release
 from stackd.daemon.roles import base
 from stackd.daemon.roles.attached_containers import attach, detach
-from stackd.daemon.roles.listen_addresses import Addresses, check_free, resolve_addresses
+from stackd.daemon.roles.listen_addresses import (
+    Addresses,
+    check_free,
+    is_local_address,
+    resolve_addresses,
+    resolve_data_path,
+    update_addresses,
+)
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.daemon.roles.worker import WorkerRole
@@ -60,6 +67,9 @@ from stackd.manager.auth.issuer import check_root, new_authority
 from stackd.manager.cluster.role_manager import status_of
 from stackd.manager.core.reply import accepted
 from stackd.manager.views.network_problems import local_problems
+from stackd.net.constants import WIREGUARD_PORT
+from stackd.raft.membership import Membership, decode_membership
+from stackd.raft.restore import recover
 from stackd.security.identity import NodeKey
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import Purpose
@@ -135,16 +145,22 @@ class NodeHandlers:
         """
         async with self._command_lock:
             state = self._supervisor.role.state
+            if state == base.MANAGER and request.force_new:
+                await self._force_new(request)
+                return await self.info(Empty(), caller)
             if state not in (base.IDLE, base.ALONE):
                 raise _in_cluster("run `stackd cluster join-token worker` to see how other nodes can join it")
             addresses = resolve_addresses(*self._requested_addresses(request.listen, request.advertise))
             check_free(addresses.listen)
+            data_path_address = resolve_data_path(request.data_path_address)
+            _check_data_path_port(request.data_path_port, is_new=state == base.IDLE)
             if request.root:
                 check_root(request.root, request.key, self._supervisor.clock.now())
             if state == base.IDLE:
-                self._supervisor.create_cluster()
+                self._supervisor.create_cluster(request.data_path_port)
                 await self._switch_role(self._is_initialized)
                 await self._restrict_host_access(caller)
+            self._data_dir.save(msgspec.structs.replace(self._data_dir.identity, data_path_address=data_path_address))
             await self._make_joinable(addresses, request, caller)
         return await self.info(Empty(), caller)
 
@@ -156,11 +172,12 @@ class NodeHandlers:
                 raise _in_cluster("run `stackd cluster leave` to leave that cluster first")
             requested = self._requested_addresses(request.listen, request.advertise)
             listen = resolve_addresses(*requested, seen_as=_PLACEHOLDER_ADDRESS).listen
+            data_path_address = resolve_data_path(request.data_path_address)
             key = self._data_dir.joining_key()
             response = await self._request_join(request, key, listen)
             addresses = resolve_addresses(*requested, seen_as=response.peer)
             self._data_dir.save_membership(
-                self._supervisor.with_executor(_identity_in(response, addresses)),
+                self._supervisor.with_executor(_identity_in(response, addresses, data_path_address)),
                 response.certificate,
                 key,
                 response.roots,
@@ -294,6 +311,10 @@ class NodeHandlers:
         identity, manager, now = self._data_dir.identity, role.manager, self._supervisor.clock.now()
         authority = self._authority(self._data_dir.open_keys(self._supervisor.unlock_key), request)
         accepted(await manager.writer.submit(CreateAuthority(authority=authority, principal=caller.principal)))
+        if identity.data_path_port:
+            accepted(
+                await manager.writer.submit(UpdateCluster(principal=caller.principal, data_path_port=identity.data_path_port))
+            )
         await role.member.add(identity.node_id, addresses.advertise.consensus)
         key = NodeKey.create()
         certificate = manager.issuer.issue_node(key.request(), identity.node_id, Role.MANAGER)
@@ -302,6 +323,31 @@ class NodeHandlers:
         )
         self._data_dir.save_membership(named, certificate, key, manager.issuer.roots, now)
         await self._switch_role(self._is_leader)
+
+    async def _force_new(self, request: InitRequest) -> None:
+        """Restart this manager as the only one of its cluster, keeping its Raft log and its tasks. Raises StackdError."""
+        data_dir, failures = self._data_dir, []
+        identity, keys = data_dir.identity, data_dir.open_keys(self._supervisor.unlock_key)
+        former = Addresses(ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise))
+        addresses = update_addresses(former, request.listen, request.advertise)
+        if addresses.listen.port != former.listen.port or not is_local_address(addresses.listen.host):
+            check_free(addresses.listen)
+        first = decode_membership(identity.membership) if identity.membership else Membership.sole(identity.node_id)
+
+        def make_sole_manager() -> None:
+            try:
+                recover(data_dir.log, keys.log, first, addresses.advertise.consensus)
+                listen, advertise = str(addresses.listen), str(addresses.advertise)
+                data_dir.save(
+                    msgspec.structs.replace(data_dir.identity, listen=listen, advertise=advertise, managers=(advertise,))
+                )
+            except StackdError as error:
+                failures.append(error)
+
+        self._supervisor.run_between_roles(make_sole_manager)
+        await self._switch_role(lambda: bool(failures) or self._is_leader())
+        if failures:
+            raise failures[0]
 
     def _authority(self, keys: NodeKeys, request: InitRequest) -> CertificateAuthority:
         return new_authority(
@@ -375,6 +421,16 @@ class NodeHandlers:
         return isinstance(role, ManagerRole) and role.manager.managers.leader_address != ""
 
 
+def _check_data_path_port(port: int, *, is_new: bool) -> None:
+    """Raise Refused unless `port` is 0, or a port that a new cluster can use for VXLAN."""
+    if port and (not 1024 <= port <= 49151 or port == WIREGUARD_PORT):
+        text = f"Datapath port must be in range 1024-49151 and differ from WireGuard's {WIREGUARD_PORT}, not {port}"
+        raise Refused("cluster.setting", text)
+    if port and not is_new:
+        hint = "set it on a node that was started with `stackd daemon` and is in no cluster"
+        raise Refused("cluster.setting", "cannot set the data path port of a node that already runs tasks", hint=hint)
+
+
 def _listen_error(listen: ManagerAddress) -> str:
     try:
         check_free(listen)
@@ -390,7 +446,7 @@ def _join_addresses(text: str) -> tuple[str, ...]:
     return (str(address), address.joiners)
 
 
-def _identity_in(response: JoinResponse, addresses: Addresses) -> Identity:
+def _identity_in(response: JoinResponse, addresses: Addresses, data_path_address: str) -> Identity:
     return Identity(
         node_id=NodeId(response.node_id),
         cluster_id=response.cluster,
@@ -398,6 +454,8 @@ def _identity_in(response: JoinResponse, addresses: Addresses) -> Identity:
         listen=str(addresses.listen),
         advertise=str(addresses.advertise),
         managers=response.managers,
+        data_path_address=data_path_address,
+        data_path_port=response.data_path_port,
     )
 
 

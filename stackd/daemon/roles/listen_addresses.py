@@ -63,6 +63,16 @@ def update_addresses(former: Addresses, listen: str, advertise: str) -> Addresse
     return resolve_addresses(listen or str(former.listen), advertise)
 
 
+def resolve_data_path(text: str) -> str:
+    """Return the local IP address that `text` gives, directly or by its interface, or "" for "". Raises Refused."""
+    host = _resolve_interface(ManagerAddress(text, 0)).host if text else ""
+    with contextlib.suppress(ValueError):
+        if not host or (not ipaddress.ip_address(host).is_unspecified and is_local_address(host)):
+            return host
+    text = f'data path address must be a non-zero IP address or network interface of this host, not "{text}"'
+    raise Refused("api.address.bad", text, hint="run `ip address` to list them")
+
+
 def is_local_address(host: str) -> bool:
     """Return True if `host` is a local IP address, or is a host name, which can't be checked."""
     try:

@@ -45,6 +45,7 @@ from stackd.daemon.state.identity import Identity, new_identity
 from stackd.engine.state.values import NodeCertificate, NodeDescription
 from stackd.engine.state.values import Role as NodeRole
 from stackd.manager.core.watermark import Watermark
+from stackd.net.constants import use_vxlan_port
 from stackd.security.keyring import NodeKeys
 
 if TYPE_CHECKING:
@@ -87,6 +88,7 @@ class Supervisor:
         self._switch_requested = asyncio.Event()
         self._stopping = False
         self._leaving = False
+        self._between_roles: Callable[[], None] | None = None
         self._tasks = FileTaskStateStore(data_dir.path / "agent")
         self._agent: Agent | None = None
         self.contents = ContentFetcher(ContentStore(data_dir.contents), self._fetch)
@@ -137,6 +139,10 @@ class Supervisor:
         """Switch the node to the role (such as worker or manager) that its data directory now specifies."""
         self._switch_requested.set()
 
+    def run_between_roles(self, action: Callable[[], None]) -> None:
+        """Call `action` at the next role switch, while no role uses the Raft log. It must not raise."""
+        self._between_roles = action
+
     def leave_cluster(self) -> None:
         """Leave the cluster, removing all tasks and cluster data from this host."""
         self._leaving = True
@@ -177,9 +183,10 @@ class Supervisor:
         is_explicit = self.options.executor == executor or (known is not None and known.is_executor_explicit)
         return msgspec.structs.replace(identity, executor=executor, docker_host=host, is_executor_explicit=is_explicit)
 
-    def create_cluster(self) -> None:
+    def create_cluster(self, data_path_port: int = 0) -> None:
         """Initialize the data directory as a single-node cluster. Propagates errors from creating the keys and the log."""
-        self.data_dir.save(self.with_executor(self.data_dir.saved_identity or new_identity(self.entropy, "")))
+        identity = self.with_executor(self.data_dir.saved_identity or new_identity(self.entropy, ""))
+        self.data_dir.save(msgspec.structs.replace(identity, data_path_port=data_path_port))
         self.data_dir.open_log(self.data_dir.open_keys())
 
     @property
@@ -224,6 +231,9 @@ class Supervisor:
                 self._switch_requested.clear()
                 if self._leaving:
                     await self._remove_cluster_data()
+                if action := self._between_roles:
+                    self._between_roles = None
+                    await asyncio.to_thread(action)
                 async with self._next_role() as role:
                     self._start_background_tasks(group)
                     self.current_role = role
@@ -364,6 +374,7 @@ class Supervisor:
             self._background_tasks.append(group.create_task(self.membership.renewal.run(), name="renewal"))
         if self.data_dir.mode is not NodeMode.IDLE and "agent" not in names:
             identity = self.data_dir.identity
+            use_vxlan_port(identity.data_path_port)
             self.executor = build_executor(identity, self.data_dir.path)
             self.executor.images.pushed.connect(self.contents, self._is_manager)
             self._agent = Agent(
@@ -374,6 +385,7 @@ class Supervisor:
                 self.clock,
                 self.entropy,
                 certificate=self._certificate,
+                data_path_address=self._data_path_address,
                 on_config=self._apply_config,
                 on_goodbye=self._on_goodbye,
                 files=FilesWithApiSocket(FetchedFiles(self.data_dir.files, self.contents, self._is_manager), self.api_socket),
@@ -421,6 +433,10 @@ class Supervisor:
         async with aclosing(self.membership.manager_client.fetch(digest, offset, but=own)) as pieces:
             async for piece in pieces:
                 yield piece
+
+    def _data_path_address(self) -> str:
+        identity = self.data_dir.saved_identity
+        return identity.data_path_address if identity is not None else ""
 
     def _certificate(self) -> NodeCertificate | None:
         return self.membership.renewal.certificate() if self.membership is not None else None

@@ -33,6 +33,9 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     advertise: str = ""
     managers: tuple[str, ...] = ()
     membership: bytes = b""
+    data_path_address: str = ""
+    data_path_port: int = 0
+    """The node's address for traffic between tasks, and the cluster's UDP port for it. Empty values select the defaults."""
     is_executor_explicit: bool = False
 
 

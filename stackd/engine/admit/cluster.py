@@ -67,6 +67,8 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
         changed = msgspec.structs.replace(changed, sealed_unlock_key=given.sealed_unlock_key)
     if given.backup is not None or given.no_backup:
         changed = msgspec.structs.replace(changed, backup=given.backup)
+    if given.data_path_port is not None:
+        changed = msgspec.structs.replace(changed, data_path_port=given.data_path_port)
     if given.docker_settings is not None:
         changed = msgspec.structs.replace(changed, docker_settings=given.docker_settings)
     changed = _with_pools(changed, given)

@@ -229,6 +229,7 @@ class UpdateCluster(Record):
     notify: Annotated[tuple[str, ...] | None, since(6)] = None
     pushed_image_retention_ns: Annotated[Duration | None, since(6)] = None
     ingress: Annotated[IngressChanges | None, since(6)] = None
+    data_path_port: Annotated[int | None, since(6)] = None
 
 
 class CreateNetwork(Record):

@@ -136,6 +136,7 @@ class Cluster(Record, tag="cluster"):
     docker_settings: Annotated[str, since(5)] = ""
     audit_days: Annotated[int, since(AUDIT_LEVEL)] = 90
     version: Annotated[int, since(DOCKER_API_LEVEL)] = 0
+    data_path_port: Annotated[int, since(DOCKER_API_LEVEL)] = 0
     notify: Annotated[tuple[str, ...], since(6)] = ()
     notified: Annotated[tuple[SentNotification, ...], since(6)] = ()
     notify_error: Annotated[str, since(6)] = ""

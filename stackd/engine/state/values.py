@@ -115,6 +115,7 @@ class NodeDescription(Record):
     paths: Annotated[tuple[PathReport, ...], since(6)] = ()
     firewall: Annotated[str, since(6)] = ""
     firewall_chain: Annotated[str, since(6)] = ""
+    data_path_address: Annotated[str, since(6)] = ""
 
 
 class NodeCondition(Record):

@@ -89,6 +89,7 @@ class JoinHandlers:
             roots=self._issuer.roots,
             managers=tuple(str(address) for address in self._managers.addresses()),
             peer=peer,
+            data_path_port=cluster.data_path_port if (cluster := self._view().cluster) is not None else 0,
         )
 
     async def _admit(self, node_id: NodeId, role: Role, request: JoinRequest) -> bytes:

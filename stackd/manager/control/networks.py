@@ -24,7 +24,7 @@ from stackd.manager.networks.endpoints import host_of, is_running
 from stackd.manager.networks.probe_peers import blocked_paths
 from stackd.net.desired_state import DesiredNetwork, NetworkObservation
 from stackd.net.overlay.load_balancer import LocalTaskStatus, vip_backends, with_local_status
-from stackd.net.probes.advice import PORTS
+from stackd.net.probes.advice import port_of
 from stackd.net.probes.paths import ENCRYPTED, OVERLAY
 
 MAX_ADDRESSES_SHOWN = 3
@@ -119,7 +119,7 @@ def _with_blocked_paths(view: View, reports: Iterable[NetworkNodeView]) -> Itera
         network = view.networks.get(one.network)
         path = ENCRYPTED if network is not None and network.spec.is_encrypted else OVERLAY
         senders = (node_name(view, sender.id) for sender in silent.get((path, one.node), ()))
-        faults = (f"receives nothing from {name} on {PORTS[path]}/udp" for name in senders if (one.network, name) in by_place)
+        faults = (f"receives nothing from {name} on {port_of(path)}/udp" for name in senders if (one.network, name) in by_place)
         yield msgspec.structs.replace(one, faults=(*one.faults, *faults))
 
 

@@ -228,7 +228,12 @@ def host_of(status: NodeStatus | None) -> str:
     """Return the address at which other nodes reach a node's tasks, or "" if they cannot."""
     if status is None or not {CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE} <= set(status.description.features):
         return ""
-    return address_of(status)
+    return data_path_address_of(status)
+
+
+def data_path_address_of(status: NodeStatus) -> str:
+    """Return the IP address at which a node receives traffic for its tasks from other nodes, or "" if it has none."""
+    return _usable(status.description.data_path_address) or address_of(status)
 
 
 def is_down(status: NodeStatus | None) -> bool:
@@ -238,8 +243,12 @@ def is_down(status: NodeStatus | None) -> bool:
 
 def address_of(status: NodeStatus) -> str:
     """Return the IP address at which other nodes reach a node, or "" if it has none."""
+    return _usable(status.address)
+
+
+def _usable(text: str) -> str:
     try:
-        address = ip_address(status.address)
+        address = ip_address(text)
     except ValueError:
         return ""  # a standalone node, or a host known only by name
     return "" if address.is_loopback or address.is_unspecified else str(address)

@@ -16,7 +16,7 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
-from stackd.manager.networks.endpoints import address_of, is_down
+from stackd.manager.networks.endpoints import data_path_address_of, is_down
 from stackd.manager.networks.senders import VxlanSenders
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts
 from stackd.spec.stack import PublishMode
@@ -152,5 +152,5 @@ def _host_of(status: NodeStatus | None) -> str:
     """Return the address to which other nodes forward mesh traffic, or "" if they cannot. The mesh is IPv4 only."""
     if status is None or ROUTING_MESH_FEATURE not in status.description.features:
         return ""
-    address = address_of(status)
+    address = data_path_address_of(status)
     return "" if ":" in address else address

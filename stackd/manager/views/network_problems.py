@@ -15,7 +15,7 @@ from stackd.manager.networks.probe_peers import BlockedPath, blocked_paths
 from stackd.manager.views.nodes import node_warnings
 from stackd.manager.views.problems import ACT, KNOW
 from stackd.net.firewall.commands import Firewall
-from stackd.net.probes.advice import PORTS, how_to_open
+from stackd.net.probes.advice import how_to_open, port_of
 from stackd.net.probes.paths import ENCRYPTED, MESH, OVERLAY, PATH_NAMES
 
 MAX_SENDERS_SHOWN = 3
@@ -58,7 +58,7 @@ def local_problems(description: NodeDescription) -> Iterator[ProblemView]:
             kind=NETWORK_PROBLEM,
             code="net.path.blocked",
             subject=name,
-            what=f"{name} receives nothing from {host} on {PORTS[OVERLAY]}/udp",
+            what=f"{name} receives nothing from {host} on {port_of(OVERLAY)}/udp",
             why="the path is blocked, or that node is down",
             next=f"if that node runs, {how_to_open(OVERLAY, firewall, host)}",
         )
@@ -93,7 +93,7 @@ def _path_problem(view: View, blocked: BlockedPath) -> ProblemView:
     receiver, description = node_name(view, blocked.receiver.id), blocked.receiver.description
     first, others = blocked.senders[0], len(blocked.senders) - 1
     senders = node_name(view, first.id) + (f" and {others} other nodes" if others else "")
-    where = "through the routing mesh" if blocked.path == MESH else f"on {PORTS[blocked.path]}/udp"
+    where = "through the routing mesh" if blocked.path == MESH else f"on {port_of(blocked.path)}/udp"
     advice = how_to_open(blocked.path, Firewall(description.firewall, description.firewall_chain), host_of(first))
     return ProblemView(
         level=ACT,

@@ -6,7 +6,7 @@ import enum
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from stackd.net.constants import MESH_DEVICE, VXLAN_PORT
+from stackd.net.constants import MESH_DEVICE, vxlan_port
 from stackd.net.firewall.rules import BaseChain, Hook
 from stackd.net.kernel.host_interfaces import HostInterfaces
 
@@ -27,13 +27,13 @@ _IPTABLES_MATCHES = {
     Traffic.ANY: "",
     Traffic.PUBLISHED: " -m conntrack --ctstate DNAT",
     Traffic.REPLIES: " -m conntrack --ctstate RELATED,ESTABLISHED",
-    Traffic.VXLAN: f" -p udp --dport {VXLAN_PORT}",
+    Traffic.VXLAN: " -p udp --dport {port}",
 }
 _NFTABLES_MATCHES = {
     Traffic.ANY: "",
     Traffic.PUBLISHED: " ct status dnat",
     Traffic.REPLIES: " ct state established,related",
-    Traffic.VXLAN: f" udp dport {VXLAN_PORT}",
+    Traffic.VXLAN: " udp dport {port}",
 }
 
 
@@ -55,12 +55,14 @@ class AcceptRule:
     def for_iptables(self) -> str:
         """Return the rule in the syntax of iptables, without the chain."""
         device = f"{'-o' if self.is_outgoing else '-i'} {self.device}"
-        return f'{device}{_IPTABLES_MATCHES[self.traffic]} -m comment --comment "{self.comment}" -j ACCEPT'
+        match = _IPTABLES_MATCHES[self.traffic].format(port=vxlan_port())
+        return f'{device}{match} -m comment --comment "{self.comment}" -j ACCEPT'
 
     def for_nftables(self) -> str:
         """Return the rule in the syntax of nft, without the chain."""
         device = f'{"oifname" if self.is_outgoing else "iifname"} "{self.device}"'
-        return f'meta nfproto ipv{self.version} {device}{_NFTABLES_MATCHES[self.traffic]} accept comment "{self.comment}"'
+        match = _NFTABLES_MATCHES[self.traffic].format(port=vxlan_port())
+        return f'meta nfproto ipv{self.version} {device}{match} accept comment "{self.comment}"'
 
 
 def needed_rules(host: HostInterfaces) -> tuple[AcceptRule, ...]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from stackd.net.constants import TUNNEL_NETWORK, VXLAN_PORT
+from stackd.net.constants import TUNNEL_NETWORK, vxlan_port
 from stackd.net.firewall.commands import rich_rule
 from stackd.net.firewall.nftables import NftablesTable
 from stackd.net.firewall.rules import Hook, Packet
@@ -26,7 +26,7 @@ def configure(table: NftablesTable, host: HostInterfaces) -> bool:
     """
     options = [f"--add-interface={name}" for name in _interfaces_to_bind(table, host)]
     if host.wireguard_devices and not table.mentions(str(TUNNEL_NETWORK.network_address)):
-        options.append(f"--add-rich-rule={rich_rule(str(TUNNEL_NETWORK), VXLAN_PORT, 'udp')}")
+        options.append(f"--add-rich-rule={rich_rule(str(TUNNEL_NETWORK), vxlan_port(), 'udp')}")
     for option in options:
         run_program("firewall-cmd", option)
     return bool(options)

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import assert_never
 
 from stackd.base.ids import NetworkId
-from stackd.net.constants import VXLAN_PORT
+from stackd.net.constants import vxlan_port
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU
 from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
@@ -178,7 +178,7 @@ class OverlayKernel:
         namespace = os.open(self.directory / network, os.O_RDONLY)
         try:
             with VxlanNetlink() as host:
-                host.add_tunnel(TUNNEL, tunnel.vni, VXLAN_PORT, namespace, mtu=self._mtu(network), is_v6=tunnel.version == 6)
+                host.add_tunnel(TUNNEL, tunnel.vni, vxlan_port(), namespace, mtu=self._mtu(network), is_v6=tunnel.version == 6)
         finally:
             os.close(namespace)
         inside.join(inside.index(TUNNEL), inside.index(_BRIDGE))
@@ -242,7 +242,7 @@ def _supports_vxlan(namespace: int) -> bool:
     """Return True if a VXLAN device can be created on this host."""
     try:
         with VxlanNetlink() as host:
-            host.add_tunnel(TUNNEL, _PROBE_VNI, VXLAN_PORT, namespace, mtu=DEFAULT_MTU)
+            host.add_tunnel(TUNNEL, _PROBE_VNI, vxlan_port(), namespace, mtu=DEFAULT_MTU)
     except FileExistsError:
         return True  # another daemon is running the same probe
     except OSError:

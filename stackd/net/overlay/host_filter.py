@@ -13,7 +13,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from stackd.net.constants import VXLAN_PORT
+from stackd.net.constants import vxlan_port
 from stackd.net.desired_state import DesiredNetworks
 from stackd.net.kernel.filter_table import NO_FILTER, Filter, FilterTable, render_table
 from stackd.net.kernel.netlink import Netlink
@@ -149,7 +149,7 @@ def _render_encrypted(device: str, vnis: Collection[int]) -> str:
     }}
     chain input {{
         type filter hook input priority filter
-        udp dport {VXLAN_PORT} iifname != "{device}" goto unencrypted
+        udp dport {vxlan_port()} iifname != "{device}" goto unencrypted
     }}
     chain into_tunnel {{
         type filter hook forward priority filter

@@ -17,7 +17,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 
-from stackd.net.constants import VXLAN_PORT
+from stackd.net.constants import vxlan_port
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU
 
 SIZES = (8900, 4000, 1500, 1492, 1480, 1472, 1460, 1450, 1440, 1420, 1400, 1380, 1360, 1340, 1320, 1300, 1280)
@@ -94,7 +94,7 @@ def kernel_path_mtu(host: str) -> int:
     version = _version_of(host)
     with socket.socket(version.family, socket.SOCK_DGRAM) as probe:
         try:
-            probe.connect((host, VXLAN_PORT))
+            probe.connect((host, vxlan_port()))
             return probe.getsockopt(*version.mtu)
         except OSError:
             return DEFAULT_MTU  # there is currently no route to the host

@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import lru_cache
 from ipaddress import ip_address
 
-from stackd.net.constants import MESH_DEVICE, VXLAN_PORT
+from stackd.net.constants import MESH_DEVICE, vxlan_port
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU
 from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
@@ -86,7 +86,7 @@ class TunnelChannel:
         self._entries = VxlanEntries()
         is_v6, mac = ":" in route(here), _mac(here).hex(":")
         with ExitStack() as sockets, VxlanNetlink() as host, namespaces.anonymous() as namespace:
-            host.add_tunnel(_DEVICE, _VNIS[path], VXLAN_PORT, namespace, mtu=DEFAULT_MTU, is_v6=is_v6, IFLA_ADDRESS=mac)
+            host.add_tunnel(_DEVICE, _VNIS[path], vxlan_port(), namespace, mtu=DEFAULT_MTU, is_v6=is_v6, IFLA_ADDRESS=mac)
             inside = f"/proc/self/fd/{namespace}"
             self._netlink = sockets.enter_context(VxlanNetlink.inside(inside))
             self._frames = sockets.enter_context(closing(namespaces.inside(inside, lambda: FrameSocket(path))))

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from ipaddress import ip_address
 
-from stackd.net.constants import VXLAN_PORT, WIREGUARD_DEVICE_PREFIX
+from stackd.net.constants import WIREGUARD_DEVICE_PREFIX, vxlan_port
 from stackd.net.kernel.filter_table import NO_FILTER, Filter
 from stackd.net.kernel.forwarding import OWNER_ALIAS
 from stackd.net.kernel.netlink import Netlink
@@ -77,12 +77,12 @@ def build_filter(members: Collection[str]) -> Filter:
     }}
     chain input {{
         type filter hook input priority filter
-        udp dport {VXLAN_PORT} iifname != "lo" iifname != "{WIREGUARD_DEVICE_PREFIX}*" goto from_member
+        udp dport {vxlan_port()} iifname != "lo" iifname != "{WIREGUARD_DEVICE_PREFIX}*" goto from_member
     }}
     chain forward {{
         type filter hook forward priority filter
-        udp dport {VXLAN_PORT} ip daddr @members4 goto from_member
-        udp dport {VXLAN_PORT} ip6 daddr @members6 goto from_member
+        udp dport {vxlan_port()} ip daddr @members4 goto from_member
+        udp dport {vxlan_port()} ip6 daddr @members6 goto from_member
     }}
 """
     v6 = frozenset(address for address in members if ":" in address)

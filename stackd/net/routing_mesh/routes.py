@@ -8,7 +8,7 @@ from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Interface
 from pathlib import Path
 
-from stackd.net.constants import VXLAN_PORT
+from stackd.net.constants import vxlan_port
 from stackd.net.kernel.netlink import Link
 from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
 from stackd.net.overlay.tunnel import hardware_address
@@ -45,7 +45,7 @@ class MeshRoutes(VxlanNetlink):
         namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         try:
             # udev replaces the random MAC address of a device that is created without one.
-            self.add_tunnel(DEVICE, _VNI, VXLAN_PORT, namespace, mtu=mtu, IFLA_ADDRESS=_hardware(here).hex(":"))
+            self.add_tunnel(DEVICE, _VNI, vxlan_port(), namespace, mtu=mtu, IFLA_ADDRESS=_hardware(here).hex(":"))
         finally:
             os.close(namespace)
         index = self.index(DEVICE)

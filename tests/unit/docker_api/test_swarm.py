@@ -9,10 +9,7 @@ import pytest
 
 from stackd.docker_api.swarm import (
     DEFAULT_SPEC,
-    InitRequest,
-    JoinRequest,
     SwarmChange,
-    check_data_path,
     check_version,
     ignored_settings_warnings,
     swarm_change,
@@ -75,13 +72,6 @@ def test_same_force_rotate_value_rotates_the_root_only_once() -> None:
     first = swarm_change(SHOWN, {"CAConfig": {"ForceRotate": 1}})
     assert first.new_root == 1
     assert swarm_change({**SHOWN, **json.loads(first.kept)}, {"CAConfig": {"ForceRotate": 1}}) == SwarmChange()
-
-
-def test_separate_data_path_address_or_port_is_rejected() -> None:
-    check_data_path(InitRequest(advertise_addr="10.0.0.1:2377", data_path_addr="10.0.0.1"))
-    for given in (JoinRequest(data_path_addr="eth1"), InitRequest(data_path_port=4789)):
-        with pytest.raises(HttpError):
-            check_data_path(given)
 
 
 @pytest.mark.parametrize(("version", "status"), [("6", 500), ("", 400), ("x", 400)])

@@ -119,9 +119,7 @@ def test_swarm_init_applies_the_requested_settings() -> None:
     assert handlers.requests == [InitRequest(advertise="eth0"), ClusterRequest(subnet_bits=26), AutolockRequest(on=True)]
 
 
-@pytest.mark.parametrize(
-    "body", [{"ForceNewCluster": True}, {"Spec": {"CAConfig": {"ExternalCAs": [{}]}}}, {"Availability": "x"}]
-)
+@pytest.mark.parametrize("body", [{"Spec": {"CAConfig": {"ExternalCAs": [{}]}}}, {"Availability": "x"}])
 def test_swarm_init_with_unsupported_options_changes_nothing(body: dict[str, object]) -> None:
     handlers = StubHandlers()
     with pytest.raises(HttpError) as refused:
