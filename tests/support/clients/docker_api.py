@@ -24,7 +24,7 @@ class ApiClient:
     """Sends requests in API version 1.41 to the socket at `path`."""
 
     def __init__(self, path):
-        self._path = path
+        self.path = path
 
     def request(self, method, path, body=None, *, headers=None, **query):
         """Send a request. A `body` that isn't bytes, and a query value that is a dict, are encoded as JSON."""
@@ -33,7 +33,7 @@ class ApiClient:
         with closing(http.client.HTTPConnection("docker")) as connection:
             connection.sock = socket.socket(socket.AF_UNIX)
             connection.sock.settimeout(TIMEOUT_SECONDS)
-            connection.sock.connect(str(self._path))
+            connection.sock.connect(str(self.path))
             target = f"{'' if path.startswith('/v1.') else '/v1.41'}{path}?{parameters}"
             connection.request(method, target, data, {"Content-Type": "application/json", **(headers or {})})
             response = connection.getresponse()
