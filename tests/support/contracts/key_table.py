@@ -179,7 +179,7 @@ def _program() -> tuple[Key, ...]:
             "ContainerSpec.image",
             "image",
             Inspect("Config.Image", "busybox:1"),
-            Note("used with `x-stackd.executor: container`; otherwise the task runs on the [node's files](#files-of-the-node)"),
+            Note("not used by tasks that run on the [node's files](#files-of-the-node)"),
         ),
         Key(
             "ContainerSpec.entrypoint",
