@@ -11,7 +11,8 @@ import hashlib
 import logging
 import re
 import socket
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
@@ -47,6 +48,11 @@ after all commands are sent, so they must fit the socket's buffer.
 _SUCCESS_RESPONSES = ("", "New server registered.")
 """HAProxy's responses to a successful command."""
 
+GRACE_SECONDS = 2.0
+"""Time for which a rule set or a backend is kept after the last route has left it. A request that has just looked up its route
+still needs both.
+"""
+
 _NAMED_ROUTES = 3
 """Maximum number of HTTP routes that are listed by name in a warning about routes that HAProxy can't serve."""
 
@@ -81,6 +87,7 @@ class HaproxyRuntime:
     def __init__(self, folder: Path, *, has_lua: bool = True) -> None:
         self._has_lua = has_lua
         self._tables = Tables()
+        self._unused_since: dict[str, float] = {}
         self._folder = folder
         self._state = HaproxyState()
         self._pems: dict[str, bytes] = {}
@@ -130,8 +137,9 @@ class HaproxyRuntime:
         certified = state.fingerprints.keys() & chains.keys()
         tables = plan_tables(wanted, state.maps[config.BACKEND_MAP], busy, certified, has_lua=self._has_lua)
         changes = [change for backend_id, named in tables.servers.items() for change in self._add_servers(backend_id, named)]
-        changes += self._update_maps(tables.maps)
-        changes += self._drain_servers(tables.servers)
+        kept = self._recently_used((state.maps[RULE_MAP].keys() | busy) - tables.maps[RULE_MAP].keys() - tables.servers.keys())
+        changes += self._update_maps(tables.maps, kept)
+        changes += self._drain_servers(tables.servers, kept)
         self._tables = tables
         if rejection := self._run_commands(changes):
             self.read(chains=False)
@@ -142,6 +150,12 @@ class HaproxyRuntime:
             failed = [site for site in wanted.sites if not self._is_served(site)]
             return _describe_failure(failed, f"HAProxy rejected a command: {rejection[:200]}")
         return "; ".join(_describe_failure(sites, reason) for reason, sites in tables.failures.items())
+
+    def _recently_used(self, unused: Set[str]) -> set[str]:
+        """Return those of the `unused` rule sets and backends that were still in use within GRACE_SECONDS."""
+        now = time.monotonic()
+        self._unused_since = {name: self._unused_since.get(name, now) for name in unused}
+        return {name for name, since in self._unused_since.items() if now - since < GRACE_SECONDS}
 
     def _is_served(self, site: IngressRoute) -> bool:
         """Return True if an HTTP route and all of its backend tasks are loaded in HAProxy."""
@@ -186,18 +200,17 @@ class HaproxyRuntime:
                 yield f"enable server {backend_id}/{name}"
             present.add(name)
 
-    def _drain_servers(self, servers: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
-        """Yield the HAProxy commands that drain the backend servers that are no longer wanted."""
+    def _drain_servers(self, servers: Mapping[str, Mapping[str, str]], kept: Set[str]) -> Iterator[str]:
+        """Yield the HAProxy commands that drain the backend servers that are no longer wanted, except in `kept` backends."""
         for backend_id, present in self._state.servers.items():
-            for name in present - servers.get(backend_id, {}).keys():
+            for name in present - servers.get(backend_id, {}).keys() if backend_id not in kept else ():
                 yield f"set server {backend_id}/{name} state drain"
                 present.discard(name)
                 self._state.draining.add((backend_id, name))
 
-    def _update_maps(self, wanted: Maps) -> Iterator[str]:
+    def _update_maps(self, wanted: Maps, kept: Set[str]) -> Iterator[str]:
         """Yield the commands that bring HAProxy's maps to the desired entries, so that no request finds a route without its
-        rules: routes with rules are added first and deleted last. A rule set stays for one more update, because a request may
-        just have looked up its route.
+        rules: routes with rules are added first and deleted last. The rule sets in `kept` stay.
         """
         maps = self._state.maps
         for name, present in maps.items():
@@ -206,7 +219,7 @@ class HaproxyRuntime:
                 yield f"{'set' if key in present else 'add'} map {self._folder}/{name} {_escape(key)} {_escape(changed[key])}"
             present |= changed
         for name, present in reversed(maps.items()):
-            stale = present.keys() - wanted[name].keys() - (self._tables.maps[name].keys() if name == RULE_MAP else set())
+            stale = present.keys() - wanted[name].keys() - kept
             for key in sorted(stale, key=lambda key: (entry_has_rules(present[key]), len(key))):
                 yield f"del map {self._folder}/{name} {_escape(key)}"
                 del present[key]
