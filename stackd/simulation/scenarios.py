@@ -75,6 +75,21 @@ async def task_crashes_during_drain(driver: ScenarioDriver) -> None:
     await driver.cluster.wait_converged()
 
 
+async def drain_replacement_crashes_on_probation(driver: ScenarioDriver) -> None:
+    """Crash the replacement of a task on a draining node right after its start. The old task stays until the next one has
+    stayed up.
+    """
+    await driver.deploy(with_start_first_drain(a_service(monitor_seconds=5.0)))
+    (old,) = driver.running
+    await driver.set_availability(old, Availability.DRAIN)
+    await driver.until(lambda: len(driver.running) == 2, "the replacement task runs beside the old one")
+    driver.crash(next(task for task in driver.running if task.id != old.id))
+    await driver.until(lambda: driver.tasks_in(TaskState.FAILED), "the replacement task has failed")
+    if old not in driver.running:
+        raise Violation("the old task was stopped for a replacement that did not stay up")
+    await driver.cluster.wait_converged()
+
+
 async def nodes_are_down_for_a_day(driver: ScenarioDriver) -> None:
     """Keep the nodes down for a day. Their tasks must be marked as orphaned automatically."""
     await driver.deploy(a_service(everywhere=True))
@@ -406,6 +421,7 @@ SCENARIOS: dict[str, Scenario] = {
     for scenario in (
         drain_replacement_fails_permanently,
         task_crashes_during_drain,
+        drain_replacement_crashes_on_probation,
         nodes_are_down_for_a_day,
         task_crashes_on_paused_node,
         update_fails_without_previous_spec,
