@@ -23,7 +23,8 @@ def wait_for_sources(
     daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
 ) -> None:
     """Wait until the services deployed from the git repository or directory registered as `source` (from all of them if "")
-    converge, and those that it removed are gone. `earlier` is the state of the services before the sync.
+    converge. `earlier` is the state of the services before the sync. Like the result of a revision, this does not wait for
+    removed services to stop.
 
     Raises the same errors as `wait_for` if a rollout fails or times out. Also raises RolledBack if the current commit is
     reverted, or was rolled back earlier and so isn't retried.
@@ -50,12 +51,10 @@ def _expectation(
 ) -> RolloutExpectation:
     """Return what to wait for after a sync. If a commit has already failed, tasks that were stuck before the sync count too."""
     owned = {stack.name for stack in status.stacks if stack.source and source in ("", stack.source)}
-    ours = [service for service in services if service.stack in owned]
-    submissions = {service.name: service.spec_version for service in ours if not service.removing}
+    submissions = {one.name: one.spec_version for one in services if one.stack in owned and not one.removing}
     has_failed = any(one.state == "failed" for one in _selected(status, source))
     return RolloutExpectation(
         services=tuple(submissions),
-        gone=tuple(dict.fromkeys(service.name for service in ours if service.name not in submissions)),
         earlier_rollouts=rollouts_of(earlier),
         earlier_refusals={} if has_failed else refusals_of(earlier),
         submissions=submissions,

@@ -150,7 +150,7 @@ def _crash_and_rename_the_proxy(shop: Shop) -> None:
         shop.edit("lisen 80;", "listen 80;", "nginx.conf")
         shop.edit("  proxy:\n", "  nginx:\n")
         shop.deploy("rename the proxy")
-    assert "shop_proxy" not in shop.cluster[0].services()
+        shop.cluster.eventually(lambda: "shop_proxy" not in shop.cluster[0].services(), "the old service has stopped")
 
 
 def _rename_the_stack(shop: Shop) -> None:
