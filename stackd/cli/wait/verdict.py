@@ -69,22 +69,14 @@ def refusals_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
 
 
 def verdicts(services: Iterable[ServiceView], expectation: RolloutExpectation) -> tuple[Verdict, ...]:
-    """Return the current rollout result of each service that the command waits for, in the order of `expectation`.
-
-    Removals are not waited for once the rollout has ended badly, because a removed service may serve until its successor runs.
-    """
-    present = _by_name(services)
+    """Return the current rollout result of each service that the command waits for, in the order of `expectation`."""
+    present = {service.name: service for service in services}
     waited = [
         _with_problem(_evaluate_service(name, present.get(name), expectation), present.get(name))
         for name in expectation.services
     ]
     leaving = [_evaluate_removal(name, present.get(name)) for name in expectation.gone]
-    return (*waited, *leaving) if outcome(waited) in (RolloutResult.WAITING, RolloutResult.CONVERGED) else tuple(waited)
-
-
-def _by_name(services: Iterable[ServiceView]) -> dict[str, ServiceView]:
-    """Return the services by name. A new service hides one with the same name that is still being removed."""
-    return {service.name: service for service in sorted(services, key=lambda service: not service.removing)}
+    return (*waited, *leaving)
 
 
 def outcome(evaluated: Iterable[Verdict]) -> RolloutResult:
@@ -159,7 +151,7 @@ def _evaluate_rollout(service: ServiceView, expectation: RolloutExpectation) -> 
 def progress_lines(evaluated: Iterable[Verdict], services: Iterable[ServiceView]) -> dict[str, str]:
     """Return an aligned progress line for each service, with its name, progress bar, counts and state."""
     listed = tuple(evaluated)
-    present = _by_name(services)
+    present = {service.name: service for service in services}
     width = max((len(verdict.name) for verdict in listed), default=0)
     return {verdict.name: f"{verdict.name.ljust(width)}  {_progress(verdict, present.get(verdict.name))}" for verdict in listed}
 
