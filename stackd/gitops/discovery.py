@@ -1,6 +1,6 @@
 """Finds the stack files among the paths of a git commit or local directory, and derives their stack names. Does no I/O.
 
-The conventional names (`layout` adds others; see docs/sources.md):
+The conventional names (`layout` adds others; see docs/guides/deploy-from-git.md):
 
 - Every `*.yaml` or `*.yml` file directly in the top directory is a stack, named after the file.
 - `stack.yaml`, `compose.yaml` and `docker-compose.yaml` (or `.yml`) are stacks at any depth, named after their directory.

@@ -1,10 +1,10 @@
 """Decides which stacks of a GitOps repository or directory to deploy, which to prune, and which removals need approval. Does no
 I/O.
 
-Pruning follows the safety rules in docs/sources.md. Nothing is removed if a stack file could not be loaded. Approval is
-required if no stacks are left in the repository, if the configured location changed, or if more than half of its stacks (and
-more than one) would be removed. `.stackd.yaml` may require approval in more cases. Volumes are never removed. The newest
-version of the files wins: it does not wait for an older rollout to finish.
+Pruning follows the safety rules in docs/guides/deploy-from-git.md. Nothing is removed if a stack file could not be loaded.
+Approval is required if no stacks are left in the repository, if the configured location changed, or if more than half of its
+stacks (and more than one) would be removed. `.stackd.yaml` may require approval in more cases. Volumes are never removed. The
+newest version of the files wins: it does not wait for an older rollout to finish.
 """
 
 from __future__ import annotations

@@ -71,7 +71,7 @@ def _document_facts() -> Iterator[Fact]:
     for code in re.findall(r"^\| `([a-z._]+)` \|", (PROJECT / "stackd/cli/errors.md").read_text(), re.MULTILINE):
         yield f"error code {code}", ""
     for metric, kind in re.findall(
-        r"^\| `(stackd_[^`]+)` \| (\w+) \|", (PROJECT / "docs/metrics.md").read_text(), re.MULTILINE
+        r"^\| `(stackd_[^`]+)` \| (\w+) \|", (PROJECT / "docs/reference/metrics.md").read_text(), re.MULTILINE
     ):
         yield f"metric {metric}", kind
 

@@ -1,6 +1,6 @@
 """Backward compatibility: every interface of a recorded release still exists and is unchanged.
 
-A failure names what was removed. Restore it, and add the new interface alongside. `docs/testing.md` describes the procedure.
+A failure names what was removed. Restore it, and add the new interface alongside. See `docs/development/testing.md`.
 """
 
 from __future__ import annotations
@@ -36,7 +36,9 @@ def present() -> dict[str, str]:
 def test_every_interface_of_a_recorded_release_still_exists_unchanged(release: str, present: dict[str, str]) -> None:
     before = parse_facts((RECORDED / release / "offer.txt").read_text())
     gone = list(incompatibilities({name: what for name, what in before.items() if name not in CORRECTED}, present))
-    assert not gone, "\n".join((f"{len(gone)} facts of {release} were removed or changed (see docs/testing.md):", *gone))
+    assert not gone, "\n".join(
+        (f"{len(gone)} facts of {release} were removed or changed (see docs/development/testing.md):", *gone)
+    )
 
 
 def test_recorded_public_interface_description_survives_formatting_and_parsing(present: dict[str, str]) -> None:

@@ -31,7 +31,7 @@ def check_firewall(facts: HostFacts) -> Finding:
         message=f"{name} is active, but published ports bypass it. A cluster needs {DEFAULT_VXLAN_PORT}/udp "
         f"and {WIREGUARD_PORT}/udp open between nodes, {tcp_ports}/tcp on managers, and 80/tcp and 443/tcp on entry nodes",
         remedy=f"for the address of each other node, run `{'` and `'.join(commands)}`; to restrict published ports, see "
-        "docs/firewalls.md",
+        "docs/operations/firewalls.md",
         matters=True,
     )
 

@@ -154,8 +154,8 @@ def values(families: list[Metric], name: str) -> dict[tuple[str, ...], float]:
 
 
 def documented() -> dict[str, str]:
-    """Return the metric families in docs/metrics.md with their types. Counters lack `_total`, as in the parser."""
-    text = (Path(__file__).parents[3] / "docs/metrics.md").read_text()
+    """Return the metric families in docs/reference/metrics.md with their types. Counters lack `_total`, as in the parser."""
+    text = (Path(__file__).parents[3] / "docs/reference/metrics.md").read_text()
     rows = re.findall(r"^\| `(stackd_[a-z_]+)(?:\{.*?\})?` \| (\w+) \|", text, re.MULTILINE)
     return {name.removesuffix("_total"): kind for name, kind in rows}
 

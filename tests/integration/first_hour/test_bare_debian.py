@@ -45,7 +45,7 @@ def test_readme_deploy_commands_work_on_bare_debian(machine: BareDebian, user: i
 @pytest.mark.parametrize("user", [ROOT, USER])
 def test_commands_in_the_introductory_tour_work_on_a_minimal_debian_install(machine: BareDebian, user: int) -> None:
     output = run_documented_commands(
-        machine, user, "```\n. .venv/bin/activate\n```\n" + (CHECKOUT / "docs" / "tour.md").read_text()
+        machine, user, "```\n. .venv/bin/activate\n```\n" + (CHECKOUT / "docs/getting-started/tour.md").read_text()
     )
     assert "work_worker" in output["stackd service ls"]
     assert output["stackd apply -f /tmp/bad.yaml; echo $?"].splitlines()[-1] == "6"

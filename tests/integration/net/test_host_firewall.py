@@ -191,7 +191,7 @@ def test_nftables_chain_that_admits_only_some_clients_is_not_opened_to_all(site:
 
 
 def test_documented_rule_restricts_a_published_port_before_nat(site: Site, tmp_path: Path) -> None:
-    page = (Path(__file__).parents[3] / "docs" / "firewalls.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/operations/firewalls.md").read_text()
     rules = next(block for block in page.split("```") if "table inet published_ports {" in block).replace("5432", "8080")
     for allowed, is_open in (("198.51.100.0/24", False), (site.client.address, True)):
         (tmp_path / "rules.nft").write_text(rules.replace("198.51.100.0/24", allowed))

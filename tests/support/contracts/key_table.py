@@ -1,4 +1,6 @@
-"""Table of every task setting and its observable effect on each executor. The table in docs/executors.md is generated from it.
+"""Table of every task setting and its observable effect on each executor.
+
+The table in docs/reference/executors.md is generated from it.
 
 `tests/integration/keys` deploys the settings, one task per `group`, and checks their effects.
 `tests/unit/agent/executor/test_key_table.py` checks that every spec field is covered and that the documentation matches.
@@ -982,7 +984,7 @@ def _compose() -> tuple[Key, ...]:
 
 
 def render_table(table: tuple[Key, ...]) -> str:
-    """Render the Markdown table for docs/executors.md: the keys that differ between the executors, grouped by behaviour."""
+    """Render the Markdown table for docs/reference/executors.md: the keys that differ between the executors."""
     alike: dict[tuple[str, str], list[str]] = {}
     for written in dict.fromkeys(key.written for key in table):
         rows = [key for key in table if key.written == written]

@@ -49,7 +49,7 @@ DELIBERATE = (
     (" 00:00:00 +0000 UTC'", "config"),
     (" 00:00:00 +0000 UTC'", "specs"),
 )
-"""Intentional differences from the Docker CLI, by path suffix (docs/differences.md)."""
+"""Intentional differences from the Docker CLI, by path suffix (docs/reference/differences.md)."""
 
 
 @dataclass(frozen=True)

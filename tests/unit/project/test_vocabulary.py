@@ -1,4 +1,4 @@
-"""The source uses the standard terms of docs/glossary.md, and docstrings name their subject."""
+"""The source uses the standard terms of docs/reference/glossary.md, and docstrings name their subject."""
 
 import ast
 import re

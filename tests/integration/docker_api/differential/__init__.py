@@ -3,5 +3,5 @@
 transcript      sends requests, records the masked answers, and compares two recordings
 service_specs   generates service specs
 scenarios       the requests
-exceptions      the deliberate differences, each named after a row of docs/docker-api.md
+exceptions      the deliberate differences, each named after a row of docs/guides/docker-api.md
 """

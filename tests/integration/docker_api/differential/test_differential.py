@@ -43,5 +43,7 @@ def test_stackd_answers_as_swarm_does(servers, scenario, request):
 
 
 def test_each_exception_is_a_row_of_the_manual():
-    manual = (Path(stackd.__file__).parents[1] / "docs/docker-api.md").read_text().partition("## Differences from Swarm")[2]
+    manual = (
+        (Path(stackd.__file__).parents[1] / "docs/guides/docker-api.md").read_text().partition("## Differences from Swarm")[2]
+    )
     assert [name for name in EXCEPTIONS if f"\n| {name} |" not in manual] == []

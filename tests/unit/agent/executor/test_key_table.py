@@ -1,4 +1,4 @@
-"""The table of stack file keys is complete and matches docs/executors.md. `tests/integration/keys` checks that it is true."""
+"""The table of stack file keys is complete and matches the manual. `tests/integration/keys` checks that it is true."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from stackd.spec import stack
 from tests.support.contracts.key_table import Inspect, Limit, Network, Planned, Probe, keys, render_table
 
 TABLE = keys(Path("/host"))
-DOCUMENT = Path(stack.__file__).parents[2] / "docs" / "executors.md"
+DOCUMENT = Path(stack.__file__).parents[2] / "docs/reference/executors.md"
 
 RECORDS: tuple[type[Record], ...] = (
     stack.ContainerSpec,
