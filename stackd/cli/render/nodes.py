@@ -11,7 +11,7 @@ from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import SHORT_ID, format_expiry
 
 _COLUMNS = ("ID", "HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS", "ENGINE VERSION")
-_MORE_COLUMNS = ("TASKS", "ADDRESS", "EXECUTORS", "CPUS", "MEMORY", "DISK", "OS", "STACKD", "LABELS", "MESSAGE")
+_MORE_COLUMNS = ("TASKS", "ADDRESS", "EXECUTORS", "CPUS", "MEMORY", "OS", "STACKD", "LABELS", "DISK", "MESSAGE")
 
 
 def node_table(nodes: Sequence[NodeView], *, wide: bool) -> str:
@@ -43,10 +43,10 @@ def _details(one: NodeView) -> tuple[str, ...]:
         ",".join(one.executors),
         _cpus(one),
         _memory(one),
-        f"{max(disk.percent for disk in one.disks)}%" if one.disks else "",
         _platform(one),
         one.version,
         _labels(one),
+        f"{max(disk.percent for disk in one.disks)}%" if one.disks else "",
         "; ".join(filter(None, (one.message, *one.warnings))),
     )
 

@@ -58,7 +58,7 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
     stacks = {row.stack for row in rows if row is not None}
     for revision in _open_revisions(draft, stacks):
         result = _result(draft, revision, dirty)
-        if _is_news(revision.state, result.state):
+        if _replaces_state(revision.state, result.state):
             _finish(draft, revision, result)
             dirty.garbage = dirty.garbage or not _is_all_new(draft, revision)
 
@@ -85,7 +85,7 @@ def _open_revisions(draft: Draft, stacks: set[str]) -> list[Revision]:
     return sorted(found.values(), key=lambda row: (row.created_at, row.id))
 
 
-def _is_news(recorded: RevisionState, found: RevisionState) -> bool:
+def _replaces_state(recorded: RevisionState, found: RevisionState) -> bool:
     """Return True if the state `found` is to replace the `recorded` state of a revision."""
     if recorded is RevisionState.ROLLING:
         return found is not recorded

@@ -223,7 +223,7 @@ class Service(Record, tag="service"):
     keeps_serving: Annotated[bool, since(HANDOVER_LEVEL)] = False
     """True while a removed service keeps its tasks, addresses and routes for a handover (`admit.handover`)."""
     docker_spelling: Annotated[bytes, since(DOCKER_API_LEVEL)] = b""
-    """How a Docker client last spelled the spec, which only `docker_api.spelling` interprets."""
+    """The spelling of the spec in a Docker client's last request. Only `docker_api.spelling` interprets it."""
     reads_label_rules: Annotated[bool, since(ROUTE_RULES_LEVEL)] = False
 
     @property

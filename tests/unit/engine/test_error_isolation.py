@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from stackd.engine import step
-from stackd.engine.admit import revisions
+from stackd.engine.admit import revision_results
 from stackd.engine.admit.inputs import FullPass, ReportTasks, ScaleService
 from stackd.engine.allocate import allocator
 from stackd.engine.schedule import scheduler
@@ -97,7 +97,7 @@ def test_internal_error_in_any_engine_stage_halts_only_the_affected_service(
         (step, "allocate", "allocate"),
         (step, "assign", "assign"),
         (step, "finish_revisions", "revisions"),
-        (revisions, "_outcome", "revisions"),
+        (revision_results, "_result", "revisions"),
     ],
 )
 def test_engine_stage_that_fails_for_all_services_is_skipped_and_emits_one_event(
