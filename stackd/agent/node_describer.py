@@ -20,7 +20,7 @@ from stackd.api.agent.volumes import BACKUP_FEATURE, EXEMPT_FEATURE
 from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
-from stackd.engine.schedule.filters import FETCHES_FILES, LEVEL_6_SPECS, PROVIDES_API_SOCKET
+from stackd.engine.schedule.filters import FETCHES_FILES, LEVEL_6_SPECS
 from stackd.engine.state.disks import DiskUsage
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeCondition, NodeDescription
 
@@ -93,7 +93,7 @@ class NodeDescriber:
         self.is_stale = False
         features = [*description.features, EXEC_FEATURE, TASK_REQUESTS_FEATURE, LEVEL_6_SPECS]
         if self._fetches_files:
-            features += (FETCHES_FILES, PROVIDES_API_SOCKET)
+            features.append(FETCHES_FILES)
         if self._has_backup_cache and is_installed():
             features += (BACKUP_FEATURE, EXEMPT_FEATURE)
         if self._executor.images.collector is not None:

@@ -25,7 +25,7 @@ PROCESSES = 2
 
 UNREACHABLE = {
     "branch: rollout.roll_back: previous is None": "the caller has already checked this",
-    "filter: schedule.api_socket": "no simulated stack mounts Docker's socket",
+    "filter: schedule.executor_outdated": "all simulated nodes run this release",
     "filter: schedule.outdated": "all simulated nodes run this release",
     "filter: schedule.files": "all simulated nodes can mount what a stack brings along",
 }

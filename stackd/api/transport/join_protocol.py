@@ -70,7 +70,7 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, tag="join"):
     availability: str = "active"
     peer: str = ""
     listen_error: str = ""
-    """Why the node can't listen on a manager's ports, or "" if it can."""
+    """The reason why the node can't listen on a manager's ports, or "" if it can."""
 
     def __repr__(self) -> str:
         return f"JoinRequest(hostname={self.hostname!r}, address={self.address!r})"

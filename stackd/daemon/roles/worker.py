@@ -23,7 +23,7 @@ from stackd.util.retry import Backoff
 log = logging.getLogger(__name__)
 
 PROMOTION = "its promotion to manager"
-"""What a worker with a manager's certificate says that it is waiting for."""
+"""The status text of a worker that has a manager's certificate and is waiting to become one."""
 
 RETRY_FIRST_SECONDS = 0.25
 RETRY_MAX_SECONDS = 10.0
@@ -44,7 +44,7 @@ class WorkerRole:
         off.
         """
         self.promotion_error = ""
-        """Why the last attempt to become a manager failed, or ""."""
+        """The error of the last attempt to become a manager, or ""."""
         self._renewed = asyncio.Event()
 
     @property

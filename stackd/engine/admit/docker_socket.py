@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.schedule.filters import PROVIDES_API_SOCKET
+from stackd.engine.schedule.filters import LEVEL_6_SPECS
 from stackd.engine.state.model import DOCKER_API_LEVEL, Service
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -41,5 +41,5 @@ def with_docker_socket(view: View, spec: TaskSpec, settings: ServiceSettings, pr
         is_cluster = bool(row.spec.docker_socket)
     else:
         nodes = (status for status in view.node_statuses.values() if status.state is NodeState.READY)
-        is_cluster = can_store and all(PROVIDES_API_SOCKET in status.description.features for status in nodes)
+        is_cluster = can_store and all(LEVEL_6_SPECS in status.description.features for status in nodes)
     return msgspec.structs.replace(spec, docker_socket=CLUSTER) if is_cluster else spec

@@ -28,9 +28,6 @@ ON_ONE_ADDRESS = "ports-on-one-address"
 FETCHES_FILES = "side-files"
 """Feature flag of nodes that can download files of a git repository from the managers, for tasks that mount those files."""
 
-PROVIDES_API_SOCKET = "api-socket"
-"""Feature flag of nodes that can give a task stackd's Docker-compatible API in place of the Docker Engine's socket."""
-
 LEVEL_6_SPECS = "specs-level-6"
 """Feature flag of nodes that know the task spec fields of feature level 6. An older node would silently drop them."""
 
@@ -187,12 +184,6 @@ FILTERS = (
         "stackd is too old to mount files from git on {}",
         _has_feature(FETCHES_FILES),
         of="side_files",
-    ),
-    Filter(
-        "schedule.api_socket",
-        "stackd is too old to provide the cluster's Docker socket on {}",
-        _has_feature(PROVIDES_API_SOCKET),
-        of="api_socket",
     ),
     Filter(
         "schedule.outdated",

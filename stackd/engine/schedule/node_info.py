@@ -18,7 +18,6 @@ from stackd.engine.state.ledger import Listener, listeners
 from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Node, Service
 from stackd.engine.state.resources import NOTHING, Generic, beyond, claim, minus, returned, still_offered
 from stackd.engine.state.status import NodeStatus
-from stackd.spec.docker_socket import CLUSTER
 from stackd.spec.mounts import LOCAL_DRIVER, contents_of
 from stackd.spec.stack import AUTO, CONTAINER, MountType, PublishMode, Resources, TaskSpec
 from stackd.spec.templating import uses_task_port
@@ -60,7 +59,6 @@ class TaskRequirements:
     cluster_volumes: bool = False
     avoids: frozenset[NodeId] = frozenset()
     side_files: bool = False
-    api_socket: bool = False
     newer_settings: bool = False
     assigned_executor: str = ""
 
@@ -93,7 +91,6 @@ class TaskRequirements:
             cluster_volumes=any(mount.type is MountType.CLUSTER for mount in spec.container.mounts),
             avoids=avoids,
             side_files=any(contents_of(spec)),
-            api_socket=spec.docker_socket == CLUSTER,
             newer_settings=required_level(spec).level >= COMPOSE_KEYS_LEVEL,
             assigned_executor=AUTO if spec.executor == AUTO else CONTAINER if is_default_image else "",
         )

@@ -240,11 +240,6 @@ _REASONS: Mapping[str, Explain] = {
     "schedule.files": _single_reason(
         lambda demand, info: "the node's stackd is too old to mount files from git", 7, "upgrade stackd on {node}"
     ),
-    "schedule.api_socket": _single_reason(
-        lambda demand, info: "the node's stackd is too old to provide the cluster's Docker socket",
-        7,
-        "upgrade stackd on {node}",
-    ),
     "schedule.outdated": _single_reason(
         lambda demand, info: "the node's stackd is too old for the service's settings", 7, "upgrade stackd on {node}"
     ),

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from stackd.engine.admit.inputs import Applied, PutUser, Rejected, UpdateCluster
-from stackd.engine.schedule.filters import PROVIDES_API_SOCKET
+from stackd.engine.schedule.filters import LEVEL_6_SPECS
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, TaskSpec
 from tests.support.builders.engine import TEST_USER, ToyCluster, settings
@@ -20,7 +20,7 @@ def a_proxy(image="v1", source="/var/run/docker.sock", **fields):
 
 
 def upgraded(cluster):
-    cluster.describe_node(1, features=(PROVIDES_API_SOCKET,))
+    cluster.describe_node(1, features=(LEVEL_6_SPECS,))
     return cluster
 
 
