@@ -67,8 +67,15 @@ class GitCommand:
             self._credential_files.close()
             self._credential_files = None
 
-    async def run(self, *arguments: str, options: tuple[str, ...] = (), file_limit_bytes: int | None = None) -> bytes:
-        """Run a git command and return its output. `options` are placed before the subcommand.
+    async def run(
+        self,
+        *arguments: str,
+        options: tuple[str, ...] = (),
+        file_limit_bytes: int | None = None,
+        success: tuple[int, ...] = (0,),
+    ) -> bytes:
+        """Run a git command and return its output. `options` are placed before the subcommand, and `success` lists the exit
+        statuses that are no failure.
 
         Raises StackdError `source.git.*` or `source.too_large`.
         """
@@ -86,7 +93,7 @@ class GitCommand:
             raise StackdError("source.git.timeout", message, retry=Retry.LATER) from exc
         finally:
             await _reap(process)
-        if status != 0:
+        if status not in success:
             raise _failure(arguments[0], status, stderr.decode(errors="replace"), file_limit_bytes)
         return output
 

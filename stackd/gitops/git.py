@@ -12,7 +12,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -139,6 +139,11 @@ class GitMirror:
         `expected` is the commit ID that the remote last reported for it. Only its length is used, to tell whether the
         repository uses SHA-1 or SHA-256.
         """
+        await self.fetch_refs({TIP: wanted}, expected, 1)
+        return await self.commit_at(TIP)
+
+    async def fetch_refs(self, refs: Mapping[str, str], expected: str, depth: int) -> None:
+        """Fetch the last `depth` commits of remote refs, which `refs` gives by local name. `expected` is as for `fetch`."""
         object_hash = "sha256" if len(expected) == 64 else "sha1"
         if object_hash != self._hash:
             await self.recreate(object_hash)
@@ -147,9 +152,9 @@ class GitMirror:
             await self._run(
                 "fetch",
                 *_FETCH_OPTIONS,
-                "--depth=1",
+                f"--depth={depth}",
                 "origin",
-                f"+{wanted}:{TIP}",
+                *(f"+{wanted}:{name}" for name, wanted in refs.items()),
                 partial=True,
                 file_limit_bytes=self._max_pack_bytes(),
             )
@@ -159,7 +164,10 @@ class GitMirror:
         self._fetches += 1
         if self._fetches % FETCHES_PER_GC == 0:
             await self._run("gc", "--quiet", "--prune=now", partial=True)
-        (commit,) = _parse_log(await self._run("log", "-1", *_LOG_OPTIONS, TIP))
+
+    async def commit_at(self, ref: str) -> Commit:
+        """Return the commit that a ref of the local mirror points to."""
+        (commit,) = _parse_log(await self._run("log", "-1", *_LOG_OPTIONS, ref))
         return commit
 
     async def commits_between(self, wanted: str, known: str, present: str) -> list[Commit]:
@@ -298,10 +306,15 @@ class BlobReader:
         return stdout.read(size + 1)[:size]
 
 
+def git_version(output: str) -> tuple[int, int]:
+    """Parse the output of `git --version`. An unknown format counts as the oldest supported version."""
+    found = _VERSION.match(output)
+    return (int(found[1]), int(found[2])) if found else MIN_GIT_VERSION
+
+
 def check_version(output: str) -> None:
     """Raise StackdError `source.git.old` if the output of `git --version` shows an unsupported version."""
-    found = _VERSION.match(output)
-    if found and (int(found[1]), int(found[2])) < MIN_GIT_VERSION:
+    if git_version(output) < MIN_GIT_VERSION:
         oldest = ".".join(map(str, MIN_GIT_VERSION))
         raise StackdError(
             "source.git.old", f"git on this host is too old: {printable(output.strip())}", hint=f"install git {oldest} or newer"

@@ -17,13 +17,14 @@ from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.values import SkippedCommit
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
-from stackd.gitops.git import SUBMODULE, Commit, GitMirror, TreeEntry
+from stackd.gitops.git import SUBMODULE, Commit, TreeEntry
+from stackd.gitops.git_merge import MergingMirror
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.mount_packing import MountPacker, MountStore
 from stackd.gitops.reader import StackReader
 from stackd.gitops.remote import validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import UNSIGNED
-from stackd.gitops.snapshot import ReadResult, SourceSnapshot
+from stackd.gitops.snapshot import Preview, ReadResult, SourceSnapshot
 from stackd.spec.mounts import contents_of
 
 FAILURES_PER_MIRROR = 3
@@ -32,6 +33,11 @@ corrupted the mirror.
 """
 
 MAX_SUBMODULES_LISTED = 3
+
+MASKED_PREFIX_LENGTH = 8
+"""Number of leading characters by which a variable's value is recognized in a plan, where messages may have shortened it.
+Shorter values are too common to mask.
+"""
 
 _COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
@@ -76,7 +82,8 @@ class GitSource:
         self._signers = location.signers
         self._interval_seconds = location.interval_ns / SECOND
         self._root_name = posixpath.basename(self._path) or remote.name
-        self._git = GitMirror(home, remote, credentials)
+        self._environment = environment
+        self._git = MergingMirror(home, remote, credentials)
         self._reader = StackReader(environment, new_names=new_names)
         self._mount_store = mount_store
         self._packing = MountPacker(mount_store) if mount_store is not None else None
@@ -90,16 +97,29 @@ class GitSource:
         """Read the stack files in the commit that the tracked ref points to. Raises StackdError `source.git.*` or
         `source.ref.missing`.
         """
-        if not self._prepared:
-            await self._git.prepare()
-            self._prepared = True
-        wanted, commit = await self._resolve()
+        wanted, commit = await self._resolve(self._ref)
         if self._latest is None or self._latest.label != commit or not await self._mounts_are_stored(self._latest):
             self._latest = await self._fetch_snapshot(wanted, commit)
         latest = self._latest
         if any(problem.code == UNSIGNED for problem in latest.problems):
             self._latest = None  # do not cache: the cause of the failed verification may be fixed on this host
         return latest
+
+    async def merged(self, ref: str) -> Preview:
+        """Read the stack files as they would be after merging `ref` into the tracked ref. Raises the errors of `snapshot` and
+        of `MergingMirror.merge`.
+        """
+        (base, commit), (head, _) = await self._resolve(self._ref), await self._resolve(validate_ref(ref))
+        merge = await self._git.merge(base, head, commit)
+        reading = await asyncio.to_thread(self._read, entries := await self._git.tree(merge.tree))
+        has_errors = reading.problems or reading.broken  # a file with errors doesn't tell which variables it used
+        used = self._environment if has_errors else {name for names in reading.variables_used.values() for name in names}
+        variables = {
+            rf"{re.escape(value)}|{re.escape(value[:MASKED_PREFIX_LENGTH])}[^\s\"]*": f"${{{name}}}"
+            for name, value in self._environment.items()
+            if name in used and len(value) >= MASKED_PREFIX_LENGTH
+        }
+        return Preview(self._snapshot_from(reading, entries, merge.head), merge.base.id, variables)
 
     async def _mounts_are_stored(self, snapshot: SourceSnapshot) -> bool:
         """Return True if this manager still has the archives from which nodes get the repository files that the stacks in
@@ -117,11 +137,13 @@ class GitSource:
         self._git.close()
         self._prepared = False
 
-    async def _resolve(self) -> tuple[str, str]:
-        """Look up the configured branch, tag or commit on the remote, and return the ref to fetch and its commit ID. A branch
+    async def _resolve(self, ref: str) -> tuple[str, str]:
+        """Look up a branch, tag or commit on the remote, and return the ref to fetch and its commit ID. A branch
         takes precedence over a tag with the same name.
         """
-        ref = self._ref
+        if not self._prepared:
+            await self._git.prepare()
+            self._prepared = True
         if _COMMIT_ID.fullmatch(ref):
             return ref, ref
         names = ["HEAD"] if not ref else [ref] if ref.startswith("refs/") else [f"refs/heads/{ref}", f"refs/tags/{ref}"]
@@ -162,7 +184,9 @@ class GitSource:
 
     async def _snapshot_of(self, commit: Commit) -> SourceSnapshot:
         entries = await self._git.tree(commit.id)
-        reading = await asyncio.to_thread(self._read, entries)
+        return self._snapshot_from(await asyncio.to_thread(self._read, entries), entries, commit)
+
+    def _snapshot_from(self, reading: ReadResult, entries: Mapping[str, TreeEntry], commit: Commit) -> SourceSnapshot:
         warnings = (*reading.warnings, *_submodules(entries, self._path, reading), *self._variable_warnings(reading))
         return self._with_commit(replace(reading.snapshot(commit.id), warnings=warnings), commit)
 

@@ -64,6 +64,17 @@ class SourceSnapshot:
         return frozenset(name for name, file in owned.items() if name in names or file in files) - self.stack_names()
 
 
+@dataclass(frozen=True, slots=True)
+class Preview:
+    """A snapshot that was read for a plan. If it is a merge, `base` is the commit that it was merged into, and `variables` maps
+    a regular expression for the value of each of the daemon's variables that it may reveal to that variable's name.
+    """
+
+    snapshot: SourceSnapshot
+    base: str = ""
+    variables: Mapping[str, str] = field(default_factory=dict)
+
+
 class Packer(Protocol):
     """Packs a stack's bind-mounted files from git into archives that nodes fetch."""
 
