@@ -551,6 +551,8 @@ class SourceView(View, frozen=True, kw_only=True):
     untold: str = ""
     reverts: bool = False
     skipped: tuple[SkippedFileView, ...] = ()
+    new_names: bool = False
+    """Files such as `app.compose.yaml` count as stacks."""
 
 
 class NewerImageView(View, frozen=True, kw_only=True):
@@ -668,6 +670,26 @@ class PlanStepView(View, frozen=True, kw_only=True):
     reason: str
 
 
+class FileChangeView(View, frozen=True, kw_only=True):
+    """A config or mounted file whose content a deploy would change. `path` is in the container. `lines` are as in a unified
+    diff; viewers get none.
+    """
+
+    path: str
+    summary: str
+    lines: tuple[str, ...] = ()
+
+
+class PlannedCommitView(View, frozen=True, kw_only=True):
+    """The commit of a plan. If the plan is that of a merge, `merged_into` is the source's own commit."""
+
+    source: str
+    id: str
+    author: str = ""
+    subject: str = ""
+    merged_into: str = ""
+
+
 class ServicePlanView(View, frozen=True, kw_only=True):
     """The plan for one service. `action` is create | update | remove | scale | unchanged.
 
@@ -677,6 +699,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     - `on_node_files`: the nodes where its tasks use the host's filesystem instead of the image's.
     - `waits`: what the service waits for before its update starts.
     - `moved_tag`: set if the service would get another image although its tag is unchanged.
+    - `if_crashes`: set if the service would stay below its replica count if its new tasks crashed.
     """
 
     name: str
@@ -695,6 +718,8 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     on_node_files: tuple[str, ...] = ()
     waits: str = ""
     moved_tag: str = ""
+    files: tuple[FileChangeView, ...] = ()
+    if_crashes: str = ""
 
 
 class ViolationView(View, frozen=True, kw_only=True):
@@ -715,6 +740,13 @@ class ViolationView(View, frozen=True, kw_only=True):
 class PlanView(View, frozen=True, kw_only=True):
     """The result of a dry run of a deploy, computed by running the real orchestrator on a copy of the cluster state at version
     `base_version`. `replaced_volumes` have data, and empty volumes would take their place; `warnings` has the details.
+
+    The plan of a source's commit also has:
+
+    - `digest`: identifies its effect, for `stackd approve --plan`.
+    - `deferred`: what its deployment has to wait for.
+    - `held_prune`, `skipped`: the stacks whose removal would be held back, and those that would be skipped for their errors.
+    - `outline`: a short form as lines of text.
     """
 
     base_version: int
@@ -726,6 +758,12 @@ class PlanView(View, frozen=True, kw_only=True):
     warnings: tuple[WarningView, ...] = ()
     violations: tuple[ViolationView, ...] = ()
     replaced_volumes: tuple[str, ...] = ()
+    commit: PlannedCommitView | None = None
+    digest: str = ""
+    deferred: tuple[str, ...] = ()
+    held_prune: tuple[str, ...] = ()
+    skipped: tuple[str, ...] = ()
+    outline: tuple[str, ...] = ()
 
 
 class LogLineView(View, frozen=True, kw_only=True):

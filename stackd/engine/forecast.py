@@ -1,7 +1,7 @@
 """Dry run of the engine on a copy of the state, to predict the steps of a change, their order and their duration.
 
 No logic is duplicated: `step` decides and the store applies. Tasks go through the `task_state` state machine with the durations
-in `TaskTimings` instead of on real nodes. Failures are not predicted: every task is assumed to start.
+in `TaskTimings` instead of on real nodes. Every task is assumed to start; `failure_forecast` assumes otherwise.
 """
 
 from __future__ import annotations
@@ -103,12 +103,13 @@ class _CountedEntropy:
     IDs.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, seed: bytes) -> None:
+        self._seed = seed
         self._count = 0
 
     def getrandbits(self, k: int, /) -> int:
         self._count += 1
-        number = int.from_bytes(hashlib.sha256(b"forecast %d" % self._count).digest(), "big")
+        number = int.from_bytes(hashlib.sha256(b"%b %d" % (self._seed, self._count)).digest(), "big")
         return number & ((1 << k) - 1)
 
 
@@ -122,18 +123,18 @@ _STATE_AFTER = {
 """Task state that results from each agent operation. WAIT applies only to jobs, since other tasks keep running."""
 
 
-class _ForecastRun:
+class ForecastRun:
     """A simulated deployment in progress: a copy of the cluster state, the queue of future events, and the results so far.
 
     `_expected` holds the next status that each task's node will report. A queued report that is no longer expected, because the
-    task was stopped in the meantime, is skipped.
+    task was stopped in the meantime, is skipped. A run on the result of another needs its own `seed`, or it repeats its IDs.
     """
 
-    def __init__(self, store: Store, start: Instant, timings: TaskTimings) -> None:
+    def __init__(self, store: Store, start: Instant, timings: TaskTimings, seed: bytes = b"forecast") -> None:
         self._store = store
         self._start = start
         self._timings = timings
-        self._entropy = _CountedEntropy()
+        self._entropy = _CountedEntropy(seed)
         self._events: list[tuple[Instant, int, Wake | TaskStatus]] = []
         self._order = 0
         self._expected: dict[TaskId, TaskStatus] = {}
@@ -161,11 +162,20 @@ class _ForecastRun:
             if not self._events:
                 return self.result
             now = self._events[0][0]
-            if now - self._start > HORIZON or self._scanned > SCANNED_TASKS_MAX or abandoned():
+            if self._is_over(now) or self._scanned > SCANNED_TASKS_MAX or abandoned():
                 break
             self._decide(self._take_due(now), now)
         self.result.complete = False
         return self.result
+
+    def _is_over(self, now: Instant) -> bool:
+        return now - self._start > HORIZON
+
+    def _outcome(self, task: Task, operation: Step) -> tuple[TaskState, Duration] | None:
+        """Return the state that a node reports after an operation on a task and how long that takes, if it ends."""
+        if operation not in _STATE_AFTER or (operation is Step.WAIT and not task.iteration):
+            return None
+        return _STATE_AFTER[operation], self._timings.duration_of(operation)
 
     def _take_due(self, now: Instant) -> list[Input]:
         inputs: list[Input] = []
@@ -234,16 +244,15 @@ class _ForecastRun:
         """Queue the status report that a node would send after its next operation on the task, if there is one."""
         view = self._store.view
         status, node = view.status_of(task.id), view.node_statuses.get(task.node_id)
-        operation = next_step(status.state, task.desired)
+        outcome = self._outcome(task, next_step(status.state, task.desired))
         is_ready = node is not None and node.state is NodeState.READY
-        runs_on = operation is Step.WAIT and not task.iteration
-        if not is_ready or status.state < TaskState.ASSIGNED or operation not in _STATE_AFTER or runs_on:
+        if not is_ready or status.state < TaskState.ASSIGNED or outcome is None:
             self._expected.pop(task.id, None)
             return
-        state, expected = _STATE_AFTER[operation], self._expected.get(task.id)
+        (state, duration), expected = outcome, self._expected.get(task.id)
         if expected is None or expected.state is not state:
             report = self._expected[task.id] = msgspec.structs.replace(status, state=state, message="forecast")
-            self._push(after(now, self._timings.duration_of(operation)), report)
+            self._push(after(now, duration), report)
 
 
 def _services_with_deadlines(view: View) -> Iterator[ServiceId]:
@@ -287,5 +296,5 @@ def forecast(
     If `ahead` is False, only apply the commands, without simulating the nodes. `store` is modified, so pass a copy of the live
     store. `abandoned` is called repeatedly, and the simulation stops early when it returns True.
     """
-    run = _ForecastRun(store, now, timings or TaskTimings())
+    run = ForecastRun(store, now, timings or TaskTimings())
     return run.run(inputs, abandoned) if ahead else run.begin(inputs)

@@ -12,6 +12,7 @@ from stackd.api.control.docker_api import DOCKER_METHODS
 from stackd.api.control.exec import EXEC_METHODS
 from stackd.api.control.images import PUSHED_IMAGE_METHODS
 from stackd.api.control.ingress import INGRESS_METHODS
+from stackd.api.control.plans import PLAN_METHODS
 from stackd.api.control.registries import REGISTRY_METHODS
 from stackd.api.control.revisions import REVISION_METHODS, RevisionView
 from stackd.api.control.sources import SOURCE_METHODS
@@ -465,6 +466,7 @@ METHODS = (
     *methods_in(globals()),
     *SOURCE_METHODS,
     *REVISION_METHODS,
+    *PLAN_METHODS,
     *REGISTRY_METHODS,
     *INGRESS_METHODS,
     *PUSHED_IMAGE_METHODS,

@@ -60,12 +60,13 @@ class SuspendSourceRequest(Message, frozen=True, kw_only=True):
 
 class ApproveSourceRequest(Message, frozen=True, kw_only=True):
     """Request to approve the deployment of a git commit, given by its full ID. `at_once` deploys it even outside deploy
-    windows.
+    windows. If `plan` is set, the request is refused unless that is the digest of the commit's plan now.
     """
 
     name: str
     commit: str
     at_once: bool = False
+    plan: str = ""
 
 
 class NotificationTestRequest(Message, frozen=True, kw_only=True):

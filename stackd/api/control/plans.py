@@ -1,0 +1,87 @@
+"""Control service methods that predict the effect of a commit, or of the loss of a node. None of them changes anything."""
+
+from __future__ import annotations
+
+from stackd.api.rpc.method import Message, Unary, methods_in
+from stackd.api.views import PlanView, View
+from stackd.engine.state.values import UserRole
+from stackd.spec.stack import StackSpec
+
+PLAN_SECONDS = 360.0
+"""Timeout for the plan of a commit, which may have to fetch the repository first."""
+
+
+class BrokenFile(Message, frozen=True, kw_only=True):
+    """A stack file with an error, in a source with `on_error: skip-stack`. With `is_guess`, `stack` is a guess."""
+
+    file: str
+    stack: str
+    code: str
+    message: str
+    is_guess: bool = False
+
+
+class Checkout(Message, frozen=True, kw_only=True):
+    """A working tree of a git source, as the client has read it. `files` has the path of each of `stacks`, and `settings` is
+    the content of `.stackd.yaml`. The other fields are those of `gitops.snapshot.SourceSnapshot`.
+    """
+
+    stacks: tuple[StackSpec, ...]
+    files: tuple[str, ...]
+    settings: bytes | None = None
+    broken: tuple[BrokenFile, ...] = ()
+    paths: tuple[str, ...] = ()
+    skipped: tuple[tuple[str, str], ...] = ()
+    unseen: tuple[tuple[str, str], ...] = ()
+
+
+class PlanSourceRequest(Message, frozen=True, kw_only=True):
+    """Request to plan a deployment by `source`: of its newest commit, of the merge of `ref` into that, or of `checkout`. If
+    `commit` is set, the request is refused unless it is the planned commit.
+    """
+
+    source: str
+    ref: str = ""
+    commit: str = ""
+    checkout: Checkout | None = None
+
+
+class PlanNodeLossRequest(Message, frozen=True, kw_only=True):
+    """Request to predict the loss of `node`, or with `drain` the effect of draining it."""
+
+    node: str
+    drain: bool = False
+
+
+class ShortfallView(View, frozen=True, kw_only=True):
+    """A service of which only `running` of `wanted` tasks would run."""
+
+    service: str
+    running: int
+    wanted: int
+    reason: str
+
+
+class LostVolumeView(View, frozen=True, kw_only=True):
+    """A volume whose data is on a lost node. `backed_up_at` is None if it has no backup."""
+
+    name: str
+    backed_up_at: str | None
+
+
+class NodeLossView(View, frozen=True, kw_only=True):
+    """What would not come back without `node`. `quorum` and `ingress` describe the effect on the managers and on the host
+    names, and are "" if there is none.
+    """
+
+    node: str
+    services: tuple[ShortfallView, ...]
+    volumes: tuple[LostVolumeView, ...] = ()
+    quorum: str = ""
+    ingress: str = ""
+
+
+PLAN_SOURCE = Unary("Control.PlanSource", PlanSourceRequest, PlanView, needs=UserRole.VIEWER, timeout_seconds=PLAN_SECONDS)
+PLAN_NODE_LOSS = Unary("Control.PlanNodeLoss", PlanNodeLossRequest, NodeLossView, needs=UserRole.VIEWER)
+
+PLAN_METHODS = methods_in(globals())

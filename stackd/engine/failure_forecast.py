@@ -1,0 +1,91 @@
+"""Dry runs of the engine in which something fails: the tasks of a new release, or a node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+
+from stackd.base.ids import NodeId, ServiceId, SpecDigest
+from stackd.base.time import HOUR, SECOND, Duration, Instant
+from stackd.engine.admit.inputs import Input, ReportNode, UpdateNode
+from stackd.engine.forecast import Forecast, ForecastRun, TaskTimings
+from stackd.engine.state.model import Task
+from stackd.engine.state.store import Store
+from stackd.engine.state.task_state import Step, TaskState
+from stackd.engine.state.values import ACTIVE, SYSTEM, Availability, NodeState
+from stackd.engine.state.view import View
+from stackd.spec.stack import TaskSpec
+
+CRASH_AFTER = Duration(1 * SECOND)
+"""Time after its start at which a crashing task is assumed to exit."""
+
+QUIET_TIME = Duration(15 * SECOND)
+"""Time without a rollout in progress after which a crash forecast ends. A crash loop never ends by itself."""
+
+CRASH_HORIZON = Duration(1 * HOUR)
+
+
+def has_health_check(spec: TaskSpec) -> bool:
+    check = spec.container.healthcheck
+    return check is not None and check.test[:1] != ("NONE",)
+
+
+class _CrashRun(ForecastRun):
+    """A simulated deployment in which every task with a `crashing` spec fails. With a health check, it fails before it counts
+    as running.
+    """
+
+    def __init__(self, store: Store, crashing: Mapping[ServiceId, SpecDigest]) -> None:
+        super().__init__(store, store.view.now, TaskTimings())
+        self._crashing = crashing
+        self._busy_at = self._start
+
+    def _outcome(self, task: Task, operation: Step) -> tuple[TaskState, Duration] | None:
+        row = self._store.view.specs.get(task.spec) if self._crashing.get(task.service_id) == task.spec else None
+        if row is not None and (operation is Step.WAIT or (operation is Step.START and has_health_check(row.spec))):
+            return TaskState.FAILED, CRASH_AFTER
+        return super()._outcome(task, operation)
+
+    def _is_over(self, now: Instant) -> bool:
+        view = self._store.view
+        if any(_is_updating(view, service) for service in self._crashing):
+            self._busy_at = now
+        return now - self._busy_at > QUIET_TIME or now - self._start > CRASH_HORIZON
+
+
+def _is_updating(view: View, service_id: ServiceId) -> bool:
+    rollout, service = view.rollouts.get(service_id), view.services.get(service_id)
+    return (rollout is not None and rollout.state in ACTIVE) or (service is not None and service.next is not None)
+
+
+def forecast_crash(
+    store: Store,
+    inputs: Sequence[Input],
+    crashing: Mapping[ServiceId, SpecDigest],
+    abandoned: Callable[[], bool] = lambda: False,
+) -> Forecast:
+    """Predict the state after the deployment in `inputs` if the given new spec of each service crashes. `store` is modified."""
+    return _CrashRun(store, crashing).run(inputs, abandoned)
+
+
+def forecast_node_loss(
+    store: Store, node: NodeId, abandoned: Callable[[], bool] = lambda: False, *, drain: bool = False
+) -> Forecast:
+    """Predict the state after `node` goes down, or is drained. `store` is modified, and may be the result of a forecast."""
+    given: Input = ReportNode(id=node, state=NodeState.DOWN)
+    if drain:
+        given = UpdateNode(id=node, availability=Availability.DRAIN, principal=SYSTEM)
+    return ForecastRun(store, store.view.now, TaskTimings(), seed=b"node loss").run((given,), abandoned)
+
+
+def working_tasks(view: View, service: ServiceId, *, not_on: NodeId | None = None, crashing: Collection[str] = ()) -> int:
+    """Count the running tasks of a service, except those on the node `not_on` and those with a `crashing` spec. A task on a
+    node that is down keeps its last reported state, and doesn't count either.
+    """
+    return sum(
+        view.status_of(task.id).state is TaskState.RUNNING
+        and task.node_id != not_on
+        and task.spec not in crashing
+        and (node := view.node_statuses.get(task.node_id)) is not None
+        and node.state is not NodeState.DOWN
+        for task in view.each_task_of_service(service)
+    )

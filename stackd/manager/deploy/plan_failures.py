@@ -1,0 +1,182 @@
+"""Pure functions that describe what a crashing release or a lost node would leave behind, for `stackd plan`.
+
+Each takes a copy of the cluster state, never the live one, and may take seconds.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Sequence
+
+from stackd.api.control.plans import LostVolumeView, NodeLossView, ShortfallView
+from stackd.api.views import WarningView, rfc3339
+from stackd.base.ids import NodeId
+from stackd.engine.admit.inputs import Input
+from stackd.engine.failure_forecast import forecast_crash, forecast_node_loss, has_health_check, working_tasks
+from stackd.engine.slots.health import service_health
+from stackd.engine.slots.slots import is_live
+from stackd.engine.state.model import Service
+from stackd.engine.state.routes import routes_of
+from stackd.engine.state.store import Store
+from stackd.engine.state.values import NodeState, Role
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+from stackd.manager.views.replica_counts import desired_task_count
+from stackd.spec.stack import FailureAction, ServiceMode, TaskSpec, UpdateConfig, UpdateOrder, WhenLost
+
+MAX_LOSS_NODES = 20
+MAX_LOSS_TASKS = 40_000
+"""Limits on the nodes whose loss one plan simulates, and on their number times the cluster's tasks. Each simulation copies the
+whole state.
+"""
+
+Abandoned = Callable[[], bool]
+
+
+def crash_outcomes(before: Store, inputs: Sequence[Input], after: View, abandoned: Abandoned) -> dict[str, str]:
+    """Describe, by name, each service that would stay below its replica count if all its new tasks crashed. `after` is the
+    state in which the deployment in `inputs` has succeeded. New services and jobs have nothing to lose, and are left out.
+    """
+    updated = [
+        new.submitted
+        for new in after.services.values()
+        if (old := before.view.services.get(new.id)) is not None and old.submitted.spec != new.submitted.spec
+        if not new.iteration and not new.removing and working_tasks(before.view, new.id)
+    ]
+    if not updated:
+        return {}
+    view = forecast_crash(before.fork(), inputs, {one.id: one.spec for one in updated}, abandoned).view
+    found = {}
+    for service in updated:
+        left = working_tasks(view, service.id, crashing=(service.spec,))
+        wanted = desired_task_count(after, service)
+        if left < min(wanted, working_tasks(before.view, service.id)) and (row := after.specs.get(service.spec)) is not None:
+            found[service.name] = (
+                f"{left} of {wanted} tasks run until someone acts; {_remedy(service.settings.update, row.spec)}"
+            )
+    return found
+
+
+def _remedy(update: UpdateConfig, spec: TaskSpec) -> str:
+    """Name the settings under `deploy.update_config` that would keep a service's tasks running if its release crashed."""
+    needed = ["`failure_action: rollback`"] if update.failure_action is not FailureAction.ROLLBACK else []
+    needed += ["`max_failure_ratio: 0`"] if update.max_failure_ratio else []
+    restore = f"{' and '.join(needed) or 'a longer `monitor`'} in update_config would restore them"
+    missing = ["`order: start-first`"] if update.order is not UpdateOrder.START_FIRST else []
+    missing += ["a healthcheck"] if not has_health_check(spec) else []
+    return f"{restore}, and {' with '.join(missing)} would keep them running" if missing else restore
+
+
+def node_loss(state: Store, node: NodeId, abandoned: Abandoned = lambda: False, *, drain: bool = False) -> NodeLossView:
+    """Predict what would not come back if `node` were lost. A drained node keeps its vote, its proxy and its data."""
+    view, name = state.view, node_name(state.view, node)
+    if drain:
+        return NodeLossView(node=name, services=_shortfalls(state, node, abandoned, drain=True))
+    quorum = _quorum_loss(view, node)
+    return NodeLossView(
+        node=name,
+        services=tuple(_without_rescheduling(view, node)) if quorum else _shortfalls(state, node, abandoned),
+        volumes=tuple(
+            LostVolumeView(name=copy.name, backed_up_at=rfc3339(copy.backup.at) if copy.backup else None)
+            for copy in sorted(view.volumes_on(node), key=lambda copy: copy.name)
+            if copy.since and not copy.removing
+        ),
+        quorum=quorum,
+        ingress=_ingress_loss(view, node),
+    )
+
+
+def _services_on(view: View, node: NodeId) -> list[Service]:
+    """Return the long-running services that have a task on `node`, by name."""
+    rows = (view.services.get(service) for service in {task.service_id for task in view.tasks_of_node(node) if is_live(task)})
+    return sorted((row for row in rows if row and not row.iteration and not row.removing), key=lambda row: row.name)
+
+
+def _shortfall(before: View, service: Service, running: int, reason: str) -> ShortfallView | None:
+    """Return the shortfall of a service that is left with `running` tasks, or None if it is no worse off. A global service is
+    expected to shrink with the cluster, as long as a task is left.
+    """
+    wanted = desired_task_count(before, service)
+    if running >= min(wanted, working_tasks(before, service.id)) or (running and service.settings.mode is ServiceMode.GLOBAL):
+        return None
+    return ShortfallView(service=service.name, running=running, wanted=wanted, reason=reason)
+
+
+def _shortfalls(state: Store, node: NodeId, abandoned: Abandoned, *, drain: bool = False) -> tuple[ShortfallView, ...]:
+    if not (services := _services_on(state.view, node)):
+        return ()
+    after = forecast_node_loss(state.fork(), node, abandoned, drain=drain).view
+    found = []
+    for service in services:
+        reason = service_health(after, after.services.get(service.id) or service).message or "no other node can run it"
+        if service.settings.when_lost is WhenLost.RESTORE and not drain:
+            reason += "; `when_lost: restore` then starts it elsewhere if its volumes have a backup"
+        found.append(_shortfall(state.view, service, working_tasks(after, service.id), reason))
+    return tuple(filter(None, found))
+
+
+def _without_rescheduling(view: View, node: NodeId) -> Iterator[ShortfallView]:
+    for service in _services_on(view, node):
+        running = working_tasks(view, service.id, not_on=node)
+        if found := _shortfall(view, service, running, "no task is rescheduled without a quorum of managers"):
+            yield found
+
+
+def _quorum_loss(view: View, node: NodeId) -> str:
+    statuses = (view.node_statuses.get(one.id) for one in view.nodes.values() if one.role is Role.MANAGER)
+    voters = {
+        one.id: one.manager is None or one.manager.reachable
+        for one in statuses
+        if one and (not one.manager or one.manager.voter)
+    }
+    left, needed = sum(is_up for other, is_up in voters.items() if other != node), len(voters) // 2 + 1
+    if node not in voters or left >= needed:
+        return ""
+    return (
+        f"{left} of {len(voters)} managers would be left, and a quorum needs {needed}: nothing can be deployed or rescheduled"
+    )
+
+
+def _ingress_loss(view: View, node: NodeId) -> str:
+    entries = {one.id for one in view.ingress_nodes()}
+    if node not in entries or not any(routes_of(view, service) for service in view.services.values()):
+        return ""
+    if others := sorted(node_name(view, one) for one in entries - {node} if _is_ready(view, one)):
+        return f"host names stay reachable only through {', '.join(others)}; DNS or a load balancer must lead there"
+    return "no other entry node is ready, so no host name would be served"
+
+
+def _is_ready(view: View, node: NodeId) -> bool:
+    return (status := view.node_statuses.get(node)) is not None and status.state is NodeState.READY
+
+
+def new_loss_warnings(before: Store, after: Store, changed: Collection[str], abandoned: Abandoned) -> Iterator[WarningView]:
+    """Yield a warning for each service that would miss more tasks after the loss of a node in the state `after` than in
+    `before`. Nodes with tasks of the `changed` services are tried first. With a single node, there is nothing to compare.
+    """
+    view = after.view
+    ready = [node.id for node in view.nodes.values() if _is_ready(view, node.id)]
+    if len(ready) < 2:
+        return
+    ready.sort(key=lambda node: (not any(one.name in changed for one in _services_on(view, node)), node_name(view, node)))
+    tried = ready[: max(1, min(MAX_LOSS_NODES, MAX_LOSS_TASKS // max(1, len(view.tasks))))]
+    worse: defaultdict[str, list[tuple[NodeId, ShortfallView]]] = defaultdict(list)
+    for node in tried:
+        found = _shortfalls(after, node, abandoned)
+        known = {one.service: one.wanted - one.running for one in (_shortfalls(before, node, abandoned) if found else ())}
+        for one in found:
+            if one.wanted - one.running > known.get(one.service, 0):
+                worse[one.service].append((node, one))
+    for service, cases in sorted(worse.items()):
+        node, worst = min(cases, key=lambda case: case[1].running)
+        nodes = "any node" if len(cases) == len(ready) else " or ".join(node_name(view, one) for one, _ in cases)
+        left = f"{worst.running} of {worst.wanted} tasks"
+        yield WarningView(
+            message=f"after this change, if {nodes} is lost, {service} runs {left}: {worst.reason}",
+            hint=f"after deploying, run `stackd plan --without {node_name(view, node)}` for details",
+        )
+    if len(tried) < len(ready):
+        yield WarningView(
+            message=f"the loss of a node was simulated for only {len(tried)} of {len(ready)} nodes",
+            hint="run `stackd plan --without NODE` for the others",
+        )
