@@ -48,6 +48,11 @@ class RegistryTagLookup:
         self._open_blob = open_blob
         self._cache: dict[str, tuple[str, float]] = {}
         self._unreachable_until: dict[str, float] = {}
+        self._missing: dict[str, float] = {}
+
+    def is_missing(self, image: str) -> bool:
+        """Return True if the registry has just answered that it doesn't have the image."""
+        return time.monotonic() < self._missing.get(image, 0.0)
 
     async def resolve(self, image: str) -> str:
         """Return the image's digest, or "" if it can't be resolved."""
@@ -57,6 +62,7 @@ class RegistryTagLookup:
             return digest
         if os.environ.get(DISABLE_VARIABLE) == "never" or now < self._unreachable_until.get(registry, 0.0):
             return ""
+        self._missing = {name: until for name, until in self._missing.items() if until > now and name != image}
         try:
             login = login_for(self._view(), image, self._open_blob)
             digest = "" if await self._is_local_image(image, login) else await _query_registry(image, login)
@@ -64,6 +70,8 @@ class RegistryTagLookup:
             log.info("failed to resolve image digest: image=%s code=%s reason=%s", image, error.code, error.message)
             if error.code == "image.registry.unreachable":
                 self._unreachable_until[registry] = now + UNREACHABLE_SECONDS
+            elif error.code == "image.registry.missing":
+                self._missing[image] = now + CACHE_SECONDS
             return ""
         return self._remember(image, digest)
 

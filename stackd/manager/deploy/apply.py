@@ -116,10 +116,13 @@ class DeployHandlers:
         if refusal is not None:
             return plan.refused_plan(self._view, refusal)
         prepared = self._tags.pin_known(prepared) if request.as_written else await self._tags.pin_deployed(prepared)
+        if caller.sees_values and not (request.as_written or request.brief):
+            await self._tags.pin_all(prepared)  # finds the tags that don't exist
         command = msgspec.structs.replace(self._deployment(prepared, caller, adopt=request.adopt), ignored_keys=ignored_keys)
         async with self._planning:
             before, copy = self._writer.store.freeze().view, self._writer.store.fork()
-            abandoned, options = threading.Event(), plan.PlanOptions(values=caller.sees_values, brief=request.brief)
+            abandoned = threading.Event()
+            options = plan.PlanOptions(caller.sees_values, request.brief, not request.brief, is_missing=self._tags.is_missing)
             try:
                 made: PlanView = await self._off_loop(
                     plan.make_plan, before, copy, prepared, command, abandoned.is_set, options

@@ -50,10 +50,16 @@ async def resolve_nothing(image: str) -> str:
 
 class TagResolver:
     """Pins the image tags of services to digests. `view` returns the cluster state. `ask` looks up a tag's digest in its
-    registry; it applies its own timeouts and never raises.
+    registry; it applies its own timeouts and never raises. `is_missing` tells whether the last lookup found no such tag.
     """
 
-    def __init__(self, view: Callable[[], View], ask: ResolveDigest = resolve_nothing) -> None:
+    def __init__(
+        self,
+        view: Callable[[], View],
+        ask: ResolveDigest = resolve_nothing,
+        is_missing: Callable[[str], bool] = lambda _image: False,
+    ) -> None:
+        self.is_missing = is_missing
         self._get_view = view
         self._resolve = ask
         self._latest: dict[str, str] = {}

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
 import msgspec
+from msgspec.structs import replace
 
 from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView, ViolationView, WarningView
 from stackd.base.ids import ServiceId
@@ -24,6 +25,15 @@ from stackd.manager import views
 from stackd.manager.core.lookup import node_name
 from stackd.manager.deploy.moved_tags import moved_tag_warnings, moved_tags
 from stackd.manager.deploy.orphaned_volumes import orphan_warnings, orphaned_volumes
+from stackd.manager.deploy.plan_changes import (
+    ReadArchive,
+    file_changes,
+    redacted_changes,
+    spec_changes,
+    spec_of,
+    without_file_contents,
+)
+from stackd.manager.deploy.plan_failures import crash_outcomes, new_loss_warnings
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
@@ -41,11 +51,16 @@ class PlanOptions:
     """Level of detail of the deployment preview that `stackd plan` prints.
 
     Without `values`, it hides passwords that exist only in the cluster. With `brief`, it lists the changes without simulating
-    the rollout.
+    the rollout. With `failures`, it also predicts a crash of the release and the loss of a node. `is_missing` tells whether an
+    image is known not to exist, and `sign` returns the digest of the plan's effect.
     """
 
     values: bool = True
     brief: bool = False
+    failures: bool = False
+    read_archive: ReadArchive = lambda _digest: None
+    is_missing: Callable[[str], bool] = lambda _image: False
+    sign: Callable[[object], str] = lambda _effect: ""
 
 
 ALL = PlanOptions()
@@ -64,31 +79,59 @@ def make_plan(
 
     Neither argument may be the live state. This function runs in a thread, because it takes many seconds on a large cluster.
     """
-    stage = StageContent(specs=prepared.specs, blobs=prepared.blobs)
+    stage = StageContent(specs=tuple(row for row in prepared.specs if row.digest not in before.specs), blobs=prepared.blobs)
+    start = copy.fork() if asked.failures else None
     result = forecast(copy, (stage, command), before.now, abandoned=abandoned, ahead=not asked.brief)
-    match next((reply for reply in result.replies if isinstance(reply, Rejected)), None):
-        case Rejected() as refusal:
-            return refused_plan(before, refusal, command.prune)
-        case None:
-            stacks = {stack.name for stack in command.stacks} | set(command.prune)
-            moved = {one.service: one for one in moved_tags(before, prepared)}
-            orphans = orphaned_volumes(before, prepared, command.prune)
-            services = tuple(
-                msgspec.structs.replace(one, moved_tag=moved[one.name].description) if one.name in moved else one
-                for one in _service_plans(before, result, stacks, asked)
+    if (refusal := next((reply for reply in result.replies if isinstance(reply, Rejected)), None)) is not None:
+        return refused_plan(before, refusal, command.prune)
+    after, stacks = result.view, {stack.name for stack in command.stacks} | set(command.prune)
+    touched = tuple(one for one in command.stacks if before.stacks.get(one.name) != after.stacks.get(one.name))
+    moved = {one.service: one for one in moved_tags(before, prepared)}
+    orphans = orphaned_volumes(before, prepared, command.prune)
+    services = _service_plans(before, result, stacks, asked, from_source=bool(command.source))
+    changed = {one.name: one for one in services if one.action != "unchanged"}
+    crashes: dict[str, str] = {}
+    losses: Iterable[WarningView] = ()
+    if start is not None and changed:
+        crashes = crash_outcomes(start, (stage, replace(command, stacks=touched)), after, abandoned)
+        losses = new_loss_warnings(start, copy, changed, abandoned)
+    return PlanView(
+        base_version=base_version(before),
+        changes=bool(changed or command.prune),
+        services=tuple(
+            replace(
+                one, moved_tag=moved[one.name].description if one.name in moved else "", if_crashes=crashes.get(one.name, "")
             )
-            return PlanView(
-                base_version=base_version(before),
-                changes=any(plan.action != "unchanged" for plan in services),
-                services=services,
-                prune=command.prune,
-                warnings=(
-                    *orphan_warnings(orphans),
-                    *moved_tag_warnings(moved.values()),
-                    *(one for stack in command.stacks for one in warnings_of(result.view, stack.name)),
-                    *_new_seeded_volumes(before, result.view, stacks),
-                ),
-                replaced_volumes=tuple(one.old.volume for one in orphans if one.replacement is not None),
+            for one in services
+        ),
+        prune=command.prune,
+        warnings=(
+            *orphan_warnings(orphans),
+            *_missing_images(after, changed, asked.is_missing),
+            *moved_tag_warnings(moved.values()),
+            *(one for stack in (touched if command.source else command.stacks) for one in warnings_of(after, stack.name)),
+            *_new_seeded_volumes(before, after, stacks),
+            *losses,
+        ),
+        replaced_volumes=tuple(one.old.volume for one in orphans if one.replacement is not None),
+        digest=asked.sign([_effect(before, after, one) for one in changed.values()]),
+    )
+
+
+def _effect(before: View, after: View, plan: ServicePlanView) -> object:
+    """Return what a deployment does to a service, without nodes and times, which unrelated deployments change."""
+    old, new = (row.submitted if (row := view.service_named(plan.name)) else None for view in (before, after))
+    changes = _changes(before, after, old, new, values=True, from_source=True)
+    return plan.name, plan.action, [(one.field, one.before, one.after) for one in changes], bool(plan.blocked)
+
+
+def _missing_images(view: View, services: Iterable[str], is_missing: Callable[[str], bool]) -> Iterator[WarningView]:
+    for name in services:
+        spec = spec_of(view, row.submitted) if (row := view.service_named(name)) and not row.removing else None
+        if spec is not None and is_missing(spec.container.image):
+            yield WarningView(
+                message=f"the image {spec.container.image} of {name} does not exist in its registry",
+                hint="correct the tag, or push the image before deploying",
             )
 
 
@@ -121,13 +164,22 @@ def _seeded_volumes(view: View, stacks: set[str]) -> dict[str, Mount]:
     return {mount.source: mount for row in rows if row is not None for mount in row.spec.container.mounts if mount.seeded_from}
 
 
-def _service_plans(before: View, result: Forecast, stacks: set[str], options: PlanOptions) -> list[ServicePlanView]:
+def _service_plans(
+    before: View, result: Forecast, stacks: set[str], options: PlanOptions, *, from_source: bool
+) -> list[ServicePlanView]:
     old, new = _services(before, stacks), _services(result.view, stacks)
     moments: dict[ServiceId, list[ForecastEvent]] = {}
     for moment in result.moments:
         moments.setdefault(moment.service_id, []).append(moment)
     return [
-        _service_plan(before, result, old.get(name), new.get(name), moments, options)
+        _with_changes(
+            _service_plan(before, result, old.get(name), new.get(name), moments, options),
+            before,
+            result.view,
+            (old.get(name), new.get(name)),
+            options,
+            from_source=from_source,
+        )
         for name in sorted(old.keys() | new.keys())
     ]
 
@@ -153,12 +205,11 @@ def _service_plan(
     counts = Counter(moment.action for moment in seen)
     named = new or old
     assert named is not None
-    changes = _changes(before, result.view, old, new, options.values)
     return ServicePlanView(
         name=named.name,
         stack=named.stack,
-        action=_action(old, new, changes),
-        changes=tuple(changes),
+        action=_action(old, new),
+        changes=(),
         steps=tuple(_step(result.view, named.name, moment) for moment in seen[:MAX_STEPS_SHOWN]),
         replaced=min(counts[RUNNING], counts[STOPPED]),
         created=counts[RUNNING],
@@ -187,26 +238,56 @@ def _blocked(result: Forecast, service: Service) -> str:
     return message if result.complete else f"still in progress at the end of the forecast: {message}"
 
 
-def _action(old: Service | None, new: Service | None, changes: list[ChangeView]) -> str:
+def _action(old: Service | None, new: Service | None) -> str:
     if old is None:
         return "create"
     if new is None:
         return "remove"
-    if not changes:
+    if (old.spec, old.settings) == (new.spec, new.settings):
         return "unchanged" if old.iteration == new.iteration else "update"  # a job that reruns on every deployment
-    return "scale" if all(change.field == "replicas" for change in changes) else "update"
+    return (
+        "scale" if (old.spec, replace(old.settings, replicas=new.settings.replicas)) == (new.spec, new.settings) else "update"
+    )
 
 
-def _changes(before: View, after: View, old: Service | None, new: Service | None, values: bool) -> list[ChangeView]:
-    """Return the changed fields of a service. Created and removed services list none."""
+def _with_changes(
+    plan: ServicePlanView,
+    before: View,
+    after: View,
+    versions: tuple[Service | None, Service | None],
+    options: PlanOptions,
+    *,
+    from_source: bool,
+) -> ServicePlanView:
+    """Add the changed fields and files to the plan of a service. Created and removed services list none."""
+    old, new = versions
+    if old is None or new is None or plan.action == "unchanged":
+        return plan
+    changes = _changes(before, after, old, new, values=options.values, from_source=from_source)
+    was, will = spec_of(before, old), spec_of(after, new)
+    if was is None or will is None:
+        return replace(plan, changes=tuple(changes))
+    if without_file_contents(was, will).container.mounts == will.container.mounts:
+        changes = [one for one in changes if one.field != "container.mounts"]
+    files = file_changes(before, after, was, will, options.read_archive, lines=options.values)
+    return replace(plan, changes=tuple(changes), files=files)
+
+
+def _changes(
+    before: View, after: View, old: Service | None, new: Service | None, *, values: bool, from_source: bool
+) -> list[ChangeView]:
+    """Return the changed fields of a service. Without `values`, hide what the caller doesn't know: the old values, and also the
+    new ones if they come from a source.
+    """
     if old is None or new is None:
         return []
-    old_spec = row.spec if (row := before.specs.get(old.spec)) else None
-    new_spec = row.spec if (row := after.specs.get(new.spec)) else None
-    if old_spec is not None and not values:
-        old_spec = redact_values(old_spec, known=new_spec)
-    changes = (*changed_fields(old.settings, new.settings), *changed_fields(old_spec, new_spec))
-    return [ChangeView(field=field, before=was, after=will) for field, was, will in changes]
+    was, will = spec_of(before, old), spec_of(after, new)
+    if values or was is None or will is None:
+        fields = spec_changes(was, will)
+    else:
+        fields = redacted_changes(was, will) if from_source else spec_changes(redact_values(was, known=will), will)
+    changes = (*changed_fields(old.settings, new.settings), *fields)
+    return [ChangeView(field=field, before=old_text, after=new_text) for field, old_text, new_text in changes]
 
 
 def _on_node_files(view: View, service: Service) -> tuple[str, ...]:
