@@ -117,6 +117,31 @@ class Deployer(Protocol):
     async def report(self, report: ReportSource) -> None: ...
 
 
+async def select_stacks(
+    source: str,
+    snapshot: SourceSnapshot,
+    deployer: Deployer,
+    *,
+    approve_prune: bool = False,
+    adopt: bool = False,
+    settled: tuple[BrokenStack, ...] | None = None,
+) -> tuple[SyncDecision, SourceSnapshot]:
+    """Decide what to deploy and remove for `snapshot`, and return it without the stacks to skip. Deployments and plans both
+    start here. If the commit is deployed already, `settled` has the stacks that were skipped then. Raises SpecErrors.
+    """
+    owned = deployer.owned_stacks(source)
+    if not approve_prune and (hidden := hidden_stacks(owned, snapshot)):
+        if not snapshot.settings.skips_errors:
+            raise SpecErrors(hidden.values())
+        snapshot = without_stacks(snapshot, hidden, owned)
+    decision = decide(owned, snapshot, approve_prune=approve_prune, has_moved=deployer.has_moved(source))
+    if snapshot.settings.skips_errors and decision.deploy and snapshot.broken != settled:
+        refused = await deployer.refused_stacks(source, snapshot, decision.prune, adopt=adopt)
+        snapshot = without_stacks(snapshot, refused, owned)
+        decision = replace(decision, deploy=bool(snapshot.stacks or decision.prune))
+    return decision, snapshot
+
+
 class SourceRunner:
     """Keeps the cluster in sync with one git repository or directory. `run` and `sync_now` may overlap; their polls are
     serialized.
@@ -258,16 +283,10 @@ class SourceRunner:
             {stack.spec.name: stack.file for stack in snapshot.stacks}
         )
         owned = self._deployer.owned_stacks(self.name)
-        if not approve_prune and (hidden := hidden_stacks(owned, snapshot)):
-            if not snapshot.settings.skips_errors:
-                raise SpecErrors(hidden.values())
-            snapshot = without_stacks(snapshot, hidden, owned)
-        decision = decide(owned, snapshot, approve_prune=approve_prune, has_moved=self._deployer.has_moved(self.name))
-        is_settled = snapshot.label == self._deployed and snapshot.broken == self._broken and not force
-        if snapshot.settings.skips_errors and decision.deploy and not is_settled:
-            refused = await self._deployer.refused_stacks(self.name, snapshot, decision.prune, adopt=adopt)
-            snapshot = without_stacks(snapshot, refused, owned)
-            decision = replace(decision, deploy=bool(snapshot.stacks or decision.prune))
+        settled = self._broken if snapshot.label == self._deployed and not force else None
+        decision, snapshot = await select_stacks(
+            self.name, snapshot, self._deployer, approve_prune=approve_prune, adopt=adopt, settled=settled
+        )
         if {one.name for one in self._broken} - {one.name for one in snapshot.broken}:
             self._deployed = ""  # a stack can be deployed now, for example because its external network was created
         self._broken, self._skipped = snapshot.broken, _skipped_files(snapshot)

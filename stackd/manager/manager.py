@@ -28,6 +28,7 @@ from stackd.manager.cluster.state_backup import StateBackupReader
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.writer import Meter, Writer
+from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT
 from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.images.registry_logins import login_for
@@ -38,6 +39,7 @@ from stackd.manager.ingress.certificates import CertificateReconciler
 from stackd.manager.leader import LeaderRole
 from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.sources.handlers import unseal_credentials
+from stackd.manager.sources.planner import SourcePlanner, SourcePreviews
 from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
@@ -61,7 +63,7 @@ class ManagerDeps:
 
 class Manager:
     """Creates and connects all components of a manager; `run` starts them. `controllers` are background control loops to run on
-    the leader in addition to the built-in ones.
+    the leader in addition to the built-in ones. `tags` and `previews` are what plans of commits need.
     """
 
     def __init__(
@@ -73,6 +75,8 @@ class Manager:
         controllers: Sequence[Controller] = (),
         heartbeat: Duration = HEARTBEAT,
         meter: Meter | None = None,
+        tags: TagResolver | None = None,
+        previews: SourcePreviews | None = None,
     ) -> None:
         self.consensus = members = deps.consensus
         key = self._key = deps.cluster_key
@@ -87,6 +91,7 @@ class Manager:
             cluster_id=deps.cluster_id,
             follows=lambda: self.managers.is_follower,
         )
+        self.planner = SourcePlanner(writer, key, tags or TagResolver(self._view), previews, asyncio.to_thread)
         self.issuer = Issuer(lambda: writer.view.authority, sealer, clock)
         self.access = Authorizer(self._view)
         self.joiners = JoinHandlers(self._view, writer.submit, self.issuer, self.managers)

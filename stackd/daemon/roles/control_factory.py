@@ -93,6 +93,7 @@ class ControlFactory:
             stop=self.stop,
             have_contents=contents.ensure_local,
             tags=tags,
+            planner=manager.planner,
         )
 
     def non_manager_router(self, why: Refused, node_id: str = "") -> RpcRouter:

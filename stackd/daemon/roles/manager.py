@@ -38,6 +38,7 @@ from stackd.daemon.roles.advertise import keep_address
 from stackd.daemon.roles.base import ALONE, MANAGER, REMOVED
 from stackd.daemon.roles.control_factory import ControlFactory
 from stackd.daemon.roles.manager_client import ManagerClient
+from stackd.daemon.roles.source_previews import MirrorPreviews
 from stackd.daemon.roles.sources import SourceController
 from stackd.daemon.roles.tag_lookup import RegistryTagLookup
 from stackd.daemon.state.ca_copy import CaCopy, renew_if_expired
@@ -249,10 +250,15 @@ async def run_manager(
         )
         source_controller = SourceController(controls.options, deps.node_id, keys.cluster, clock)
         tag_lookup = RegistryTagLookup(home, lambda: manager.writer.view, keys.cluster.open_blob)
-        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve)
+        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve, tag_lookup.is_missing)
         controllers = (source_controller.controller, tags.controller)
-        manager = Manager(deps, clock, random.SystemRandom(), controllers=controllers, meter=controls.metrics)
-        contents = ContentReplicator(carrier, manager.writer, member, manager.managers, _make_hold_client(network))
+        previews = MirrorPreviews(controls.options, deps.node_id, keys.cluster, lambda: manager.writer, lambda: contents)
+        manager: Manager = Manager(
+            deps, clock, random.SystemRandom(), controllers=controllers, meter=controls.metrics, tags=tags, previews=previews
+        )
+        contents: ContentReplicator = ContentReplicator(
+            carrier, manager.writer, member, manager.managers, _make_hold_client(network)
+        )
         source_controller.attach(manager.writer, contents, tags)
         if network is not None:
             copy.follow(manager.writer)

@@ -247,14 +247,17 @@ def active_sources(view: View) -> list[Source]:
     The records are normalized, so that any difference from an earlier result means that the poller must be restarted. A
     repository without its own list of allowed host paths gets the cluster's.
     """
-    allowed = view.cluster.allowed if view.cluster is not None else EVERYTHING
-    bound = [
-        msgspec.structs.replace(source, allowed=allowed) if source.kind is SourceKind.GIT and source.allowed is None else source
-        for source in view.sources.values()
-        if source.suspension is None
-    ]
+    bound = [with_allowlist(view, source) for source in view.sources.values() if source.suspension is None]
     bound = [msgspec.structs.replace(source, moved=False, hold=None) for source in bound]
     return sorted(bound, key=lambda source: source.name)
+
+
+def with_allowlist(view: View, source: Source) -> Source:
+    """Return a git source with the cluster's list of allowed host access, if it has none of its own."""
+    allowed = view.cluster.allowed if view.cluster is not None else EVERYTHING
+    return (
+        msgspec.structs.replace(source, allowed=allowed) if source.kind is SourceKind.GIT and source.allowed is None else source
+    )
 
 
 def _remove_stale_mirrors(home: Path, sources: Container[str]) -> None:
@@ -300,7 +303,7 @@ def create_runner(
         return node_name(writer.view, node) if _count_managers(writer.view) > 1 else ""
 
     try:
-        origin = _origin_on(node, source, options, writer, key, contents)
+        origin = origin_on(node, source, options, writer, key, contents)
     except StackdError as error:  # an unusable source must not block other sources or the daemon
         origin = UnreadableOrigin(error)
     except Exception as error:
@@ -318,17 +321,24 @@ def _count_managers(view: View) -> int:
     return sum(node.role is Role.MANAGER for node in view.nodes.values())
 
 
-def _origin_on(
-    node: NodeId, source: Source, options: UpOptions, writer: Writer, key: RootKey, contents: ContentReplicator | None
+def origin_on(
+    node: NodeId,
+    source: Source,
+    options: UpOptions,
+    writer: Writer,
+    key: RootKey,
+    contents: ContentReplicator | None,
+    mirror: str = "",
 ) -> SnapshotProvider:
     """Return the object that reads stack files from a git repository or directory. A directory can be read only on the node
-    that added it, because other nodes may have stale copies; elsewhere, every read fails.
+    that added it, because other nodes may have stale copies; elsewhere, every read fails. `mirror` names a second
+    mirror of a git repository.
     """
     if source.kind is SourceKind.DIRECTORY and source.node != node and (source.node or _count_managers(writer.view) > 1):
         return UnreadableOrigin(
             _remote_directory_error(source.location, node_name(writer.view, source.node) if source.node else "")
         )
-    return create_origin(source, options, key, contents)
+    return create_origin(source, options, key, contents, mirror)
 
 
 def _remote_directory_error(path: str, owner: str) -> StackdError:
@@ -357,7 +367,7 @@ class UnreadableOrigin:
 
 
 def create_origin(
-    source: Source, options: UpOptions, key: RootKey, contents: ContentReplicator | None = None
+    source: Source, options: UpOptions, key: RootKey, contents: ContentReplicator | None = None, mirror: str = ""
 ) -> SnapshotProvider:
     if source.kind is SourceKind.GIT:
         location = GitLocation(
@@ -372,7 +382,7 @@ def create_origin(
         named = variables_of(set(allowed) - {HOST}, os.environ)
         return GitSource(
             location,
-            home=options.data_dir / MIRRORS / source.name,
+            home=options.data_dir / MIRRORS / source.name / mirror,
             environment=variables_of(allowed, os.environ),
             allowed_variables=named,
             credentials=unseal_credentials(source, key),

@@ -34,6 +34,8 @@ from stackd.manager.images.registry_logins import RegistryHandlers
 from stackd.manager.ingress.handlers import IngressHandlers
 from stackd.manager.notify.handlers import NotificationHandlers
 from stackd.manager.sources.handlers import SourceHandlers
+from stackd.manager.sources.plan_handlers import PlanHandlers
+from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.volumes.backup_handlers import BackupHandlers
 from stackd.manager.volumes.backups import VolumeBackups
@@ -60,6 +62,7 @@ class Control(DaemonHandlers):
         off_loop: OffLoop = asyncio.to_thread,
         have_contents: HaveContents = _no_contents,
         tags: TagResolver | None = None,
+        planner: SourcePlanner | None = None,
     ) -> None:
         """Create the Control service's handlers. `node_idle` waits until the local agent has removed all tasks, and `stop`
         shuts the daemon down.
@@ -69,6 +72,7 @@ class Control(DaemonHandlers):
         """
         super().__init__(identity, writer, sources, node_idle, stop)
         tags = tags or TagResolver(lambda: writer.view)
+        planner = planner or SourcePlanner(writer, sealer, tags, None, off_loop)
         view, execute = (lambda: writer.view), writer.execute
         show = partial(ContainedViews.of, writer)
         objects = ObjectHandlers(show, execute, sealer)
@@ -85,7 +89,8 @@ class Control(DaemonHandlers):
             RevisionHandlers(writer, have_contents),
             VolumeHandlers(view, execute, lambda copy: show().volume(copy)),
             SopsKeyHandlers(view, execute, sealer),
-            SourceHandlers(view, lambda: status.current().sources, execute, sealer),
+            SourceHandlers(view, lambda: status.current().sources, execute, sealer, planner.check_digest),
+            PlanHandlers(writer, planner, off_loop),
             RegistryHandlers(view, execute, sealer),
             NotificationHandlers(view, execute, sealer, off_loop),
             DockerApiHandlers(writer, identity.node_id, execute, objects, tags),

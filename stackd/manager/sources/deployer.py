@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from typing import NamedTuple
 
 from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
@@ -23,7 +24,7 @@ from stackd.manager.deploy.orphaned_volumes import contest_refusal, contested_vo
 from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
 from stackd.manager.sources.approvals import DeployablePart, deployable_part, deployed_manifests
-from stackd.manager.sources.dry_run import refused_stacks
+from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.spec.key_positions import KeyPosition, key_positions
 from stackd.spec.mounts import contents_of
 from stackd.spec.stack import StackSpec
@@ -50,6 +51,14 @@ async def _replicate_nothing(contents: Collection[str]) -> None:
     assert not contents
 
 
+class Deployment(NamedTuple):
+    """The command that deploys a commit, with the contents that it refers to and the changes that have to wait."""
+
+    prepared: PreparedStacks
+    command: DeployRevision
+    waits: tuple[Wait, ...]
+
+
 class SourceDeployer:
     """Deploys the stacks of a git commit, or of a watched directory's current files, as one atomic deployment. Implements
     `gitops.runner.Deployer`.
@@ -62,11 +71,14 @@ class SourceDeployer:
         secure: Replicate = _replicate_nothing,
         tags: TagResolver | None = None,
         off_loop: OffLoop = asyncio.to_thread,
+        *,
+        dry_run: bool = False,
     ) -> None:
         """Create the deployer of git commits. `secure` waits until a majority of managers has the repository files that
         services mount (see `ContentReplicator`). `tags` resolves image tags to digests. `off_loop` runs a blocking function in
-        a thread.
+        a thread. With `dry_run`, commits are drafted as if nothing had to wait, for a plan.
         """
+        self._is_dry_run = dry_run
         self._writer = writer
         self._off_loop = off_loop
         self._replicate = secure
@@ -95,16 +107,38 @@ class SourceDeployer:
         if code := deferral_code(self._writer.view.sources.get(source), snapshot.label):
             waits = (Wait(stack="", reason=WaitReason.APPROVAL),) if code == UNAPPROVED else ()
             return DeployResult(_waiting(code), waits)  # skip preparing a commit that must wait
+        drafted = await self.draft(source, snapshot, prune, now, adopt=adopt, abandoned=abandoned)
+        if isinstance(drafted, DeployResult):
+            return drafted
+        await self._replicate(self._new_contents(drafted.prepared))
+        return DeployResult(await deploy(self._writer, drafted.prepared, drafted.command), drafted.waits)
+
+    async def draft(
+        self,
+        source: str,
+        snapshot: SourceSnapshot,
+        prune: tuple[str, ...],
+        now: Instant,
+        *,
+        adopt: bool = False,
+        abandoned: Collection[str] = (),
+        new_images: bool = True,
+    ) -> Deployment | DeployResult:
+        """Build the command that deploys a commit, or return why there is none. Nothing is changed. Without `new_images`, only
+        tags that are deployed already are looked up.
+        """
         specs = self._files.decrypt(stack.spec for stack in snapshot.stacks)
         owners = [Owner(source=source, file=stack.file) for stack in snapshot.stacks]
         keys = apply_compose_keys(self._writer.view, specs, self._preparer.prepare(zip(specs, owners, strict=True)))
         if keys.refusal is not None:
             return DeployResult(keys.refusal)
-        prepared = await self._tags.pin_all(keys.prepared)
+        prepared = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(keys.prepared)
         view = self._writer.view
-        part = deployable_part(view, source, snapshot.label, snapshot.settings, DeployablePart(prepared.manifests, prune), now)
+        whole = DeployablePart(prepared.manifests, prune)
+        found = deployable_part(view, source, snapshot.label, snapshot.settings, whole, now)
+        waits, part = found.waits if isinstance(found, DeployablePart) else found, whole if self._is_dry_run else found
         if not isinstance(part, DeployablePart):
-            return DeployResult(_waiting(WAITING), part)
+            return DeployResult(_waiting(WAITING), waits)
         # A skipped stack is included in its deployed version, so that a rollback to this revision doesn't remove it.
         kept, deployed = sorted(snapshot.kept_stacks(self.owned_stacks(source))), deployed_manifests(view, source)
         if (held := self._hold_for_data(source, prepared, part, kept, abandoned)) is not None:
@@ -123,14 +157,13 @@ class SourceDeployer:
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
             ignored_keys=tuple(one for one in keys.ignored if all(wait.stack != one.stack for wait in part.waits)),
         )
-        await self._replicate(self._new_contents(prepared))
-        return DeployResult(await deploy(self._writer, prepared, command), part.waits)
+        return Deployment(prepared, command, waits)
 
     async def refused_stacks(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False
     ) -> Mapping[str, Problem]:
         view = self._writer.view
-        if deferral_code(view.sources.get(source), snapshot.label):
+        if not self._is_dry_run and deferral_code(view.sources.get(source), snapshot.label):
             return {}
         problems: dict[str, Problem] = {}
         stacks: list[tuple[StackSpec, Owner]] = []
@@ -151,7 +184,9 @@ class SourceDeployer:
             prune=prune,
             adopt=adopt,
         )
-        refused = await self._off_loop(refused_stacks, self._writer.store.fork(), prepared, command)
+        store = self._writer.store
+        copy = approved_copy(store, source, snapshot.label) if self._is_dry_run else store.fork()
+        refused = await self._off_loop(refused_stacks, copy, prepared, command)
         return problems | {name: _problem_of(refusal, snapshot) for name, refusal in refused.items()}
 
     def _hold_for_data(

@@ -8,10 +8,19 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import DeployRevision, Input, Rejected, StageContent
+from stackd.engine.admit.inputs import ApproveSource, DeployRevision, Input, Rejected, StageContent, SuspendSource
 from stackd.engine.forecast import forecast
 from stackd.engine.state.store import Store
+from stackd.engine.state.values import SYSTEM
 from stackd.manager.deploy.staging import PreparedStacks
+
+
+def approved_copy(store: Store, source: str, commit: str) -> Store:
+    """Return a copy of the state in which `source` may deploy `commit`: it is approved, and neither suspended nor held."""
+    copy, resume = store.fork(), SuspendSource(name=source, principal=SYSTEM, resume=True)
+    inputs = (resume, resume, ApproveSource(name=source, commit=commit, principal=SYSTEM))  # a hold outlasts a suspension
+    forecast(copy, inputs, copy.view.now, ahead=False)
+    return copy
 
 
 def refused_stacks(copy: Store, prepared: PreparedStacks, command: DeployRevision) -> dict[str, Rejected]:

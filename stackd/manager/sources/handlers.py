@@ -67,7 +67,7 @@ def _sealing_label(source: str) -> BlobDigest:
 
 class SourceHandlers:
     """RPC handlers that manage the git repositories that the cluster deploys from. `views` returns their current status as the
-    API shows it.
+    API shows it, and `check_plan` is `SourcePlanner.check_digest`.
     """
 
     def __init__(
@@ -76,7 +76,9 @@ class SourceHandlers:
         views: Callable[[], tuple[SourceView, ...]],
         execute: Callable[..., Awaitable[None]],
         sealer: BlobSealer,
+        check_plan: Callable[[str, str, str], Awaitable[None]],
     ) -> None:
+        self._check_plan = check_plan
         self._view = view
         self._views = views
         self._execute = execute
@@ -159,7 +161,7 @@ class SourceHandlers:
     @handles(api.APPROVE_SOURCE)
     async def approve_source(self, request: api.ApproveSourceRequest, caller: Caller) -> SourceView:
         """Approve a git commit for deployment. Raises Refused("source.stale") if the repository has moved past the commit that
-        the user reviewed.
+        the user reviewed, and Refused("plan.stale") if its effect is no longer the reviewed one.
         """
         status = self._view().source_statuses.get(self._source(request.name).name)
         if status is None or status.seen != request.commit:
@@ -168,6 +170,8 @@ class SourceHandlers:
                 f"source {request.name} has moved to another commit",
                 hint="review the new commit and approve it",
             )
+        if request.plan:
+            await self._check_plan(request.name, request.commit, request.plan)
         await self._execute(
             ApproveSource(name=request.name, commit=request.commit, principal=caller.principal, at_once=request.at_once)
         )

@@ -126,6 +126,7 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
         reverts=reverts,
         stacks=tuple(stack.name for stack in stacks),
         needs_signature=bool(source.signers),
+        new_names=source.new_names,
         untold=status.untold if status else "",
         waits=tuple(map(_wait_view, status.waits)) if status and not source.suspension else (),
     )

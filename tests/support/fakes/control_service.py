@@ -26,6 +26,7 @@ from stackd.api.cluster import (
     UnlockKeyResponse,
     Users,
 )
+from stackd.api.control.plans import PLAN_METHODS
 from stackd.api.control.revisions import RevisionChangeView, RevisionView
 from stackd.api.control.service import (
     APPLY,
@@ -562,6 +563,8 @@ class MemoryDaemon:
             raise self.failure
         if method in self.handlers:
             return self.handlers[method](request)
+        if method in PLAN_METHODS:
+            raise NotFound("api.method.unknown", f"unknown method {method.name}")
         return self.local_node if method.response is LocalNodeView else Empty()
 
     @staticmethod

@@ -89,7 +89,7 @@ VIEWER = """
     Control: InspectConfig Logs History FileKeys Sources Diff Registries PushedImages ReadDocker
     Control: FollowDocker Who Why Picture BackupTargets Snapshots NetworkKeys
     Control: NamesRoot
-    Control: PreviewRollback
+    Control: PreviewRollback PlanSource PlanNodeLoss
     Cluster: Info
 """
 DEPLOYER = f"""{VIEWER}

@@ -1,0 +1,89 @@
+"""Reads git and directory sources for plans. Each git source has a second mirror for this, so a plan never delays a poll."""
+
+from __future__ import annotations
+
+import asyncio
+import tarfile
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+
+from msgspec.structs import replace
+
+from stackd.base.errors import Refused, StackdError
+from stackd.base.ids import NodeId
+from stackd.content.archive import ROOT
+from stackd.daemon.options import UpOptions
+from stackd.daemon.roles.sources import origin_on, with_allowlist
+from stackd.engine.state.model import Source
+from stackd.gitops.git_source import GitSource
+from stackd.gitops.snapshot import Preview
+from stackd.manager.core.writer import Writer
+from stackd.manager.images.content_replicator import ContentReplicator
+from stackd.security.keys import RootKey
+
+PREVIEW_MIRROR = "preview"
+"""Subdirectory of a git source's own directory that holds the mirror for plans."""
+
+MAX_COMPARED_ARCHIVE_BYTES = 16 * 1024 * 1024
+"""Maximum size of a mounted directory whose files a plan compares. Both versions are read into memory."""
+
+
+class MirrorPreviews:
+    """Implements `manager.sources.planner.SourcePreviews`. Git readers are kept, because they cache parsed stacks."""
+
+    def __init__(
+        self,
+        options: UpOptions,
+        node: NodeId,
+        key: RootKey,
+        writer: Callable[[], Writer],
+        contents: Callable[[], ContentReplicator],
+    ) -> None:
+        self._options = options
+        self._node = node
+        self._key = key
+        self._writer = writer
+        self._contents = contents
+        self._readers: dict[str, tuple[Source, GitSource]] = {}
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    async def read(self, source: Source, ref: str) -> Preview:
+        writer = self._writer()
+        source = replace(with_allowlist(writer.view, source), approval=None, hold=None, suspension=None, moved=False)
+        async with self._locks[source.name]:
+            self._readers = {name: known for name, known in self._readers.items() if name in writer.view.sources}
+            known = self._readers.pop(source.name, None)  # a cancelled read may still be using its reader in a thread
+            origin = (
+                known[1]
+                if known is not None and known[0] == source
+                else origin_on(self._node, source, self._options, writer, self._key, self._contents(), PREVIEW_MIRROR)
+            )
+            try:
+                if not ref:
+                    preview = Preview(await origin.snapshot())
+                elif isinstance(origin, GitSource):
+                    preview = await origin.merged(ref)
+                else:
+                    raise Refused(
+                        "source.git.needed", f"cannot plan {ref}: source {source.name} is a directory", hint="omit --ref"
+                    )
+            finally:
+                await origin.close()
+            if isinstance(origin, GitSource):
+                self._readers[source.name] = source, origin
+            return preview
+
+    def archive(self, digest: str) -> Mapping[str, bytes] | None:
+        try:
+            path = self._contents().store.path(digest)
+            if path.stat().st_size > MAX_COMPARED_ARCHIVE_BYTES:
+                return None
+            with tarfile.open(path, mode="r:") as entries:
+                return {one.name.removeprefix(ROOT).lstrip("/"): _content(entries, one) for one in entries if not one.isdir()}
+        except (StackdError, OSError, tarfile.TarError):
+            return None
+
+
+def _content(entries: tarfile.TarFile, entry: tarfile.TarInfo) -> bytes:
+    file = entries.extractfile(entry) if entry.isreg() else None
+    return file.read() if file is not None else f"symlink to {entry.linkname}".encode(errors="replace")

@@ -1,0 +1,98 @@
+"""Pure functions that prepare the plan of a commit for readers who don't have its files."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from stackd.api.views import ChangeView, PlanView, ServicePlanView, ViolationView
+from stackd.base.control_characters import escape_line
+from stackd.base.errors import Position
+from stackd.base.truncation import truncate_middle
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.spec.changes import file_key, format_change
+
+T = TypeVar("T")
+Located = TypeVar("Located", ChangeView, ViolationView)
+
+MAX_VALUE_LENGTH = 120
+
+_SIGNS = {"create": "+", "update": "~", "scale": "~", "remove": "-"}
+
+
+def with_positions(plan: PlanView, snapshot: SourceSnapshot) -> PlanView:
+    """Return `plan` with the keys, units and positions of the stack files in `snapshot`."""
+    sources = {stack.spec.name: stack.sources for stack in snapshot.stacks}
+
+    def position(stack: str, key: str) -> Position | None:
+        return sources[stack].position(key) if stack in sources else None
+
+    def change_in(service: ServicePlanView, change: ChangeView) -> ChangeView:
+        key, (before, after) = file_key(change.field), format_change(change.field, change.before, change.after)
+        where = position(service.stack, f"services.{service.name.removeprefix(f'{service.stack}_')}.{key}")
+        return _at(ChangeView(field=key, before=before, after=after), where)
+
+    return replace(
+        plan,
+        services=tuple(replace(one, changes=tuple(change_in(one, each) for each in one.changes)) for one in plan.services),
+        violations=tuple(_at(one, position(one.stack, one.key)) for one in plan.violations),
+    )
+
+
+def _at(item: Located, position: Position | None) -> Located:
+    return item if position is None else replace(item, file=position.file, line=position.line, column=position.column)
+
+
+def masked(value: T, patterns: Mapping[str, str]) -> T:
+    """Return a view or a string in which each match of a regular expression in `patterns` is replaced with its value."""
+    compiled = [(re.compile(pattern), text) for pattern, text in patterns.items()]
+
+    def mask(item: Any) -> Any:
+        if isinstance(item, str):
+            for pattern, text in compiled:
+                item = pattern.sub(text, item)
+        elif isinstance(item, tuple):
+            return tuple(map(mask, item))
+        elif isinstance(item, msgspec.Struct):
+            return replace(item, **{name: mask(getattr(item, name)) for name in item.__struct_fields__ if name != "action"})
+        return item
+
+    return mask(value) if compiled else value
+
+
+def outline(plan: PlanView, stack: str = "") -> Iterator[str]:
+    """Yield a short form of a plan, or of its part for one `stack`, line by line. Refusals and removals come first, so that
+    they survive if the end is cut off.
+    """
+    lines = [f"refused: {plan.refused}"] if plan.refused else []
+    lines += [f"- remove stack {name}" for name in plan.prune if stack in ("", name)]
+    services = [one for one in plan.services if one.action != "unchanged" and stack in ("", one.stack)]
+    lines += [f"- remove {one.name}" for one in services if one.action == "remove"]
+    lines += [f"warning: {one.message}" for one in plan.warnings if not stack]
+    lines += [line for one in services if one.action != "remove" for line in _service_lines(one)]
+    lines += [f"waits: {one}" for one in plan.deferred if not stack]
+    return map(escape_line, lines)
+
+
+def _service_lines(service: ServicePlanView) -> Iterator[str]:
+    yield f"{_SIGNS[service.action]} {service.action} {service.name}"
+    for change in service.changes:
+        before, after = (truncate_middle(text, MAX_VALUE_LENGTH) for text in (change.before, change.after))
+        yield f"    {change.field}: {before} -> {after}" + (f"  ({change.file}:{change.line})" if change.file else "")
+    for file in service.files:
+        yield f"    {file.path}: {file.summary}"
+        yield from (f"      {line}" for line in file.lines)
+    if service.moved_tag:
+        yield f"    {service.moved_tag}"
+    if service.replaced:
+        lowest = f"never below {service.lowest_running} of {service.wanted} running"
+        effect = lowest if service.lowest_running else "downtime: for a while no task runs"
+        yield f"    tasks: {service.replaced} replaced; {effect}"
+    if service.if_crashes:
+        yield f"    if it crashes: {service.if_crashes}"
+    if service.blocked:
+        yield f"    would not converge: {service.blocked}"

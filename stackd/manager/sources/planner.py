@@ -1,0 +1,202 @@
+"""Plans a commit of a source. The stacks are selected and prepared by the code that deploys them, and the resulting command
+is then applied to a copy of the state (docs/design/030).
+
+The plan is that of the whole commit, once it is approved and its deployment windows are open.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Iterator, Mapping
+from dataclasses import replace as replace_fields
+from typing import Protocol
+
+from msgspec.structs import replace
+
+from stackd.api.control.plans import Checkout, PlanSourceRequest
+from stackd.api.views import PlannedCommitView, PlanView, WarningView, rfc3339
+from stackd.base.errors import NotFound, Problem, Refused, SpecErrors
+from stackd.base.records import encode
+from stackd.engine.admit.inputs import Rejected
+from stackd.engine.admit.sources import HELD, UNAPPROVED, deferral_code
+from stackd.engine.state.base_version import base_version
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import Wait, WaitReason
+from stackd.gitops.runner import DeployResult, select_stacks
+from stackd.gitops.settings import NO_SETTINGS, read_settings
+from stackd.gitops.snapshot import BrokenStack, Preview, SourceSnapshot
+from stackd.gitops.sync import SyncDecision
+from stackd.manager.core.interfaces import BlobSealer, OffLoop
+from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.plan import PlanOptions, make_plan, refused_plan
+from stackd.manager.sources.approvals import deployed_manifests
+from stackd.manager.sources.deployer import Deployment, SourceDeployer
+from stackd.manager.sources.dry_run import approved_copy
+from stackd.manager.sources.plan_text import masked, outline, with_positions
+from stackd.spec.load import LoadedStack
+from stackd.spec.source_map import SourceMap
+
+DIGEST_LENGTH = 12
+
+CHECKOUT_LABEL = "working tree"
+
+
+class SourcePreviews(Protocol):
+    """Reads sources for plans, independently of the polls that deploy them."""
+
+    async def read(self, source: Source, ref: str) -> Preview:
+        """Read the newest commit of a source, with `ref` merged into it unless that is "". Raises StackdError."""
+        ...
+
+    def archive(self, digest: str) -> Mapping[str, bytes] | None:
+        """Return the files of a mounted archive by path, or None if it is unavailable. Blocks."""
+        ...
+
+
+class SourcePlanner:
+    """Makes the plans of commits, one at a time."""
+
+    def __init__(
+        self, writer: Writer, sealer: BlobSealer, tags: TagResolver, previews: SourcePreviews | None, off_loop: OffLoop
+    ) -> None:
+        self._writer = writer
+        self._sealer = sealer
+        self._tags = tags
+        self._previews = previews
+        self._off_loop = off_loop
+        self._deployer = SourceDeployer(writer, sealer, tags=tags, off_loop=off_loop, dry_run=True)
+        self._lock = asyncio.Lock()
+
+    async def plan(self, request: PlanSourceRequest, *, values: bool) -> PlanView:
+        """Return the plan of a commit. Without `values`, it has only what a viewer may see.
+
+        Raises StackdError if the commit can't be read or has errors, and Refused("source.stale") if it isn't `request.commit`.
+        """
+        source = self._writer.view.sources.get(request.source)
+        if source is None:
+            raise NotFound("source.not_found", f'there is no source "{request.source}"', hint="run `stackd source ls`")
+        preview = await self._read(source, request)
+        snapshot = preview.snapshot
+        if request.commit not in ("", snapshot.label):
+            message = f"source {source.name} has moved to another commit"
+            raise Refused("source.stale", message, hint="run `stackd sync`, then review the new commit")
+        hidden = {} if values else preview.variables
+        if snapshot.problems:
+            raise SpecErrors(
+                replace_fields(one, message=masked(one.message, hidden), hint=masked(one.hint, hidden))
+                for one in snapshot.problems
+            )
+        async with self._lock:
+            decision, snapshot = await select_stacks(source.name, snapshot, self._deployer)
+            plan = await self._plan(source, snapshot, decision, values=values, is_trusted=values or request.checkout is None)
+        commit = PlannedCommitView(
+            source=source.name, id=snapshot.label, author=snapshot.author, subject=snapshot.subject, merged_into=preview.base
+        )
+        warnings = (*_source_warnings(source, snapshot, decision, is_merge=bool(request.ref)), *plan.warnings)
+        plan = replace(with_positions(plan, snapshot), commit=commit, held_prune=decision.held, warnings=warnings)
+        plan = masked(replace(plan, skipped=tuple(one.name for one in snapshot.broken)), hidden)
+        return replace(plan, outline=tuple(outline(plan)))
+
+    async def check_digest(self, source: str, commit: str, digest: str) -> None:
+        """Raise Refused("plan.stale") unless `commit` would now have the effect of the plan with this `digest`."""
+        plan = await self.plan(PlanSourceRequest(source=source, commit=commit), values=False)
+        if plan.digest != digest:
+            message = f"the commit would no longer have the effect of plan {digest}"
+            raise Refused("plan.stale", message, hint=f"run `stackd plan --source {source}` to review its effect now")
+
+    async def _read(self, source: Source, request: PlanSourceRequest) -> Preview:
+        if request.checkout is not None:
+            return Preview(_snapshot_of(request.checkout))
+        if self._previews is None:
+            raise Refused("source.unreadable", f"cannot plan source {source.name}: this manager doesn't read sources")
+        return await self._previews.read(source, request.ref)
+
+    async def _plan(
+        self, source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, values: bool, is_trusted: bool
+    ) -> PlanView:
+        """Simulate the deployment. Unless the stacks are trusted, only deployed tags are looked up."""
+        writer = self._writer
+        if not decision.deploy:
+            digest = self._sign(source.name, decision.held)
+            return PlanView(base_version=base_version(writer.view), changes=False, services=(), prune=(), digest=digest)
+        drafted = await self._deployer.draft(source.name, snapshot, decision.prune, writer.view.now, new_images=is_trusted)
+        if isinstance(drafted, DeployResult):
+            assert isinstance(drafted.reply, Rejected)
+            return refused_plan(writer.view, drafted.reply, decision.prune)
+        deployed = deployed_manifests(writer.view, source.name)
+        changed = [one for one in drafted.command.stacks if deployed.get(one.name) != one]
+        options = PlanOptions(
+            values=values,
+            failures=True,
+            read_archive=self._previews.archive if self._previews is not None else lambda _digest: None,
+            is_missing=self._tags.is_missing,
+            sign=lambda effect: self._sign(source.name, changed, decision.prune, decision.held, effect),
+        )
+        before, copy, abandoned = (
+            writer.store.freeze().view,
+            approved_copy(writer.store, source.name, snapshot.label),
+            threading.Event(),
+        )
+        try:
+            plan: PlanView = await self._off_loop(
+                make_plan, before, copy, drafted.prepared, drafted.command, abandoned.is_set, options
+            )
+        finally:
+            abandoned.set()
+        return replace(plan, deferred=tuple(_deferrals(source, snapshot.label, drafted)) if plan.changes else ())
+
+    def _sign(self, *effect: object) -> str:
+        """Return the digest of a plan. It is keyed, because viewers see it and the effect includes passwords."""
+        return self._sealer.secret_digest(b"plan" + encode(effect))[-DIGEST_LENGTH:]
+
+
+def _snapshot_of(checkout: Checkout) -> SourceSnapshot:
+    if len(checkout.stacks) != len(checkout.files):
+        raise Refused("plan.refused", "cannot plan the checkout: each stack needs one file name")
+    return SourceSnapshot(
+        label=CHECKOUT_LABEL,
+        stacks=tuple(
+            LoadedStack(spec, SourceMap(), (), file, ()) for spec, file in zip(checkout.stacks, checkout.files, strict=True)
+        ),
+        settings=NO_SETTINGS if checkout.settings is None else read_settings(checkout.settings),
+        broken=tuple(BrokenStack(one.file, one.stack, Problem(one.code, one.message), one.is_guess) for one in checkout.broken),
+        paths=frozenset(checkout.paths),
+        skipped=dict(checkout.skipped),
+        unseen=dict(checkout.unseen),
+    )
+
+
+def _source_warnings(
+    source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, is_merge: bool
+) -> Iterator[WarningView]:
+    if decision.held:
+        yield WarningView(
+            message=f"the removal of {', '.join(decision.held)} would be held back: {decision.reason}",
+            hint=f"once the commit is in the source, run `stackd sync {source.name} --approve-prune`",
+        )
+    for one in snapshot.broken:
+        message = f"the stack {one.name} would be skipped: {one.problem.position or one.file}: {one.problem.message}"
+        yield WarningView(message=message, hint=one.problem.hint or "correct the stack file")
+    for problem in snapshot.warnings:
+        yield WarningView(
+            message=f"{problem.position}: {problem.message}" if problem.position else problem.message, hint=problem.hint or ""
+        )
+    if is_merge and source.signers:
+        yield WarningView(message="signatures are not checked for a merge that doesn't exist yet", hint="sign the merge commit")
+
+
+def _deferrals(source: Source, label: str, deployment: Deployment) -> Iterator[str]:
+    """Yield what the deployment of a commit has to wait for."""
+    if source.suspension is not None:
+        yield f"the source is suspended until `stackd source resume {source.name}`"
+    if code := deferral_code(source, label):
+        yield {HELD: "the source was rolled back from this commit", UNAPPROVED: "the commit waits for an approval"}[code]
+    yield from map(_describe_wait, deployment.waits)
+
+
+def _describe_wait(wait: Wait) -> str:
+    if wait.reason is WaitReason.APPROVAL:
+        return f"{wait.stack} waits for an approval"
+    return f"{wait.stack} waits for its deployment window ({rfc3339(wait.until) or 'never open'})"

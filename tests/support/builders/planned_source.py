@@ -1,0 +1,110 @@
+"""An in-memory git source for a live manager, whose commits can be planned before they are deployed."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+from dataclasses import replace
+
+from msgspec import structs
+
+from stackd.api.control.plans import PlanSourceRequest
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import PutSource, RaiseLevel
+from stackd.engine.schedule.filters import FETCHES_FILES
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SYSTEM, SourceKind
+from stackd.gitops.git import TreeEntry
+from stackd.gitops.git_tree import GitTree
+from stackd.gitops.mount_packing import MountPacker
+from stackd.gitops.reader import StackReader
+from stackd.gitops.runner import SourceRunner
+from stackd.gitops.snapshot import Preview
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.planner import SourcePlanner
+from stackd.simulation.loop import VirtualClock
+from stackd.spec.files import Packed
+from tests.support.builders.live_manager import at_once
+
+
+class PlannedSource:
+    """The source `main`. `files` is its newest commit, and `branches` has the merged files of other refs."""
+
+    def __init__(self, manager) -> None:
+        self.manager = manager
+        self.files: dict[str, str] = {}
+        self.branches: dict[str, dict[str, str]] = {}
+        self.missing: set[str] = set()
+        self._archives: dict[str, dict[str, bytes]] = {}
+        self._tags = TagResolver(lambda: manager.view, self._digest, self.missing.__contains__)
+        self.planner = SourcePlanner(manager.writer, manager.key, self._tags, self, at_once)
+
+    async def add(self, location: str = "x", **settings) -> PlannedSource:
+        source = Source(name="main", kind=SourceKind.GIT, location=location, **settings)
+        node = self.manager.registration()
+        description = structs.replace(node.description, features=(*node.description.features, FETCHES_FILES))
+        await self.manager.submit(structs.replace(node, description=description))
+        await self.manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await self.manager.submit(PutSource(source=source, principal=SYSTEM, with_credentials=True))
+        return self
+
+    def commit(self, files: dict[str, str | None]) -> None:
+        self.files = {path: text for path, text in (self.files | files).items() if text is not None}
+
+    async def push(self, files: dict[str, str | None]) -> None:
+        self.commit(files)
+        await self.sync()
+        await self.manager.settle()
+
+    async def sync(self) -> None:
+        deployer = SourceDeployer(self.manager.writer, self.manager.key, self._replicate, self._tags, at_once)
+        await SourceRunner("main", self, deployer, VirtualClock()).sync_now()
+
+    async def plan(self, *, values: bool = True):
+        return await self.planner.plan(PlanSourceRequest(source="main"), values=values)
+
+    async def snapshot(self):
+        return self._snapshot_of(self.files)
+
+    async def read(self, source, ref):
+        newest = self._snapshot_of(self.files)
+        return Preview(replace(self._snapshot_of(self.branches[ref]), label=ref), newest.label) if ref else Preview(newest)
+
+    def archive(self, digest):
+        return self._archives.get(digest)
+
+    def has(self, digest) -> bool:
+        return digest in self._archives
+
+    def put(self, files) -> Packed:
+        content = {one.path: one.data for one in files}
+        digest = hashlib.sha256(repr(content).encode()).hexdigest()
+        self._archives[digest] = content
+        return Packed(digest, sum(map(len, content.values())))
+
+    def _snapshot_of(self, files):
+        entries = {path: TreeEntry("100644", text, len(text)) for path, text in files.items()}
+        reading = StackReader({}).read(GitTree(entries, _TextBlobs(), "", MountPacker(self)), "ops")
+        return reading.snapshot(hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest())
+
+    async def _digest(self, image: str) -> str:
+        return self.manager.registry.get(image, "")
+
+    async def _replicate(self, contents) -> None:
+        """Replicate mounted files, which takes nothing with one manager."""
+
+
+class _TextBlobs:
+    """Git blobs whose ID is their text."""
+
+    def read(self, object_id: str) -> bytes:
+        return object_id.encode()
+
+    def read_all(self, object_ids) -> Iterator[bytes]:
+        return map(self.read, object_ids)
+
+
+def app(image: str = "app:1", more: str = "") -> str:
+    """Return a stack file with the service `web`. `more` has further keys, in YAML's flow style."""
+    return f"services:\n  web: {{image: '{image}', {more}}}\n"

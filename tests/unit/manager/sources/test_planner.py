@@ -1,0 +1,105 @@
+"""Tests of the plan of a source's commit."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from stackd.base.errors import Refused, SpecErrors
+from stackd.cli.render.plan import plan_text
+from stackd.simulation.stacks import a_service, a_stack
+from tests.support.builders.live_manager import play
+from tests.support.builders.planned_source import PlannedSource, app
+
+THREE = {"blog.yaml": app(), "shop.yaml": app(), "wiki.yaml": app()}
+
+
+def planned(first, second, *, values=True):
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        await source.push(first)
+        source.commit(second)
+        source.missing.add("app:typo")
+        index = manager.log.last_index
+        plan = await source.plan(values=values)
+        assert manager.log.last_index == index
+        return plan
+
+    return play(story)
+
+
+def test_plan_lists_a_removed_stack_and_the_line_of_a_change() -> None:
+    plan = planned(THREE, {"wiki.yaml": None, "shop.yaml": app("app:2")})
+    assert plan.outline[:4] == (
+        "- remove stack wiki",
+        "- remove wiki_web",
+        "~ update shop_web",
+        "    image: app:1 -> app:2  (shop.yaml:2)",
+    )
+    assert plan_text(plan).endswith(f"Plan {plan.digest}: 1 to update, 1 to remove, 1 unchanged.")
+
+
+def test_removals_that_would_be_held_back_are_not_reported_as_no_changes() -> None:
+    plan = planned(THREE, {"wiki.yaml": None, "shop.yaml": None})
+    assert (plan.prune, plan.held_prune) == ((), ("shop", "wiki"))
+    assert "No changes" not in plan_text(plan)
+
+
+def test_a_broken_stack_is_an_error_unless_the_source_skips_it() -> None:
+    with pytest.raises(ExceptionGroup) as raised:
+        planned(THREE, {"shop.yaml": app(more="prots: []")})
+    assert raised.group_contains(SpecErrors)
+    plan = planned(THREE | {".stackd.yaml": "on_error: skip-stack"}, {"shop.yaml": app(more="prots: []")})
+    assert (plan.skipped, plan.prune) == (("shop",), ())
+    assert "No changes" not in plan_text(plan)
+
+
+def test_plan_shows_changed_lines_of_a_mounted_file_but_not_to_a_viewer() -> None:
+    first = {"shop/stack.yaml": app(more="volumes: ['./etc:/etc/app:ro']"), "shop/etc/a.conf": "a\nport 80\n"}
+    (service,) = planned(first, {"shop/etc/a.conf": "a\nport 81\n"}).services
+    assert (service.action, service.changes) == ("update", ())
+    assert [(one.path, one.lines) for one in service.files] == [("/etc/app/a.conf", ("@@ -2 +2 @@", "-port 80", "+port 81"))]
+    (hidden,) = planned(first, {"shop/etc/a.conf": "a\nport 81\n"}, values=False).services
+    assert [(one.path, one.lines) for one in hidden.files] == [("/etc/app/a.conf", ())]
+
+
+def test_a_viewer_gets_the_same_digest_but_no_values() -> None:
+    first, second = ({"shop.yaml": app(more=f"environment: {{A: kept-secret, B: {b}}}")} for b in ("old-secret", "new-secret"))
+    full, hidden = planned(first, second), planned(first, second, values=False)
+    assert "B=old-secret -> B=new-secret" in plan_text(full)
+    assert "B=(hidden) -> B=(hidden, new)" in plan_text(hidden)
+    assert b"-secret" not in msgspec.json.encode(hidden)
+    assert hidden.digest == full.digest
+
+
+def test_plan_warns_about_a_tag_that_does_not_exist() -> None:
+    (warning,) = planned(THREE, {"shop.yaml": app("app:typo")}).warnings
+    assert warning.message == "the image app:typo of shop_web does not exist in its registry"
+
+
+def test_plan_names_the_setting_that_would_undo_a_crash() -> None:
+    (service,) = planned({"shop.yaml": app()}, {"shop.yaml": app("app:2")}).services
+    assert service.if_crashes.startswith("0 of 1 tasks run until someone acts; `failure_action: rollback`")
+    for safe in ("failure_action: rollback}", "order: start-first}"):
+        more = f"healthcheck: {{test: 'true'}}, deploy: {{update_config: {{{safe}}}"
+        (service,) = planned({"shop.yaml": app(more=more)}, {"shop.yaml": app("app:2", more)}).services
+        assert service.if_crashes == ""
+
+
+def test_digest_survives_unrelated_deployments_but_not_another_effect() -> None:
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add()
+        await source.push(THREE)
+        await source.add(needs_approval=True)
+        manager.registry["app:2"] = "sha256:" + "a" * 64
+        source.commit({"shop.yaml": app("app:2")})
+        plan = await source.plan()
+        assert (plan.changes, plan.deferred) == (True, ("the commit waits for an approval",))
+        await manager.apply(a_stack("other", a_service(replicas=2)))
+        await source.planner.check_digest("main", plan.commit.id, plan.digest)
+        manager.registry["app:2"] = "sha256:" + "b" * 64
+        with pytest.raises(Refused) as refused:
+            await source.planner.check_digest("main", plan.commit.id, plan.digest)
+        assert refused.value.code == "plan.stale"
+
+    play(story)
