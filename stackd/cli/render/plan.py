@@ -6,13 +6,15 @@ Every service starts with `+`, `~` or `-`, so the output doesn't depend on colou
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable
 
 import msgspec
 
 from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView, ViolationView
-from stackd.base.errors import Forbidden, Problem, Refused
+from stackd.base.control_characters import escape_line
+from stackd.base.errors import Forbidden, Position, Problem, Refused
 from stackd.base.formatting import format_short_duration
 from stackd.cli.render.formats import truncate, warning_lines
 from stackd.cli.render.humanize import count
@@ -26,6 +28,8 @@ wide` shows all steps.
 """
 
 _VALUE_WIDTH = 60
+_CONTEXT_WIDTH = 15
+_COMMIT_DIGITS = 12
 _SIGNS = {"create": "+", "update": "~", "scale": "~", "remove": "-"}
 
 
@@ -33,6 +37,12 @@ def annotate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
     """Return `plan`, the result of a deployment dry run, with changed fields renamed to their stack file keys. Each change, and
     each setting that the cluster's security policy forbids, also gets its file and line.
     """
+    services = tuple(msgspec.structs.replace(one, changes=tuple(map(_as_written, one.changes))) for one in plan.services)
+    return locate_plan(msgspec.structs.replace(plan, services=services), files)
+
+
+def locate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
+    """Add positions in `files` to a plan whose fields are stack file keys already."""
     by_stack = {file.spec.name: file for file in files}
     services = tuple(
         msgspec.structs.replace(
@@ -58,35 +68,69 @@ def refusal_error(plan: PlanView, files: Iterable[StackFile], code: str) -> Refu
     """
     by_stack = {file.spec.name: file for file in files}
     if plan.violations:
-        positions = [by_stack[one.stack].position(one.key) for one in plan.violations]
+        positions = [
+            by_stack[one.stack].position(one.key)
+            if one.stack in by_stack
+            else Position(one.file, one.line, one.column)
+            if one.file
+            else None
+            for one in plan.violations
+        ]
         found = zip(plan.violations, positions, strict=True)
         return Forbidden(in_file_order([Problem(one.code, one.message, location, one.hint) for one, location in found]))
     return Refused(code, plan.refused, hint=plan.refused_hint or None) if plan.refused else None
 
 
-def _annotated_change(change: ChangeView, service: ServicePlanView, file: StackFile | None) -> ChangeView:
-    key = file_key(change.field)
+def _as_written(change: ChangeView) -> ChangeView:
     before, after = format_change(change.field, change.before, change.after)
-    named = msgspec.structs.replace(change, field=key, before=before, after=after)
+    return msgspec.structs.replace(change, field=file_key(change.field), before=before, after=after)
+
+
+def _annotated_change(change: ChangeView, service: ServicePlanView, file: StackFile | None) -> ChangeView:
     short_name = service.name.removeprefix(f"{service.stack}_")
-    position = file.position(f"services.{short_name}.{key}") if file else None
+    position = file.position(f"services.{short_name}.{change.field}") if file else None
     if position is None:
-        return named
-    return msgspec.structs.replace(named, file=position.file, line=position.line, column=position.column)
+        return change
+    return msgspec.structs.replace(change, file=position.file, line=position.line, column=position.column)
 
 
 def plan_text(plan: PlanView, *, every_step: bool = False) -> str:
     """Format the result of `stackd plan` as text. Unchanged services are only counted."""
     blocks = [_service_block(service, every_step) for service in plan.services if service.action != "unchanged"]
-    return "\n".join((*blocks, *warning_lines(plan.warnings), summary(plan)))
+    return "\n".join((*_commit_lines(plan), *blocks, *warning_lines(plan.warnings), *_deferrals(plan), summary(plan)))
+
+
+def _commit_lines(plan: PlanView) -> list[str]:
+    """Format what the plan of a source starts with: its commit, and the stacks that it removes."""
+    commit = plan.commit
+    if commit is None:
+        return []
+    subject = f' "{escape_line(commit.subject)}"' if commit.subject else ""
+    merge = f", merged into {commit.merged_into[:_COMMIT_DIGITS]}" if commit.merged_into else ""
+    return [
+        f"Source {commit.source}: {commit.id[:_COMMIT_DIGITS]}{subject}{merge}",
+        *(f"- remove stack {name}" for name in plan.prune),
+    ]
+
+
+def _deferrals(plan: PlanView) -> list[str]:
+    return [f"waits: {one}" for one in plan.deferred]
+
+
+def _code_block(text: str) -> list[str]:
+    """Return the lines of a Markdown code block that `text` cannot end."""
+    fence = "`" * max(3, *(len(run) + 1 for run in re.findall("`*", text)))
+    return [f"{fence}text", text, fence]
 
 
 def plan_markdown(plan: PlanView) -> str:
     """Format the result of `stackd plan` as Markdown for a pull request: the summary, then one code block per service."""
     lines = [f"**{summary(plan)}**", *(f"\n{line}" for line in warning_lines(plan.warnings))]
+    if plan.commit is not None:
+        lines += ["", *_code_block("\n".join((*_commit_lines(plan), *_deferrals(plan))))]
     for service in plan.services:
         if service.action != "unchanged":
-            lines += ["", f"#### {heading(service)}", "", "```text", _service_details(service, every_step=False), "```"]
+            lines += ["", f"#### {heading(service)}", "", *_code_block(_service_details(service, every_step=False))]
     return "\n".join(lines)
 
 
@@ -99,7 +143,10 @@ def summary(plan: PlanView) -> str:
     parts += [f"{counts['unchanged']} unchanged"] if counts["unchanged"] else []
     blocked = sum(1 for service in plan.services if service.blocked)
     tail = f" {count(blocked, 'service')} would not converge." if blocked else ""
-    return f"{'Plan' if plan.changes else 'No changes'}: {', '.join(parts) or 'nothing to do'}.{tail}"
+    tail += f" {count(len(plan.held_prune), 'removal')} would be held back." if plan.held_prune else ""
+    tail += f" {count(len(plan.skipped), 'stack')} with errors would be skipped." if plan.skipped else ""
+    title = f"Plan {plan.digest}".rstrip() if plan.changes or plan.held_prune or plan.skipped else "No changes"
+    return f"{title}: {', '.join(parts) or 'nothing to do'}.{tail}"
 
 
 def heading(service: ServicePlanView) -> str:
@@ -115,6 +162,8 @@ def _service_block(service: ServicePlanView, every_step: bool) -> str:
 
 def _service_details(service: ServicePlanView, every_step: bool) -> str:
     lines = _change_lines(service.changes)
+    for file in service.files:
+        lines += [f"{escape_line(file.path)}: {file.summary}", *(f"  {escape_line(line)}" for line in file.lines)]
     if service.moved_tag:
         lines.append(f"note       {service.moved_tag}")
     if service.placement:
@@ -129,6 +178,8 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
         )
     lines += _step_lines(service.steps, every_step)
     lines.append(_rollout_summary(service))
+    if service.if_crashes:
+        lines.append(f"if it crashes: {service.if_crashes}")
     if service.blocked:
         lines.append(f"blocked    {service.blocked}")
     return "\n".join(lines)
@@ -141,7 +192,7 @@ def _change_lines(changes: tuple[ChangeView, ...]) -> list[str]:
     rows = [
         (
             change.field,
-            f"{truncate(change.before, _VALUE_WIDTH)} -> {truncate(change.after, _VALUE_WIDTH)}",
+            _format_values(change.before, change.after),
             f"{change.file}:{change.line}" if change.file else "",
         )
         for change in changes
@@ -149,6 +200,16 @@ def _change_lines(changes: tuple[ChangeView, ...]) -> list[str]:
     keys = max((len(row[0]) for row in rows), default=0)
     values = max((len(row[1]) for row in rows), default=0)
     return [f"{key.ljust(keys)}  {value.ljust(values)}  {location}".rstrip() for key, value, location in rows]
+
+
+def _format_values(before: str, after: str) -> str:
+    """Format an old and a new value. Long values lose their common start, so that the difference stays visible."""
+    common = next(
+        (index for index, (old, new) in enumerate(zip(before, after, strict=False)) if old != new), min(len(before), len(after))
+    )
+    if max(len(before), len(after)) > _VALUE_WIDTH and common > _VALUE_WIDTH - _CONTEXT_WIDTH:
+        before, after = (f"…{text[common - _CONTEXT_WIDTH :]}" for text in (before, after))
+    return f"{truncate(before, _VALUE_WIDTH)} -> {truncate(after, _VALUE_WIDTH)}"
 
 
 def _step_lines(steps: tuple[PlanStepView, ...], every_step: bool) -> list[str]:

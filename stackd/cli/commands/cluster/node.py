@@ -9,6 +9,7 @@ import click
 import msgspec
 
 from stackd.api.cluster import REMOVE_NODE, UPDATE_NODE, RemoveNodeRequest, UpdateNodeRequest, ambiguous_node_error
+from stackd.api.control.plans import PLAN_NODE_LOSS, PlanNodeLossRequest
 from stackd.api.control.service import NODES, TASKS, VERSION, VOLUMES, ListRequest
 from stackd.api.node import LOCAL_NODE
 from stackd.api.rpc.method import Empty
@@ -22,6 +23,7 @@ from stackd.cli.core.options import example, host_option, output_option, wait_op
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.lists import print_list, print_tasks, services_of
+from stackd.cli.render.node_loss import shortfall_table
 from stackd.cli.render.nodes import format_node, node_table
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.model import ENTRY_LABEL
@@ -142,6 +144,7 @@ def update(
     with invocation.daemon() as daemon:
         current = _find_node(daemon, name)
         if availability == Availability.DRAIN and current.availability != Availability.DRAIN:
+            _print_drain_forecast(daemon, current)
             _confirm_drain(invocation, daemon, current, yes=yes)
         request = UpdateNodeRequest(
             name=current.id,
@@ -164,6 +167,18 @@ def _check_entry(value: str) -> None:
     ports = [int(part) for part in value.split(":") if part.isdecimal()]
     if value not in ("on", "off") and (value.count(":") != 1 or len(ports) != 2 or not all(0 < port < 65536 for port in ports)):
         raise click.BadParameter(f'"{value}" must be on, off or two ports such as 8080:8443', param_hint="--entry")
+
+
+def _print_drain_forecast(daemon: Daemon, target: NodeView) -> None:
+    """Print the services whose tasks could not all move to other nodes. A failed forecast doesn't prevent the drain."""
+    try:
+        loss = daemon.call(PLAN_NODE_LOSS, PlanNodeLossRequest(node=target.id, drain=True))
+    except StackdError as error:
+        if error.code != "api.method.unknown":
+            click.echo(f"warning: cannot predict the effect of the drain: {error.message}", err=True)
+        return
+    if loss.services:
+        click.echo(f"While {target.hostname} is drained:\n{shortfall_table(loss)}", err=True)
 
 
 def _confirm_drain(invocation: Invocation, daemon: Daemon, target: NodeView, *, yes: bool) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
 from stackd.api.control.sources import APPROVE_SOURCE, SOURCES, ApproveSourceRequest
 from stackd.api.rpc.method import Empty
@@ -11,26 +12,37 @@ from stackd.api.views import SourceView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.status import format_status
+from stackd.cli.commands.stacks.source_plan import waiting_plan
 from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document, format_details
+from stackd.cli.render.plan import plan_text
 from stackd.cli.wait.sources import wait_for_sources
 
 _REVISION = 12
 
 
-@click.command(epilog=example("stackd approve", "stackd approve ops 3f2a91c0", "stackd approve ops --now"))
+@click.command(
+    epilog=example(
+        "stackd approve", "stackd approve ops 3f2a91c0", "stackd approve ops --plan 7d1c09aa42be", "stackd approve ops --now"
+    )
+)
 @click.argument("source", default="")
 @click.argument("commit", default="")
 @click.option("--now", is_flag=True, help="Deploy immediately, even outside the source's deployment windows.")
+@click.option("--plan", "digest", metavar="DIGEST", help="Exit with 3 unless the commit still has the effect of this plan.")
 @yes_option
 @wait_options
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def approve(invocation: Invocation, source: str, commit: str, now: bool, yes: bool, detach: bool, timeout: Duration) -> None:
+def approve(
+    invocation: Invocation, source: str, commit: str, now: bool, digest: str | None, yes: bool, detach: bool, timeout: Duration
+) -> None:
     """Approve and deploy a pending commit.
+
+    The commit's plan is shown first, and on a terminal you are asked to confirm it.
 
     SOURCE is required if several sources have pending commits. If COMMIT (or a prefix) is given, only that commit is approved.
     To require approvals, use `stackd source update NAME --approval manual` or the settings file in the repository.
@@ -41,17 +53,33 @@ def approve(invocation: Invocation, source: str, commit: str, now: bool, yes: bo
         if not waiting.startswith(commit):
             hint = f"run `stackd approve {one.name}` to approve the pending commit"
             raise Refused("source.stale", f"the pending commit of {one.name} is {waiting[:_REVISION]}, not {commit}", hint=hint)
-        if will_ask(invocation, yes=yes):
-            click.echo(_describe_commit(daemon, one, waiting), err=True)
-            confirm(invocation, f"Deploy {waiting[:_REVISION]}?", yes=yes)
+        digest = _review(daemon, invocation, one, digest, yes=yes)
         earlier = daemon.call(SERVICES, ListRequest()).items
-        daemon.call(APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now))
+        daemon.call(APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now, plan=digest))
         click.echo(f"Approved: {waiting[:_REVISION]} of {one.name}.", err=True)
         daemon.call(SYNC, SyncRequest(source=one.name, only_news=True))
         if not detach:
             wait_for_sources(daemon, invocation, one.name, earlier, timeout)
         found = daemon.call(STATUS, Empty())
     click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
+
+
+def _review(daemon: Daemon, invocation: Invocation, source: SourceView, digest: str | None, *, yes: bool) -> str:
+    """Show the plan of the waiting commit, and ask on a terminal. Return the digest of the plan that the user has agreed to, or
+    "" if there is none. Raises Refused("plan.stale") if the plan's digest is not `digest`.
+    """
+    commit, asks = source.awaits or source.seen, will_ask(invocation, yes=yes)
+    if asks:
+        click.echo(_describe_commit(daemon, source, commit), err=True)
+    request = PlanSourceRequest(source=source.name, commit=commit)
+    plan = waiting_plan(daemon, source.name, commit) if digest is None else daemon.call(PLAN_SOURCE, request)
+    if plan is not None:
+        click.echo(plan_text(plan), err=True)
+        if digest is not None and (not digest or digest != plan.digest):
+            message = f'the commit would not have the effect of plan "{digest}"'
+            raise Refused("plan.stale", message, hint="review the plan above, and pass its digest")
+    confirm(invocation, f"Deploy {commit[:_REVISION]}?", yes=yes)
+    return digest or (plan.digest if plan is not None and asks else "")
 
 
 def _describe_commit(daemon: Daemon, source: SourceView, commit: str) -> str:

@@ -6,17 +6,20 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 import click
+import msgspec
 
 from stackd.api.control.revisions import EvidenceView, RevisionChangeView, RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.base.errors import NotFound
 from stackd.base.formatting import describe_principal, format_short_duration
 from stackd.base.time import Instant
+from stackd.cli.commands.stacks.source_plan import waiting_plan
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import document, format_details, table, truncate
 from stackd.cli.render.humanize import ago, count
 from stackd.cli.render.lists import print_list
+from stackd.cli.render.plan import plan_text
 
 DEFAULT_LIMIT = 20
 _REVISION = 12
@@ -35,17 +38,23 @@ _SUBJECT = 60
 def history(invocation: Invocation, revision: str, source: str, limit: int) -> None:
     """List recent revisions, or show the changes of one.
 
-    REVISION is a commit hash or prefix. Rejected and superseded commits are listed too.
+    REVISION is a commit hash or prefix. Rejected and superseded commits are listed too. For a commit that waits, its plan is
+    shown.
     """
     with invocation.daemon() as daemon:
         found = daemon.call(HISTORY, HistoryRequest(source=source, limit=0 if revision else limit, passed=True)).items
-    if revision:
-        one = _find_revision(found, revision)
+        one = _find_revision(found, revision) if revision else None
+        is_newest = one is not None and one is next(other for other in found if other.source == one.source)
+        waits = one is not None and (one.result == "waiting" or (bool(one.left) and is_newest))
+        plan = waiting_plan(daemon, one.source, one.commit) if one is not None and waits else None
+    if one is not None:
         if invocation.as_json:
-            click.echo(document("Revision", one))
+            click.echo(document("Revision", msgspec.to_builtins(one) | ({"plan": plan} if plan else {})))
             return
         earlier = [other for other in found if (other.source, other.commit) == (one.source, one.commit) and other is not one]
         click.echo(format_revision(one, invocation.now(), earlier))
+        if plan is not None:
+            click.echo(f"\n{plan_text(plan)}")
     else:
         print_list(invocation, "RevisionList", found, lambda wide: _revision_table(found, invocation.now(), wide=wide))
 

@@ -7,6 +7,7 @@ import time
 import click
 import msgspec
 
+from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.control.revisions import (
     DIFF,
     PREVIEW_ROLLBACK,
@@ -18,15 +19,17 @@ from stackd.api.control.revisions import (
     RollbackRevisionResponse,
 )
 from stackd.api.control.service import SERVICES, ListRequest
-from stackd.base.errors import StackdError
+from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.history import change_line
+from stackd.cli.commands.stacks.source_plan import waiting_source
 from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
+from stackd.cli.render.plan import plan_text
 from stackd.cli.wait.progress import create_display, wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
@@ -44,10 +47,17 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
     """Show the changes between two revisions.
 
     A and B are commit hashes or prefixes from `stackd history`. B defaults to the latest deployed revision, and A to the last
-    converged revision before the current one. All stacks are compared.
+    converged revision before the current one. All stacks are compared. If A alone names a commit that waits, its plan is shown.
     """
     with invocation.daemon() as daemon:
-        found = daemon.call(DIFF, DiffRequest(before=before, after=after))
+        try:
+            found = daemon.call(DIFF, DiffRequest(before=before, after=after))
+        except NotFound:
+            if after or not before or (source := waiting_source(daemon, before)) is None:
+                raise
+            plan = daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source.name, commit=source.seen))
+            click.echo(document("Plan", plan) if invocation.as_json else plan_text(plan))
+            return
     if invocation.as_json:
         click.echo(document("Diff", found))
         return

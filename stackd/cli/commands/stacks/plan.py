@@ -5,33 +5,44 @@ and update logic.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 
 import click
 import msgspec
 
+from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.service import PLAN, STACKS, PlanRequest
 from stackd.api.control.sources import SOURCES
 from stackd.api.node import ContainerView
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView
-from stackd.base.errors import Refused
+from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.cli.commands.stacks.git_preview import as_committed, has_bind_mounts
+from stackd.cli.commands.stacks.source_plan import checkout_folder, checkout_plan, source_of_checkout
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.errors import EXIT_CHANGES
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, host_option, in_place_option, output_option
 from stackd.cli.render.formats import document
+from stackd.cli.render.node_loss import node_loss_text
 from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, refusal_error
 from stackd.cli.stack_files import StackFile, read_stacks
 
 
 @click.command(
     epilog=example(
-        "stackd plan -f stacks/", "stackd plan -f stacks/ -o markdown --exit-code", "stackd plan -f stacks/ --in-place"
+        "stackd plan -f stacks/",
+        "stackd plan -f stacks/ -o markdown --exit-code",
+        "stackd plan -f stacks/ --in-place",
+        "stackd plan --source ops --ref new-search",
+        "stackd plan --without worker1",
     )
 )
 @file_options
+@click.option("--source", default="", metavar="NAME", help="Plan the newest commit of this source, as the source deploys it.")
+@click.option("--ref", default="", metavar="REF", help="With --source, plan the merge of this branch, tag or commit.")
+@click.option("--without", default="", metavar="NODE", help="List what would not come back if this node were lost.")
 @click.option("--adopt", is_flag=True, help="Plan as if stacks of another owner were taken over.")
 @click.option("--git", "from_git", is_flag=True, help="Plan new stacks as if they were deployed from git.")
 @in_place_option
@@ -44,6 +55,9 @@ def plan(
     ctx: click.Context,
     invocation: Invocation,
     selection: StackSelection,
+    source: str,
+    ref: str,
+    without: str,
     adopt: bool,
     from_git: bool,
     in_place: bool,
@@ -53,24 +67,69 @@ def plan(
 
     Shows the changed fields and their line numbers, task placement, the replacement order, the minimum number of running tasks
     and the estimated duration. Nothing is changed. Exits with 3 if the change would be rejected or its tasks would not fit.
+
+    A checkout of a git source is planned as that source's next commit, including the stacks that it would remove.
     """
-    files = read_stacks(selection, invocation.environment)
-    with invocation.daemon() as daemon:
-        request = PlanRequest(
-            stacks=as_committed(files, _stacks_from_git(daemon, files, from_git)),
-            files=tuple(file.path for file in files),
-            adopt=adopt,
-        )
-        found = annotate_plan(daemon.call(PLAN, request), files)
-        containers: tuple[ContainerView, ...] = ()
-        if in_place and not found.refused:
-            containers = (*containers_in_place(daemon, files, found), *SwarmMigration(daemon, files).containers)
+    has_files = selection != StackSelection(paths=()) or adopt or from_git or in_place
+    if ref and (not source or has_files):
+        raise click.UsageError("--ref needs --source, and cannot be combined with stack files")
+    if without:
+        if source or has_files or invocation.output == "markdown":
+            raise click.UsageError("--without cannot be combined with --source, stack files or -o markdown")
+        if _print_node_loss(invocation, without) and detailed_exit_code:
+            ctx.exit(EXIT_CHANGES)
+        return
+    checkout = None if adopt or in_place else checkout_folder(selection)
+    if source and has_files and checkout is None:
+        raise click.UsageError("with --source, -f must name one directory of a git checkout, without further file options")
+    files: Sequence[StackFile] = ()
+    containers: tuple[ContainerView, ...] = ()
+    found = _plan_as_source(invocation, source, ref, checkout) if source or checkout else None
+    if found is None:
+        files = read_stacks(selection, invocation.environment)
+        with invocation.daemon() as daemon:
+            request = PlanRequest(
+                stacks=as_committed(files, _stacks_from_git(daemon, files, from_git)),
+                files=tuple(file.path for file in files),
+                adopt=adopt,
+            )
+            found = annotate_plan(daemon.call(PLAN, request), files)
+            if in_place and not found.refused:
+                containers = (*containers_in_place(daemon, files, found), *SwarmMigration(daemon, files).containers)
     _print(invocation, found, containers if in_place else None)
     if (refused := refusal_error(found, files, "plan.refused")) is not None:
         raise refused
     _raise_if_blocked(found)
-    if detailed_exit_code and found.changes:
+    if detailed_exit_code and (found.changes or found.held_prune or found.skipped):
         ctx.exit(EXIT_CHANGES)
+
+
+def _plan_as_source(invocation: Invocation, name: str, ref: str, checkout: tuple[Path, Path] | None) -> PlanView | None:
+    """Return the plan of a source's commit or checkout, or None if no source deploys the checkout."""
+    with invocation.daemon() as daemon:
+        if checkout is None:
+            return daemon.call(PLAN_SOURCE, PlanSourceRequest(source=name, ref=ref))
+        if name:
+            source = next((one for one in daemon.call(SOURCES, Empty()).items if one.name == name), None)
+            if source is None:
+                raise NotFound("source.not_found", f'there is no source "{name}"', hint="run `stackd source ls`")
+        elif (source := source_of_checkout(daemon, *checkout)) is None:
+            return None
+        try:
+            return checkout_plan(daemon, source, checkout[1], invocation.environment)
+        except StackdError as error:
+            if error.code != "api.method.unknown" or name:
+                raise
+    click.echo("warning: the manager runs an older stackd, so the plan lacks the stacks that the source would remove", err=True)
+    return None
+
+
+def _print_node_loss(invocation: Invocation, node: str) -> bool:
+    """Print what the loss of a node would cause. Return True if anything would not come back."""
+    with invocation.daemon() as daemon:
+        loss = daemon.call(PLAN_NODE_LOSS, PlanNodeLossRequest(node=node))
+    click.echo(document("NodeLoss", loss) if invocation.as_json else node_loss_text(loss, invocation.now()))
+    return bool(loss.services or loss.quorum or loss.ingress or any(not one.backed_up_at for one in loss.volumes))
 
 
 def _stacks_from_git(daemon: Daemon, files: Sequence[StackFile], from_git: bool) -> frozenset[str]:

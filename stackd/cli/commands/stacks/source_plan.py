@@ -1,0 +1,108 @@
+"""Asks the leader for the plan of a git source's commit, or of a local checkout of that source."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+import click
+from msgspec.structs import replace
+
+from stackd.api.control.plans import PLAN_SOURCE, BrokenFile, Checkout, PlanSourceRequest
+from stackd.api.control.sources import SOURCES
+from stackd.api.rpc.method import Empty
+from stackd.api.views import PlanView, SourceView
+from stackd.base.errors import SpecErrors, StackdError
+from stackd.cli.core.invocation import Daemon
+from stackd.cli.core.options import StackSelection
+from stackd.cli.render.plan import locate_plan
+from stackd.cli.stack_files import StackFile, relative_to_root
+
+
+def waiting_plan(daemon: Daemon, source: str, commit: str) -> PlanView | None:
+    """Return the plan of a commit that waits, or print a warning and return None if it can't be made."""
+    try:
+        return daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source, commit=commit))
+    except StackdError as error:
+        why = "the manager runs an older stackd" if error.code == "api.method.unknown" else error.message
+        click.echo(f"warning: cannot show the plan of the commit: {why}", err=True)
+        return None
+
+
+def waiting_source(daemon: Daemon, commit: str) -> SourceView | None:
+    """Return the source whose newest commit starts with `commit` and waits for an approval or a deployment window."""
+    sources = daemon.call(SOURCES, Empty()).items
+    return next((one for one in sources if (one.awaits or one.waits) and one.seen.startswith(commit)), None)
+
+
+def checkout_folder(selection: StackSelection) -> tuple[Path, Path] | None:
+    """Return the repository's root and the selected directory, if `selection` is only one directory of a checkout."""
+    if len(selection.paths) != 1 or selection != StackSelection(paths=selection.paths):
+        return None
+    folder = Path(selection.paths[0]).resolve()
+    top = next((one for one in (folder, *folder.parents) if (one / ".git").exists()), None)
+    return (top, folder) if top is not None and folder.is_dir() else None
+
+
+def source_of_checkout(daemon: Daemon, top: Path, folder: Path) -> SourceView | None:
+    """Return the git source that deploys `folder` of the checkout at `top`, or None. Raises click.UsageError if several do."""
+    path = "" if folder == top else folder.relative_to(top).as_posix()
+    sources = [one for one in daemon.call(SOURCES, Empty()).items if one.kind == "git" and one.path.strip("/") == path]
+    if not sources:
+        return None
+    urls = {str(top), *(line.split(" ", 1)[-1] for line in _git(top, "config", "--get-regexp", r"^remote\..*\.url$"))}
+    found = [one for one in sources if _repository(one.location) in map(_repository, urls)]
+    found = found or [one for one in sources if one.label and _git(top, "cat-file", "-t", "--end-of-options", one.label)]
+    if len(found) > 1:
+        raise click.UsageError(
+            f"the sources {', '.join(one.name for one in found)} deploy this directory; choose one with --source"
+        )
+    return found[0] if found else None
+
+
+def _repository(url: str) -> str:
+    """Reduce a git URL to its host and path, which are the same over HTTPS and SSH."""
+    place = re.sub(r"^(\w+://)?([^/@]*@)?", "", url)
+    return re.sub(r":(\d+/)?", "/", place, count=1).rstrip("/").removesuffix(".git").rstrip("/")
+
+
+def _git(top: Path, *arguments: str) -> list[str]:
+    """Return the lines that a git command prints, or none if it fails."""
+    try:
+        done = subprocess.run(["git", "-C", str(top), *arguments], stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    except FileNotFoundError:
+        return []
+    return [] if done.returncode else done.stdout.decode(errors="replace").splitlines()
+
+
+def checkout_plan(daemon: Daemon, source: SourceView, folder: Path, environment: Mapping[str, str]) -> PlanView:
+    """Plan the working tree in `folder` as the next commit of `source`. Raises SpecErrors if it can't be deployed."""
+    from stackd.cli.checkout import checkout_tree  # lazy import: takes 0.1 s
+    from stackd.gitops.reader import StackReader
+    from stackd.gitops.settings import SETTINGS_FILE
+
+    tree = checkout_tree(folder)
+    root_name = Path(source.path or _repository(source.location)).name
+    found = StackReader(environment, new_names=source.new_names).read(tree, root_name)
+    if found.problems:
+        raise SpecErrors(relative_to_root(folder, one) for one in found.problems)
+    if names := sorted({name for used in found.variables_used.values() for name in used}):
+        click.echo(f"warning: {', '.join(names)} came from this shell, but the source uses the leader's values", err=True)
+    for problem in found.warnings:
+        click.echo(f"warning: {problem.position or folder}: {problem.message}", err=True)
+    checkout = Checkout(
+        stacks=tuple(one.spec for one in found.stacks),
+        files=tuple(one.file for one in found.stacks),
+        settings=tree.files("").read(SETTINGS_FILE) if str(Path(source.path, SETTINGS_FILE)) in tree.entries else None,
+        broken=tuple(
+            BrokenFile(file=one.file, stack=one.name, code=one.problem.code, message=one.problem.message, is_guess=one.is_guess)
+            for one in found.broken
+        ),
+        paths=tuple(sorted(found.paths)),
+        skipped=tuple(found.skipped.items()),
+        unseen=tuple(found.unseen.items()),
+    )
+    plan = daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source.name, checkout=checkout))
+    return replace(locate_plan(plan, [StackFile(one.file, one) for one in found.stacks]), outline=())

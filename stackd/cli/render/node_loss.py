@@ -1,0 +1,26 @@
+"""Text output of `stackd plan --without`. No I/O."""
+
+from __future__ import annotations
+
+from stackd.api.control.plans import NodeLossView
+from stackd.base.time import Instant
+from stackd.cli.render.formats import table
+from stackd.cli.render.humanize import ago
+
+
+def shortfall_table(loss: NodeLossView) -> str:
+    """Format the services that would be left with too few tasks."""
+    rows = ((one.service, f"{one.running} of {one.wanted}", one.reason) for one in loss.services)
+    return table(("SERVICE", "RUNNING", "REASON"), rows)
+
+
+def node_loss_text(loss: NodeLossView, now: Instant) -> str:
+    """Format everything that would not come back if a node were lost."""
+    lines = [f"If {loss.node} is lost:"]
+    lines += [f"quorum: {loss.quorum}"] if loss.quorum else []
+    lines += [f"ingress: {loss.ingress}"] if loss.ingress else []
+    for volume in loss.volumes:
+        backup = f"last backed up {ago(volume.backed_up_at, now)}" if volume.backed_up_at else "no backup, so its data is lost"
+        lines.append(f"volume {volume.name}: {backup}")
+    lines.append(shortfall_table(loss) if loss.services else "No service would be left with fewer tasks.")
+    return "\n".join(lines)

@@ -1,0 +1,40 @@
+"""A commit is planned, merged and approved with the commands that users type."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.support.builders.sources import Repository
+from tests.support.builders.stack_files import web
+from tests.support.hosts.node import RunningNode, free_port
+
+pytestmark = pytest.mark.needs("git")
+
+
+def test_branch_checkout_and_waiting_commit_have_the_same_plan(idle_node: RunningNode) -> None:
+    node, port, repository = idle_node, free_port(), Repository(idle_node.home / "infra")
+    node.follows = ("--git", str(repository.path), "--ref", "main", "--interval", "1h")
+    idle = "services: {web: {image: none, command: [sleep, '9'], volumes: ['./etc:/srv:ro'], deploy: {replicas: 0}}}"
+    files = {"hello.yaml": web(port, "first"), "old.yaml": idle, "idle.yaml": idle, "etc/a.conf": "port 80\n"}
+    repository.commit({**files, ".stackd.yaml": "{}"})
+    node.start().converged("hello_web")
+    repository.git("checkout", "-qb", "change")
+    commit = repository.commit({"old.yaml": None, "etc/a.conf": "port 81\n", ".stackd.yaml": "approval: manual"})
+
+    branch = node.cli("plan", "--source", "main", "--ref", "change", "--exit-code")
+    assert branch.code == 2, branch.err
+    assert "- remove stack old" in branch.out
+    assert "+port 81" in branch.out
+    digest = json.loads(node.cli("plan", "-f", str(repository.path), "-o", "json").out)["digest"]
+    assert f"Plan {digest}:" in branch.out
+
+    repository.git("branch", "-f", "main")
+    node.cli("sync", "--detach")
+    assert f"Plan {digest}:" in node.cli("diff", commit).out
+    assert node.cli("approve", "--plan", "0" * 12).code == 3
+    done = node.cli("approve", "--plan", digest)
+    assert done.code == 0, done.err
+    assert node.status().sources[0].label == commit
+    assert "quorum: 0 of 1 managers" in node.cli("plan", "--without", node.cli("node", "ls", "-o", "name").out.strip()).out
