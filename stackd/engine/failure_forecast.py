@@ -8,10 +8,10 @@ from stackd.base.ids import NodeId, ServiceId, SpecDigest
 from stackd.base.time import HOUR, SECOND, Duration, Instant
 from stackd.engine.admit.inputs import Input, ReportNode, UpdateNode
 from stackd.engine.forecast import Forecast, ForecastRun, TaskTimings
-from stackd.engine.state.model import Task
+from stackd.engine.state.model import Service, Task
 from stackd.engine.state.store import Store
 from stackd.engine.state.task_state import Step, TaskState
-from stackd.engine.state.values import ACTIVE, SYSTEM, Availability, NodeState
+from stackd.engine.state.values import SYSTEM, Availability, NodeState
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
@@ -19,7 +19,10 @@ CRASH_AFTER = Duration(1 * SECOND)
 """Time after its start at which a crashing task is assumed to exit."""
 
 QUIET_TIME = Duration(15 * SECOND)
-"""Time without a rollout in progress after which a crash forecast ends. A crash loop never ends by itself."""
+"""Time without progress of a rollout after which a crash forecast ends. A crash loop never ends by itself."""
+
+DEPENDENCY_TIME = Duration(60 * SECOND)
+"""The same while an update waits for a dependency, such as a migration job."""
 
 CRASH_HORIZON = Duration(1 * HOUR)
 
@@ -37,7 +40,7 @@ class _CrashRun(ForecastRun):
     def __init__(self, store: Store, crashing: Mapping[ServiceId, SpecDigest]) -> None:
         super().__init__(store, store.view.now, TaskTimings())
         self._crashing = crashing
-        self._busy_at = self._start
+        self._stacks = {row.stack for service in crashing if (row := store.view.services.get(service)) is not None}
 
     def _outcome(self, task: Task, operation: Step) -> tuple[TaskState, Duration] | None:
         row = self._store.view.specs.get(task.spec) if self._crashing.get(task.service_id) == task.spec else None
@@ -47,14 +50,16 @@ class _CrashRun(ForecastRun):
 
     def _is_over(self, now: Instant) -> bool:
         view = self._store.view
-        if any(_is_updating(view, service) for service in self._crashing):
-            self._busy_at = now
-        return now - self._busy_at > QUIET_TIME or now - self._start > CRASH_HORIZON
+        services = [row for stack in self._stacks for row in view.services_of_stack(stack)]
+        busy_until = max((self._start, *(_next_progress(view, service) for service in services)))
+        quiet_time = DEPENDENCY_TIME if any(service.next is not None for service in services) else QUIET_TIME
+        return now - busy_until > quiet_time or now - self._start > CRASH_HORIZON
 
 
-def _is_updating(view: View, service_id: ServiceId) -> bool:
-    rollout, service = view.rollouts.get(service_id), view.services.get(service_id)
-    return (rollout is not None and rollout.state in ACTIVE) or (service is not None and service.next is not None)
+def _next_progress(view: View, service: Service) -> int:
+    """Return when a service's rollout last made progress, or when its update delay ends."""
+    rollout = view.rollouts.get(service.id)
+    return max(rollout.started_at, rollout.progress_at, *rollout.not_before) if rollout is not None else 0
 
 
 def forecast_crash(

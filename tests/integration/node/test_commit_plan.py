@@ -13,6 +13,7 @@ from tests.support.hosts.node import RunningNode, free_port
 pytestmark = pytest.mark.needs("git")
 
 
+@pytest.mark.parametrize("idle_node", ["process"], indirect=True)
 def test_branch_checkout_and_waiting_commit_have_the_same_plan(idle_node: RunningNode) -> None:
     node, port, repository = idle_node, free_port(), Repository(idle_node.home / "infra")
     node.follows = ("--git", str(repository.path), "--ref", "main", "--interval", "1h")
@@ -31,7 +32,7 @@ def test_branch_checkout_and_waiting_commit_have_the_same_plan(idle_node: Runnin
     assert f"Plan {digest}:" in branch.out
 
     repository.git("branch", "-f", "main")
-    node.cli("sync", "--detach")
+    node.cli("sync")
     assert f"Plan {digest}:" in node.cli("diff", commit).out
     assert node.cli("approve", "--plan", "0" * 12).code == 3
     done = node.cli("approve", "--plan", digest)

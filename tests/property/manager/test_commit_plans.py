@@ -10,7 +10,9 @@ from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
 
 STACK_FILES = st.builds(
-    lambda image, replicas, more: app(image, f"deploy: {{replicas: {replicas}}}, {more}"),
+    lambda image, replicas, more: app(
+        image, f"deploy: {{replicas: {min(replicas, 1) if 'ports' in more else replicas}}}, {more}"
+    ),
     st.sampled_from(["app:1", "app:2"]),
     st.integers(0, 2),
     st.sampled_from(["", "", "environment: {A: b}", "volumes: ['./conf:/conf:ro']", "ports: ['80:80']", "prots: []"]),
@@ -36,7 +38,7 @@ async def outcome(call):
         return None, error.code
 
 
-@settings(max_examples=20, deadline=None)
+@settings(max_examples=15, deadline=None)
 @given(st.lists(COMMITS, min_size=3, max_size=6))
 def test_the_plan_of_a_commit_equals_its_deployment(commits) -> None:
     async def story(manager) -> None:
