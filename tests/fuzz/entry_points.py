@@ -26,7 +26,7 @@ from stackd.api.rpc import codec
 from stackd.api.rpc.method import Empty, Unary
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.docker_api.errors import OUT_OF_SEQUENCE, http_error
+from stackd.docker_api.errors import http_error
 from stackd.engine.admit.inputs import RaiseLevel, Rejected, ReportTasks, UpdateNode
 from stackd.engine.check import check_state
 from stackd.engine.state.model import ENTRY_LABEL
@@ -208,7 +208,7 @@ class Round:
             if http_error(error).status == 500:
                 raise AssertionError("a bad request got HTTP 500") from error
             raise
-        assert response.status != 500 or OUT_OF_SEQUENCE.encode() in response.body, response.body
+        assert response.status != 500 or b"update out of sequence" in response.body, response.body
         if response.status >= 400:
             raise StackdError("fuzz.refused", response.body.decode())
 

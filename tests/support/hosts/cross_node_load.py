@@ -82,8 +82,9 @@ def stack(release: str, order: str) -> str:
     )
     return f"""
 name: many
-x-stackd: {{drain_time: 5s}}  # a busy machine may take longer than the usual second for an answer
-x-stackd: {{executor: auto}}
+x-stackd:
+  executor: auto
+  drain_time: 5s  # a busy machine may take longer than the usual second for an answer
 services:{services}
   client:
     image: {IMAGE}
