@@ -28,7 +28,7 @@ define environment
 endef
 
 .PHONY: help env demo test test-long test-current test-lowest test-targets check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
-  churn attack soak commits mutants release-record clean $(GATE_BUILDS) $(INIT_BUILDS)
+  churn attack soak commits mutants release-record cli-reference clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 help:            ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*##/\t/' | expand -t 16
@@ -120,6 +120,9 @@ lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the l
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-dev.txt --extra dev
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
+
+cli-reference: $(STAMP)  ## regenerate docs/reference/cli.md from the commands' help
+	$(BIN)/python -m docs.cli_reference
 
 bench: $(STAMP)  ## NAME=single-node: run a benchmark and print its figures as JSON lines
 	$(BIN)/python -m benchmarks.run $(NAME) $(ARGS)

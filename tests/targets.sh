@@ -10,6 +10,7 @@ make help
 make env
 make check ARGS='-k test_targets'
 make demo ARGS='--once --executor process'
+make cli-reference  # writes the same text again, since `make test` has checked that the page is current
 make check-enter
 make test-long ARGS='--collect-only -qq'
 make fuzz N=50
