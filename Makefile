@@ -122,7 +122,7 @@ lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the l
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
 
 cli-reference: $(STAMP)  ## regenerate docs/reference/cli.md from the commands' help
-	$(BIN)/python -m docs.cli_reference
+	$(BIN)/python -m docs.cli_reference docs/reference/cli.md
 
 bench: $(STAMP)  ## NAME=single-node: run a benchmark and print its figures as JSON lines
 	$(BIN)/python -m benchmarks.run $(NAME) $(ARGS)

@@ -1,7 +1,8 @@
-"""Generates docs/reference/cli.md from the `--help` of every command. Run it with `make cli-reference`."""
+"""Writes the CLI reference, made from the `--help` of every command, to the given file. Run it with `make cli-reference`."""
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,7 +10,6 @@ import click
 
 from stackd.cli.main import SECTIONS, cli
 
-PAGE = Path(__file__).parent / "reference" / "cli.md"
 WIDTH = 110
 
 INTRODUCTION = """\
@@ -60,4 +60,4 @@ def _command_names(context: click.Context) -> list[str]:
 
 
 if __name__ == "__main__":
-    PAGE.write_text(render_page(), "utf-8")
+    Path(sys.argv[1]).write_text(render_page(), "utf-8")

@@ -1,8 +1,21 @@
 """The generated CLI reference matches the commands' help."""
 
 import re
+import subprocess
+import sys
+from pathlib import Path
 
-from docs.cli_reference import PAGE, render_page
+import pytest
+
+ROOT = Path(__file__).parents[3]
+
+
+@pytest.fixture(scope="module")
+def generated(tmp_path_factory):
+    """Generate the page in a new process, because Click caches each command's help option from the first test that uses it."""
+    page = tmp_path_factory.mktemp("reference") / "cli.md"
+    subprocess.run([sys.executable, "-m", "docs.cli_reference", page], cwd=ROOT, check=True)
+    return page.read_text("utf-8")
 
 
 def comparable_lines(page):
@@ -10,11 +23,11 @@ def comparable_lines(page):
     return [re.sub(r"[][]", "", line) if line.startswith("Usage: ") else line for line in page.splitlines()]
 
 
-def test_cli_reference_matches_the_help_of_the_commands():
-    assert comparable_lines(PAGE.read_text("utf-8")) == comparable_lines(render_page()), "run `make cli-reference`"
+def test_cli_reference_matches_the_help_of_the_commands(generated):
+    committed = (ROOT / "docs/reference/cli.md").read_text("utf-8")
+    assert comparable_lines(committed) == comparable_lines(generated), "run `make cli-reference`"
 
 
-def test_cli_reference_includes_nested_commands_and_omits_hidden_options():
-    page = render_page()
-    assert "\n#### stackd cluster ca user\n" in page
-    assert "--with-registry-auth" not in page
+def test_cli_reference_includes_nested_commands_and_omits_hidden_options(generated):
+    assert "\n#### stackd cluster ca user\n" in generated
+    assert "--with-registry-auth" not in generated
