@@ -17,6 +17,7 @@ NO_COMMAND = """name: shop
 services:
   web:
     image: nginx:1.25
+    x-stackd: {executor: process}
 """
 NO_NODE = """name: shop
 services:
