@@ -94,7 +94,7 @@ def _node_problems(view: View, now: Instant) -> Iterator[ProblemView]:
                 kind="certificate",
                 subject=name,
                 what=f"the certificate of node {name} {_expiry(status.certificate.until, now)}",
-                why="the node has not renewed it, and cannot reconnect with an expired one",
+                why="automatic renewal has not succeeded",
                 next=f"check the clock and the stackd log on {name}",
                 remind_daily=True,
             )
