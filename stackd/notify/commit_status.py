@@ -8,7 +8,8 @@ from __future__ import annotations
 import enum
 import posixpath
 import re
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from urllib.parse import quote, urlsplit
 
 from stackd.base.errors import StackdError
@@ -62,6 +63,15 @@ class CommitStatus:
     description: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class RepositoryApi:
+    """The URL of a repository in its forge's API, and the headers that authenticate requests to it."""
+
+    forge: Forge
+    url: str
+    headers: Mapping[str, str] = field(repr=False)
+
+
 def detect_forge(location: str, configured: str) -> Forge:
     """Return the type of git hosting service (GitHub, GitLab, Gitea or Forgejo): `configured` if it is set, otherwise detected
     from the host in the git URL `location`. Raises StackdError("news.forge").
@@ -81,31 +91,44 @@ def build_status_request(
     repository's git URL, and `source` is stackd's name for the repository, which labels the status. `api` overrides the root
     URL of the forge's API. Raises StackdError("news.forge").
     """
+    return status_request(repository_api(forge, location, token, api), source, status)
+
+
+def status_request(api: RepositoryApi, name: str, status: CommitStatus) -> PostRequest:
+    """Build the API request that sets a commit's status `stackd/NAME`."""
+    body = {
+        "state": _STATE_NAMES[api.forge][list(Outcome).index(status.outcome)],
+        "name" if api.forge is Forge.GITLAB else "context": f"stackd/{name}",
+        "description": plain_line(status.description)[:MAX_DESCRIPTION_LENGTH],
+    }
+    return PostRequest(f"{api.url}/statuses/{status.commit}", body, api.headers)
+
+
+def repository_api(forge: Forge, location: str, token: str, api: str = "") -> RepositoryApi:
+    """Return the API of the repository with the git URL `location`. `api` overrides the root URL of the forge's API. Raises
+    StackdError("news.forge").
+    """
     base, host, path = _split_git_url(location)
     api = api.rstrip("/")
     if api:
         _check_api_url(api, location)
-    state = _STATE_NAMES[forge][list(Outcome).index(status.outcome)]
-    name, description = f"stackd/{source}", plain_line(status.description)[:MAX_DESCRIPTION_LENGTH]
     if forge is Forge.GITLAB:
         subpath = urlsplit(api).path.removesuffix("/api/v4").lstrip("/")
         project = path.removeprefix(f"{subpath}/") if _is_http(location) else path  # SSH URLs don't include the subpath
-        url = f"{api or f'{base}/api/v4'}/projects/{quote(project, safe='')}/statuses/{status.commit}"
-        return PostRequest(url, {"state": state, "name": name, "description": description}, {"PRIVATE-TOKEN": token})
+        return RepositoryApi(forge, f"{api or f'{base}/api/v4'}/projects/{quote(project, safe='')}", {"PRIVATE-TOKEN": token})
     folder, repository = posixpath.split(path)
     prefix, owner = posixpath.split(folder)
-    place = f"repos/{quote(owner)}/{quote(repository)}/statuses/{status.commit}"
-    body = {"state": state, "context": name, "description": description}
+    place = f"repos/{quote(owner)}/{quote(repository)}"
     if forge is not Forge.GITHUB:
         root = api or posixpath.join(base, prefix, "api/v1")  # the forge may be served under a subpath
-        return PostRequest(f"{root}/{place}", body, {"Authorization": f"token {token}"})
+        return RepositoryApi(forge, f"{root}/{place}", {"Authorization": f"token {token}"})
     root = api or ("https://api.github.com" if host == "github.com" else f"{base}/api/v3")
     headers = {
         "Authorization": f"Bearer {token}",
         "Accept": "application/vnd.github+json",
         "X-GitHub-Api-Version": "2022-11-28",
     }
-    return PostRequest(f"{root}/{place}", body, headers)
+    return RepositoryApi(forge, f"{root}/{place}", headers)
 
 
 def _check_api_url(api: str, location: str) -> None:

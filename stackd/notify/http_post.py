@@ -1,4 +1,4 @@
-"""Blocking HTTP POST of a small JSON body; call it from a thread.
+"""Blocking HTTP requests with a small JSON body; call it from a thread.
 
 The URL and the request may contain secrets, so errors include neither. Redirects are followed only within the same origin,
 because the server could otherwise send the token to any host.
@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import http.client
 import json
+import time
 import urllib.error
 import urllib.request
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import urljoin, urlsplit
 
 from stackd.base.errors import Retry, StackdError
+from stackd.base.numbers import whole_number
 from stackd.util.http import Redirects, opener, origin_of, tls_context
 
 TIMEOUT_SECONDS = 10.0
@@ -25,6 +27,9 @@ MAX_RESPONSE_BYTES = 2000
 """Maximum number of bytes read from a response body."""
 
 MAX_REDIRECTS = 3
+
+RATE_LIMIT_SECONDS = (60, 3600)
+"""Minimum and maximum time to wait after a rate limit."""
 
 _REDIRECTS = (HTTPStatus.MOVED_PERMANENTLY, HTTPStatus.TEMPORARY_REDIRECT, HTTPStatus.PERMANENT_REDIRECT)
 """The redirects with which forges answer for a renamed repository. Others usually lead to a login page."""
@@ -37,51 +42,86 @@ _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 @dataclass(frozen=True, slots=True)
 class PostRequest:
-    """An HTTP POST request with a JSON body."""
+    """An HTTP request with a JSON body. A GET has none."""
 
     url: str = field(repr=False)
     body: Mapping[str, Any]
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+    method: str = "POST"
+
+
+class Reply(NamedTuple):
+    """A successful HTTP response. Header names are in lower case."""
+
+    body: bytes
+    headers: Mapping[str, str]
+
+
+class RateLimited(StackdError):
+    """Raised when a server asks for no more requests for `seconds`."""
+
+    seconds: float = RATE_LIMIT_SECONDS[0]
 
 
 def send(post: PostRequest, ca_pem: str = "") -> None:
     """Send an HTTP POST request with a JSON body, trusting the CA certificate `ca_pem` in addition to the system's. Raises
     StackdError with news.refused or news.unreachable.
     """
+    exchange(post, ca_pem)
+
+
+def exchange(post: PostRequest, ca_pem: str = "", limit_bytes: int = MAX_RESPONSE_BYTES) -> Reply:
+    """Send a request as `send` does, and return the first `limit_bytes` of the response."""
     host = urlsplit(post.url).hostname or ""
     client = opener(tls=tls_context(ca_pem), use_proxy=host not in _LOOPBACK, redirects=Redirects.NEVER)
     try:
-        _post_following_redirects(client, post)
+        return _post_following_redirects(client, post, limit_bytes)
     except urllib.error.HTTPError as http_error:
         with http_error:
             retry = Retry.LATER if _is_transient(http_error) else Retry.NEVER
             message = f"{host} returned HTTP {http_error.code}{_reason(http_error)}"
-        raise StackdError("news.refused", message, retry=retry) from None  # the original exception contains the URL
+        refusal = (RateLimited if _is_rate_limit(http_error) else StackdError)("news.refused", message, retry=retry)
+        if isinstance(refusal, RateLimited):
+            refusal.seconds = _rate_limit_seconds(http_error)
+        raise refusal from None  # the original exception contains the URL
     except (OSError, http.client.HTTPException, ValueError) as error:
         why = getattr(error, "reason", None) or error
         text = why.strerror if isinstance(why, OSError) and why.strerror else type(why).__name__
         raise StackdError("news.unreachable", f"{host or 'the host'} can't be reached: {text}", retry=Retry.LATER) from None
 
 
-def _post_following_redirects(client: urllib.request.OpenerDirector, post: PostRequest) -> None:
-    url, data = post.url, json.dumps(post.body).encode()
+def _post_following_redirects(client: urllib.request.OpenerDirector, post: PostRequest, limit_bytes: int) -> Reply:
+    url, data = post.url, None if post.method == "GET" else json.dumps(post.body).encode()
     headers = {"Content-Type": "application/json", "User-Agent": "stackd", **post.headers}
     for redirects in range(MAX_REDIRECTS + 1):
         try:
-            with client.open(urllib.request.Request(url, data, headers, method="POST"), timeout=TIMEOUT_SECONDS) as response:
-                response.read(MAX_RESPONSE_BYTES)
-            return
+            with client.open(
+                urllib.request.Request(url, data, headers, method=post.method), timeout=TIMEOUT_SECONDS
+            ) as response:
+                return Reply(response.read(limit_bytes), {name.lower(): value for name, value in response.headers.items()})
         except urllib.error.HTTPError as http_error:
             url = urljoin(url, http_error.headers.get("Location", ""))
             if http_error.code not in _REDIRECTS or origin_of(url) != origin_of(post.url) or redirects == MAX_REDIRECTS:
                 raise
             http_error.close()
+    raise AssertionError("the last attempt returns or raises")
 
 
 def _is_transient(http_error: urllib.error.HTTPError) -> bool:
-    """Return True if the request may succeed later. GitHub reports its rate limits as 403, with one of two headers."""
-    is_rate_limit = "Retry-After" in http_error.headers or http_error.headers.get("X-RateLimit-Remaining") == "0"
-    return http_error.code >= HTTPStatus.INTERNAL_SERVER_ERROR or http_error.code in _TRANSIENT or is_rate_limit
+    """Return True if the request may succeed later."""
+    return http_error.code >= HTTPStatus.INTERNAL_SERVER_ERROR or http_error.code in _TRANSIENT or _is_rate_limit(http_error)
+
+
+def _is_rate_limit(http_error: urllib.error.HTTPError) -> bool:
+    """Return True if the response reports a rate limit. GitHub does that with 403 and one of two headers."""
+    has_header = "Retry-After" in http_error.headers or http_error.headers.get("X-RateLimit-Remaining") == "0"
+    return has_header or http_error.code == HTTPStatus.TOO_MANY_REQUESTS
+
+
+def _rate_limit_seconds(http_error: urllib.error.HTTPError) -> float:
+    delay, reset = (whole_number(http_error.headers.get(name, "")) for name in ("Retry-After", "X-RateLimit-Reset"))
+    shortest, longest = RATE_LIMIT_SECONDS
+    return min(longest, max(shortest, delay or (reset or 0) - int(time.time())))
 
 
 def _reason(http_error: urllib.error.HTTPError) -> str:

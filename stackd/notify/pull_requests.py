@@ -1,0 +1,147 @@
+"""Blocking client for the pull requests of a repository on GitHub, GitLab, Gitea or Forgejo; call it from a thread.
+
+Page URLs are built here and never taken from a response, so the token only goes to the repository's own server.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import msgspec
+
+from stackd.base.errors import StackdError
+from stackd.notify.commit_status import CommitStatus, Forge, RepositoryApi, is_duplicate_status, status_request
+from stackd.notify.http_post import PostRequest, Reply, exchange
+
+T = TypeVar("T")
+
+PAGE_SIZE = 50
+MAX_PAGES = 20
+MAX_PAGE_BYTES = 8 * 1024 * 1024
+
+_COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
+
+
+@dataclass(frozen=True, slots=True)
+class PullRequest:
+    """An open pull request from `branch`, whose newest commit is `commit`, into `target`."""
+
+    number: int
+    commit: str
+    branch: str
+    target: str
+    is_fork: bool
+
+
+class Comment(msgspec.Struct, frozen=True):
+    id: int
+    body: str | None = None
+
+
+class _Repository(msgspec.Struct, frozen=True):
+    id: int
+    default_branch: str | None = None
+
+
+class _Branch(msgspec.Struct, frozen=True):
+    ref: str
+    sha: str
+    repo: _Repository | None = None
+
+
+class _GitHubPull(msgspec.Struct, frozen=True):
+    """A pull request of GitHub, Gitea or Forgejo. `head.repo` is None if the fork was deleted."""
+
+    number: int
+    head: _Branch
+    base: _Branch
+
+
+class _GitLabMerge(msgspec.Struct, frozen=True):
+    iid: int
+    source_branch: str
+    target_branch: str
+    target_project_id: int
+    source_project_id: int | None = None
+    sha: str | None = None
+
+
+class ForgeClient:
+    """Reads and comments on the pull requests of one repository. All methods raise StackdError `news.*`."""
+
+    def __init__(self, api: RepositoryApi, ca_pem: str = "") -> None:
+        self._api = api
+        self._ca_pem = ca_pem
+        self._is_gitlab = api.forge is Forge.GITLAB
+
+    def default_branch(self) -> str:
+        return _decode(self._request("GET", ""), _Repository).default_branch or ""
+
+    def open_pull_requests(self) -> list[PullRequest]:
+        if self._is_gitlab:
+            found = [
+                PullRequest(
+                    one.iid, one.sha or "", one.source_branch, one.target_branch, one.source_project_id != one.target_project_id
+                )
+                for one in self._pages("/merge_requests?state=opened&", list[_GitLabMerge])
+            ]
+        else:
+            found = [
+                PullRequest(one.number, one.head.sha, one.head.ref, one.base.ref, _is_fork(one))
+                for one in self._pages("/pulls?state=open&", list[_GitHubPull])
+            ]
+        return [one for one in found if _COMMIT_ID.fullmatch(one.commit)]
+
+    def find_comment(self, number: int, marker: str) -> Comment | None:
+        """Return the oldest comment on a pull request that starts with `marker`."""
+        order = "sort=asc&" if self._is_gitlab else ""
+        comments = self._pages(f"{self._comments_path(number)}?{order}", list[Comment])
+        return next((one for one in comments if (one.body or "").startswith(marker)), None)
+
+    def put_comment(self, number: int, existing: Comment | None, body: str) -> None:
+        """Add a comment to a pull request, or replace the text of an `existing` one."""
+        if existing is None:
+            self._request("POST", self._comments_path(number), {"body": body})
+        elif self._is_gitlab:
+            self._request("PUT", f"{self._comments_path(number)}/{existing.id}", {"body": body})
+        else:
+            self._request("PATCH", f"/issues/comments/{existing.id}", {"body": body})
+
+    def post_status(self, name: str, status: CommitStatus) -> None:
+        try:
+            exchange(status_request(self._api, name, status), self._ca_pem)
+        except StackdError as error:
+            if not is_duplicate_status(error):
+                raise
+
+    def _comments_path(self, number: int) -> str:
+        return f"/merge_requests/{number}/notes" if self._is_gitlab else f"/issues/{number}/comments"
+
+    def _pages(self, path: str, kind: type[list[T]]) -> Iterator[T]:
+        size = "per_page" if self._api.forge in (Forge.GITHUB, Forge.GITLAB) else "limit"
+        for page in range(1, MAX_PAGES + 1):
+            reply = self._request("GET", f"{path}{size}={PAGE_SIZE}&page={page}")
+            yield from _decode(reply, kind)
+            if 'rel="next"' not in reply.headers.get("link", "") and not reply.headers.get("x-next-page"):
+                return
+        raise StackdError("news.refused", f"the forge lists more than {MAX_PAGES * PAGE_SIZE} pull requests or comments")
+
+    def _request(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Reply:
+        return exchange(
+            PostRequest(f"{self._api.url}{path}", body or {}, self._api.headers, method), self._ca_pem, MAX_PAGE_BYTES
+        )
+
+
+def _is_fork(pull: _GitHubPull) -> bool:
+    return pull.head.repo is None or pull.base.repo is None or pull.head.repo.id != pull.base.repo.id
+
+
+def _decode(reply: Reply, kind: type[T]) -> T:
+    try:
+        return msgspec.json.decode(reply.body, type=kind)
+    except msgspec.MsgspecError as error:
+        message = f"cannot read the forge's response: {error}"
+        raise StackdError("news.refused", message, hint="check `forge` and `api` under commit_status") from None
