@@ -83,13 +83,16 @@ class SourceSettings:
     names: Mapping[str, str] = field(default_factory=dict)
     skips_errors: bool = False
     merges_overrides: bool = False
+    pull_requests: str = ""
 
     def notification_targets(self, stacks: Mapping[str, str]) -> NotificationSettings:
         """Return the notification recipients that `.stackd.yaml` sets for the repository and for individual stacks, along with
         its commit status settings. `stacks` maps stack names to files.
         """
         if not any(rules.notify for rules in (self.top, *self.folders.values(), *self.stacks.values())):
-            return NotificationSettings(forge=self.forge, token=self.token, api=self.forge_api)
+            return NotificationSettings(
+                forge=self.forge, token=self.token, api=self.forge_api, pull_requests=self.pull_requests
+            )
         default = self.top.notify or ()
         own = ((name, self.rules_for(name, file).notify) for name, file in sorted(stacks.items()))
         recipients = [
@@ -100,6 +103,7 @@ class SourceSettings:
             forge=self.forge,
             token=self.token,
             api=self.forge_api,
+            pull_requests=self.pull_requests,
         )
 
     def rules_for(self, stack: str, file: str) -> StackRules:
@@ -154,6 +158,7 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
         forge=configured["commit_status"].get("forge", "") if "commit_status" in configured else None,
         token=configured.get("commit_status", {}).get("token", ""),
         forge_api=configured.get("commit_status", {}).get("api", ""),
+        pull_requests=configured.get("pull_requests", {}).get("plan", ""),
         include=tuple(configured.get("include", ())),
         exclude=tuple(configured.get("exclude", ())),
         names={posixpath.normpath(path).lstrip("/"): name for path, name in configured.get("names", {}).items()},

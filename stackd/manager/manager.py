@@ -37,6 +37,7 @@ from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.certificates import RENEWAL_CHECK_SECONDS as CERTIFICATES_SECONDS
 from stackd.manager.ingress.certificates import CertificateReconciler
 from stackd.manager.leader import LeaderRole
+from stackd.manager.notify.pull_requests import PullRequestPlans
 from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.planner import SourcePlanner, SourcePreviews
@@ -115,7 +116,8 @@ class Manager:
             Controller("roles", roles.reconcile, (Node, NodeStatus), MEMBER_POLL_SECONDS),
             Controller("root-rotation", rotation.reconcile, (CertificateAuthority, Node, NodeStatus)),
             Controller("certificates", certificates.reconcile, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
-            NotificationSender(writer, key, clock).controller,
+            NotificationSender(writer, key, clock, planner=self.planner if previews else None).controller,
+            *((PullRequestPlans(writer, key, clock, self.planner).controller,) if previews else ()),
             acme_orders.controller,
             acme_orders.renewal_controller,
             VolumeBackupScheduler(writer, backups, clock).controller,

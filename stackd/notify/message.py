@@ -36,6 +36,8 @@ class Notification:
     kind: str = ""
     effect: str = ""
     is_reminder: bool = False
+    plan: tuple[str, ...] = ()
+    """For an approval, the lines of the commit's plan."""
 
     @property
     def headline(self) -> str:
@@ -65,6 +67,7 @@ def _lines(one: Notification, *, with_what: bool) -> list[str]:
     lines = [plain_line(one.headline)] if with_what else []
     lines += [plain_text(one.why)] if one.why else []
     lines += [f"> {plain_line(line)}" for line in one.evidence[-MAX_LOG_LINES:]]
+    lines += map(plain_line, one.plan)
     lines += [f"Now: {plain_text(one.effect)}"] if one.effect else []
     lines += [f"Next: {plain_text(one.next)}"] if one.next else []
     lines += [f"Commit: {one.commit[:COMMIT_DIGITS]}"] if one.commit else []

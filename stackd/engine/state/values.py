@@ -313,6 +313,7 @@ class NotificationSettings(Record):
 
     `forge` is the type of git host for commit statuses: None disables them, and "" detects it from the host name. `token` names
     a secret, or is "" to use the source's own credentials. `api` is the root URL of the forge's API, or "" for the default.
+    `pull_requests` is how pull requests get their plan: "comment", "status", or "" for not at all.
     """
 
     needs_level: ClassVar[int] = 4
@@ -321,6 +322,7 @@ class NotificationSettings(Record):
     forge: str | None = None
     token: str = ""
     api: Annotated[str, since(6)] = ""
+    pull_requests: Annotated[str, since(6)] = ""
 
 
 class SentNotification(Record):

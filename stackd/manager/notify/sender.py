@@ -27,10 +27,12 @@ from stackd.engine.state.view import View
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import OffLoop
 from stackd.manager.core.writer import Writer
+from stackd.manager.notify.approval_plans import with_plans
 from stackd.manager.notify.pending import statuses_due, with_statuses, without_statuses
 from stackd.manager.notify.schedule import DueNotifications, NotificationSchedule
 from stackd.manager.notify.topics import CLUSTER, Topic, channels_of, is_for_channel, targets_of, topics_of, unsettled_groups
 from stackd.manager.sources.handlers import unseal_credentials
+from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.problem_list import current_problems
 from stackd.notify.commit_status import CommitStatus, build_status_request, detect_forge, is_duplicate_status
@@ -116,7 +118,9 @@ class NotificationSender:
         deliver: Callable[[str, str, tuple[Notification, ...]], None] = deliver,
         send: Callable[[PostRequest, str], None] = send,
         off_loop: OffLoop = asyncio.to_thread,
+        planner: SourcePlanner | None = None,
     ) -> None:
+        self._planner = planner
         self._writer = writer
         self._keys = keys
         self._clock = clock
@@ -187,7 +191,7 @@ class NotificationSender:
         key.
         """
         wanted: defaultdict[str, list[tuple[Notification, str]]] = defaultdict(list)
-        for news, record in found.news:
+        for news, record in await with_plans(found.news, self._planner):
             for target in self._targets(channel, news, record):
                 if attempts.lacks(target, _key(record)):
                     wanted[target].append((_with_removal(self._view, news, record), _key(record)))
@@ -219,12 +223,7 @@ class NotificationSender:
 
     async def _post_commit_status(self, source: Source, outlets: NotificationSettings, status: CommitStatus) -> None:
         credentials = unseal_credentials(source, self._keys)
-        token = read_secret(self._view, self._keys, source.name, outlets.token) if outlets.token else credentials.token
-        if not token:
-            hint = "store a token in a secret and set commit_status: {token: NAME}"
-            raise StackdError(
-                "news.token", f"cannot post commit statuses for {source.name}: no forge token is configured", hint=hint
-            )
+        token = forge_token(self._view, self._keys, source, outlets)
         forge = detect_forge(source.location, outlets.forge or "")
         post = build_status_request(forge, source.location, token, source.name, status, outlets.api)
         try:
@@ -232,6 +231,17 @@ class NotificationSender:
         except StackdError as error:
             if not is_duplicate_status(error):
                 raise
+
+
+def forge_token(view: View, keys: Keys, source: Source, outlets: NotificationSettings) -> str:
+    """Return the token for the forge of a git source. Raises StackdError if there is none."""
+    token = read_secret(view, keys, source.name, outlets.token) if outlets.token else unseal_credentials(source, keys).token
+    if not token:
+        hint = "store a token in a secret and set commit_status: {token: NAME}"
+        raise StackdError(
+            "news.token", f"cannot post commit statuses for {source.name}: no forge token is configured", hint=hint
+        )
+    return token
 
 
 def stored_notifications(view: View, channel: str) -> tuple[tuple[SentNotification, ...], str]:

@@ -97,6 +97,7 @@ def test_commit_that_needs_approval_sends_a_notification_and_deploys_once_approv
         assert node.cli("sync").code == 0
         node.eventually(lambda: bool(listener.requests), "the approval notification is sent")
     assert "changes to hello are awaiting approval" in listener.requests[0].body["text"]
+    assert "~ update hello_web" in listener.requests[0].body["text"]
     assert node.eventually(lambda: http(port), "the service responds") == "first"
     done = node.cli("approve")
     assert done.code == 0, done.err

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from dataclasses import replace
 
 from msgspec import structs
 
@@ -57,6 +56,11 @@ class PlannedSource:
         await self.sync()
         await self.manager.settle()
 
+    async def branch(self, ref: str, files: dict[str, str]) -> str:
+        """Make a branch with changed files, and return its commit ID."""
+        self.branches[ref] = self.files | files
+        return self._snapshot_of(self.branches[ref]).label
+
     async def sync(self) -> None:
         deployer = SourceDeployer(self.manager.writer, self.manager.key, self._replicate, self._tags, at_once)
         await SourceRunner("main", self, deployer, VirtualClock()).sync_now()
@@ -69,7 +73,7 @@ class PlannedSource:
 
     async def read(self, source, ref):
         newest = self._snapshot_of(self.files)
-        return Preview(replace(self._snapshot_of(self.branches[ref]), label=ref), newest.label) if ref else Preview(newest)
+        return Preview(self._snapshot_of(self.branches[ref]), newest.label) if ref else Preview(newest)
 
     def archive(self, digest):
         return self._archives.get(digest)

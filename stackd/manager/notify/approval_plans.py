@@ -1,0 +1,51 @@
+"""Adds the plan of a waiting commit to the notifications that ask for its approval."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+
+from stackd.api.control.plans import PlanSourceRequest
+from stackd.api.views import PlanView
+from stackd.base.errors import StackdError
+from stackd.engine.state.values import SentNotification
+from stackd.manager.sources.plan_text import outline
+from stackd.manager.sources.planner import SourcePlanner
+from stackd.notify.message import Notification
+
+PLAN_SECONDS = 15.0
+"""Maximum time for which a plan may delay notifications."""
+
+MAX_PLAN_LINES = 12
+
+News = tuple[Notification, SentNotification]
+
+
+async def with_plans(due: Sequence[News], planner: SourcePlanner | None) -> Sequence[News]:
+    """Return the notifications, with the plan as a viewer sees it in those about approvals."""
+    if planner is None:
+        return due
+    sources = {news.subject for news, _ in due if news.kind == "approval"}
+    plans = {source: await _plan_of(planner, source) for source in sorted(sources)}
+    return [
+        (replace(news, plan=_lines(plans[news.subject], news)) if news.kind == "approval" else news, record)
+        for news, record in due
+    ]
+
+
+async def _plan_of(planner: SourcePlanner, source: str) -> PlanView | None:
+    try:
+        async with asyncio.timeout(PLAN_SECONDS):
+            return await planner.plan(PlanSourceRequest(source=source), values=False)
+    except (StackdError, TimeoutError):
+        return None
+
+
+def _lines(plan: PlanView | None, news: Notification) -> tuple[str, ...]:
+    command = f"`stackd plan --source {news.subject}`"
+    if plan is None or plan.commit is None or not plan.commit.id.startswith(news.commit):
+        return (f"The plan is not available here; run {command}",)
+    lines = list(outline(plan, news.stack))
+    more = [f"and {len(lines) - MAX_PLAN_LINES} more lines; run {command}"] if len(lines) > MAX_PLAN_LINES else []
+    return (f"Plan {plan.digest}:", *(lines[:MAX_PLAN_LINES] or ["no service changes"]), *more)

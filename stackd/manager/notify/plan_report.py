@@ -1,0 +1,77 @@
+"""Pure functions that turn the plan of a pull request into its status and its comment.
+
+Everything that comes from the repository or the cluster is inside one code block, where forges interpret nothing.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from stackd.api.views import PlanView
+from stackd.base.control_characters import escape_line
+from stackd.base.errors import Refused, SpecErrors, StackdError
+from stackd.manager.sources.plan_text import masked
+from stackd.notify.commit_status import Outcome
+
+MAX_COMMENT_LENGTH = 30_000
+"""Maximum length of the plan in a comment. GitHub refuses comments over 65,536 characters."""
+
+MAX_LINE_LENGTH = 500
+
+
+class PlanReport(NamedTuple):
+    """What a pull request is told. `summary` has no user's text. A comment is added only if there are `lines`."""
+
+    outcome: Outcome
+    summary: str
+    lines: tuple[str, ...] = ()
+
+
+FORK_REPORT = PlanReport(Outcome.SUPERSEDED, "Not planned: the pull request comes from a fork")
+
+
+def plan_report(plan: PlanView) -> PlanReport:
+    """Report a plan. It fails if any part of the merge could not be deployed."""
+    if plan.refused:
+        return PlanReport(Outcome.FAILED, "The cluster would refuse this change", plan.outline)
+    if not (plan.changes or plan.held_prune or plan.skipped):
+        return PlanReport(Outcome.DONE, "No changes")
+    changed = [one for one in plan.services if one.action != "unchanged"]
+    counts = Counter("to update" if one.action == "scale" else f"to {one.action}" for one in changed)
+    counts["held back"], counts["with errors"] = len(plan.held_prune), len(plan.skipped)
+    counts["would not converge"] = blocked = sum(bool(one.blocked) for one in changed)
+    summary = ", ".join(f"{number} {what}" for what, number in counts.items() if number) or "only empty stacks are removed"
+    return PlanReport(
+        Outcome.FAILED if blocked or plan.skipped else Outcome.DONE, f"Plan {plan.digest}: {summary}", plan.outline
+    )
+
+
+def error_report(error: StackdError) -> PlanReport:
+    """Report a plan that could not be made. Unless the pull request is at fault, the status stays pending, and the message,
+    which may describe the cluster's hosts, is left out.
+    """
+    if isinstance(error, SpecErrors):
+        lines = tuple(f"error: {one.position or 'stack files'}: {one.message}" for one in error.problems)
+        return PlanReport(Outcome.FAILED, "The stack files have errors", lines)
+    if error.code in ("source.unreadable", "source.git.old") or (isinstance(error, Refused) and error.code != "source.stale"):
+        return PlanReport(Outcome.FAILED, "The merge cannot be planned", (f"error: {error.message}",))
+    return PlanReport(Outcome.WAITING, f"Not planned yet ({error.code}); stackd will try again")
+
+
+def comment_text(marker: str, source: str, report: PlanReport, hostnames: Iterable[str]) -> str:
+    """Return the Markdown of a comment. It starts with `marker`, and names none of the nodes."""
+    names = "|".join(map(re.escape, sorted(filter(None, hostnames), key=len, reverse=True)))
+    lines = masked(report.lines, {rf"(?<![\w-])(?:{names})(?![\w-])": "a node"} if names else {})
+    kept, length = [], 0
+    for line in (escape_line(one)[:MAX_LINE_LENGTH] for one in lines):
+        if (length := length + len(line) + 1) > MAX_COMMENT_LENGTH:
+            kept.append(f"and {len(lines) - len(kept)} more lines; run `stackd plan --source {source} --ref BRANCH`")
+            break
+        kept.append(line)
+    text = "\n".join(kept)
+    fence = "`" * max(3, *(len(run) + 1 for run in re.findall("`*", text)))
+    block = f"\n\n{fence}diff\n{text}\n{fence}" if kept else ""
+    return f"{marker}\n**stackd** source `{source}`: {report.summary}.{block}"

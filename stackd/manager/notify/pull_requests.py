@@ -1,0 +1,142 @@
+"""The leader's controller that plans the open pull requests of git sources, and posts each plan as a status and a comment.
+
+Nothing is stored: a comment is found again by a marker in its text, so a new leader edits the same one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import defaultdict
+from dataclasses import dataclass, field
+from functools import partial
+
+from stackd.api.control.plans import PlanSourceRequest
+from stackd.base.errors import StackdError
+from stackd.base.time import MINUTE, SECOND, Clock, Instant, after
+from stackd.engine.state.base_version import base_version
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import NotificationSettings, SourceKind
+from stackd.manager.core.controller import Controller
+from stackd.manager.core.interfaces import BlobSealer, OffLoop
+from stackd.manager.core.writer import Writer
+from stackd.manager.notify.plan_report import FORK_REPORT, PlanReport, comment_text, error_report, plan_report
+from stackd.manager.notify.sender import forge_token
+from stackd.manager.sources.handlers import unseal_credentials
+from stackd.manager.sources.planner import SourcePlanner
+from stackd.notify.commit_status import CommitStatus, Outcome, detect_forge, repository_api
+from stackd.notify.http_post import RateLimited
+from stackd.notify.pull_requests import ForgeClient, PullRequest
+
+log = logging.getLogger(__name__)
+
+CHECK_SECONDS = 5.0
+DEFAULT_INTERVAL = 30 * SECOND
+MAX_INTERVAL = 5 * MINUTE
+"""Pull requests are listed at the source's poll interval, but at least this often, because no webhook announces them."""
+
+REPLAN_INTERVAL = 15 * MINUTE
+"""Interval at which unchanged pull requests are planned again, for changes of nodes, secrets and image tags."""
+
+
+@dataclass(slots=True)
+class _Progress:
+    """What one source's pull requests were last planned against and told, by number, and when to list them again."""
+
+    not_before: Instant = Instant(0)
+    inputs: dict[int, object] = field(default_factory=dict)
+    reports: dict[int, object] = field(default_factory=dict)
+
+
+class PullRequestPlans:
+    """Plans a pull request again when it, its target branch or the cluster has changed."""
+
+    def __init__(
+        self, writer: Writer, keys: BlobSealer, clock: Clock, planner: SourcePlanner, off_loop: OffLoop = asyncio.to_thread
+    ) -> None:
+        self._writer = writer
+        self._keys = keys
+        self._clock = clock
+        self._planner = planner
+        self._off_loop = off_loop
+        self._progress: defaultdict[str, _Progress] = defaultdict(_Progress)
+        self.controller = Controller("pull-requests", self.reconcile, (), CHECK_SECONDS)
+
+    async def reconcile(self) -> None:
+        view = self._writer.view
+        for source in view.sources.values():
+            status = view.source_statuses.get(source.name)
+            if source.kind is not SourceKind.GIT or status is None or not status.outlets.pull_requests:
+                self._progress.pop(source.name, None)
+            elif self._clock.now() >= self._progress[source.name].not_before:
+                self.controller.start_job(source.name, partial(self.update, source, status.outlets))
+
+    async def update(self, source: Source, settings: NotificationSettings) -> None:
+        """Bring the plans on a source's pull requests up to date. Raises the first StackdError of the forge."""
+        progress, delay = self._progress[source.name], min(source.interval_ns or DEFAULT_INTERVAL, MAX_INTERVAL)
+        try:
+            await self._update_all(source, settings, progress)
+        except StackdError as error:
+            log.warning("failed to post plans on pull requests: source=%s reason=%s", source.name, error.message)
+            delay = max(delay, int(error.seconds * SECOND) if isinstance(error, RateLimited) else MINUTE)
+            raise
+        finally:
+            progress.not_before = after(self._clock.now(), delay)
+
+    async def _update_all(self, source: Source, settings: NotificationSettings, progress: _Progress) -> None:
+        token = forge_token(self._writer.view, self._keys, source, settings)
+        api = repository_api(detect_forge(source.location, settings.forge or ""), source.location, token, settings.api)
+        client = ForgeClient(api, unseal_credentials(source, self._keys).authority)
+        found: list[PullRequest] = await self._off_loop(client.open_pull_requests)
+        target = source.ref.removeprefix("refs/heads/") or (await self._off_loop(client.default_branch) if found else "")
+        pulls = {one.number: one for one in found if one.target == target}
+        for known in (progress.inputs, progress.reports):
+            for number in known.keys() - pulls.keys():
+                del known[number]
+        errors = []
+        for pull in pulls.values():
+            try:
+                await self._update_one(client, source, settings.pull_requests, pull, progress)
+            except RateLimited:
+                raise
+            except StackdError as error:  # a locked pull request must not block the others
+                errors.append(error)
+        if errors:
+            raise errors[0]
+
+    async def _update_one(self, client: ForgeClient, source: Source, mode: str, pull: PullRequest, progress: _Progress) -> None:
+        view = self._writer.view
+        status = view.source_statuses.get(source.name)
+        inputs = (pull, mode, source, status.seen if status else "", base_version(view), self._clock.now() // REPLAN_INTERVAL)
+        if progress.inputs.get(pull.number) == inputs:
+            return
+        report = await self._report_of(source, pull)
+        if progress.reports.get(pull.number) != (pull.commit, mode, report):
+            progress.reports.pop(pull.number, None)
+            if mode == "comment" and not pull.is_fork:
+                await self._put_comment(client, source, pull, report)
+            await self._off_loop(
+                client.post_status, f"{source.name}/plan", CommitStatus(pull.commit, report.outcome, report.summary)
+            )
+            progress.reports[pull.number] = pull.commit, mode, report
+        progress.inputs[pull.number] = None if report.outcome is Outcome.WAITING else inputs
+
+    async def _report_of(self, source: Source, pull: PullRequest) -> PlanReport:
+        if pull.is_fork:
+            return FORK_REPORT
+        request = PlanSourceRequest(source=source.name, ref=f"refs/heads/{pull.branch}", commit=pull.commit)
+        try:
+            return plan_report(await self._planner.plan(request, values=False))
+        except StackdError as error:
+            log.info("failed to plan a pull request: source=%s number=%d code=%s", source.name, pull.number, error.code)
+            return error_report(error)
+
+    async def _put_comment(self, client: ForgeClient, source: Source, pull: PullRequest, report: PlanReport) -> None:
+        """Add or edit the comment. Its marker is keyed, so that no one can post a comment with that marker first."""
+        key = self._keys.secret_digest(f"plan comment {source.name} {pull.number}".encode())
+        marker = f"<!-- stackd plan {key[-16:]} -->"
+        hostnames = [one.description.hostname for one in self._writer.view.node_statuses.values()]
+        text = comment_text(marker, source.name, report, hostnames)
+        existing = await self._off_loop(client.find_comment, pull.number, marker)
+        if existing.body != text if existing is not None else report.lines:
+            await self._off_loop(client.put_comment, pull.number, existing, text)
