@@ -36,12 +36,17 @@ class ActionParams(msgspec.Struct, frozen=True, kw_only=True):
     commit: str = ""
     node: str = ""
     value: int = 0
+    plan: str = ""
+    """For an approval, the digest of the plan that the user has seen."""
 
 
 ACTIONS: Mapping[str, Callable[[ActionParams], tuple[Unary[Any, Any], Any]]] = {
     "sync": lambda params: (SYNC, SyncRequest(source=params.source)),
     "prune": lambda params: (SYNC, SyncRequest(source=params.source, approve_prune=True)),
-    "approve": lambda params: (APPROVE_SOURCE, ApproveSourceRequest(name=params.source, commit=params.commit)),
+    "approve": lambda params: (
+        APPROVE_SOURCE,
+        ApproveSourceRequest(name=params.source, commit=params.commit, plan=params.plan),
+    ),
     "follow": lambda params: (RESUME_SOURCE, ResumeSourceRequest(name=params.source)),
     "revision": lambda params: (ROLLBACK_REVISION, RollbackRevisionRequest(revision=params.commit, source=params.source)),
     "rollback": lambda params: (ROLLBACK, NameRequest(name=params.service, override=True)),

@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.service import WHO
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Unary
@@ -76,6 +77,8 @@ class DashboardApp:
             Route("GET", "/{home}/watch", self._watch),
             Route("GET", "/{home}/logs", self._logs),
             Route("GET", "/{home}/why", self._why),
+            Route("GET", "/{home}/plan", self._plan),
+            Route("GET", "/{home}/node-loss", self._node_loss),
             Route("POST", "/{home}/do/{action}", self._run_action),
             Route("GET", "/{home}/{name}", self._file),
             Route("GET", "/{home}/{folder}/{name}", self._file),
@@ -130,6 +133,17 @@ class DashboardApp:
         """Return the result of `stackd why` for a service or task, as JSON."""
         session = self._signin.authenticate(request.head, home)
         return await _call_as_json(session, WHY, WhyRequest(name=request.head.parameters.get("name", "")))
+
+    async def _plan(self, request: Request, home: str) -> Response:
+        session, given = self._signin.authenticate(request.head, home), request.head.parameters
+        asked = PlanSourceRequest(source=given.get("source", ""), commit=given.get("commit", ""))
+        return await _call_as_json(session, PLAN_SOURCE, asked)
+
+    async def _node_loss(self, request: Request, home: str) -> Response:
+        session, given = self._signin.authenticate(request.head, home), request.head.parameters
+        return await _call_as_json(
+            session, PLAN_NODE_LOSS, PlanNodeLossRequest(node=given.get("node", ""), drain="drain" in given)
+        )
 
     async def _run_action(self, request: Request, home: str, action: str) -> Response:
         session = self._signin.authenticate_change(request.head, home)

@@ -1,6 +1,7 @@
 // Dashboard actions. Each one opens a confirmation dialog that shows its effect and the equivalent CLI command.
 
 import { h, patch } from './dom.js';
+import { loadDrain, loadPlan, lossDetails, planDetails } from './forecasts.js';
 import { csrf, slotsByService, state } from './store.js';
 import { plural, shortHash, tag } from './format.js';
 
@@ -34,7 +35,8 @@ const ACTIONS = {
     role: 'deployer',
     cli: ({ source, commit }) => `stackd approve ${source} ${shortHash(commit ?? '')}`,
     title: ({ commit }) => `Deploy ${shortHash(commit ?? '')}?`,
-    describe: () => ['The changes are deployed as soon as their deployment windows allow.'],
+    load: loadPlan,
+    describe: (_, plan) => ['The changes are deployed as soon as their deployment windows allow.', planDetails(plan)],
   },
   follow: {
     label: 'Resume source…',
@@ -98,7 +100,8 @@ const ACTIONS = {
     role: 'admin',
     cli: ({ node }) => `stackd node update --availability drain ${node}`,
     title: ({ node }) => `Drain ${node}?`,
-    describe: ({ node }) => describeDrain(node),
+    load: loadDrain,
+    describe: ({ node }, loss) => [describeDrain(node), lossDetails(loss)],
   },
   activate: {
     label: 'Activate…',
@@ -147,10 +150,14 @@ export function actionButton(name, params, label = ACTIONS[name].label) {
   );
 }
 
+/** Counts the confirmations, so that a late prediction doesn't appear in a later one. */
+let openings = 0;
+
 function confirmAction(name, params) {
   const action = ACTIONS[name],
     dialog = document.getElementById('dialog');
-  let value = action.value?.(params);
+  let value = action.value?.(params),
+    loaded;
   const show = (error) =>
     patch(
       dialog,
@@ -174,7 +181,7 @@ function confirmAction(name, params) {
               },
             }),
           ),
-        h('div.description', {}, action.describe(params)),
+        h('div.description', {}, action.describe(params, loaded)),
         h('p.muted', {}, 'CLI equivalent: ', h('code', {}, action.cli(params, value))),
         error && h('p.error-message', { role: 'alert' }, error),
         h(
@@ -190,7 +197,7 @@ function confirmAction(name, params) {
     const response = await fetch('do/' + name, {
       method: 'POST',
       headers: { 'Content-Type': 'application/json', 'X-Stackd-Csrf': csrf() },
-      body: JSON.stringify(value == null ? params : { ...params, value: Number(value) }),
+      body: JSON.stringify({ ...params, plan: loaded?.digest, value: value == null ? undefined : Number(value) }),
     }).catch(() => null);
     if (response?.ok) dialog.close();
     else
@@ -202,4 +209,9 @@ function confirmAction(name, params) {
   };
   show();
   dialog.showModal();
+  const opening = ++openings;
+  action.load?.(params).then((found) => {
+    loaded = found;
+    if (opening === openings && dialog.shown[0].key === name) show();
+  });
 }

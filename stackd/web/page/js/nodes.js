@@ -2,6 +2,7 @@
 
 import { actionButton } from './actions.js';
 import { h, memo } from './dom.js';
+import { lossButton } from './forecasts.js';
 import { problemSection } from './problems.js';
 import { problems, slotsByService, state, tasksByNode } from './store.js';
 import { bytes, icon, plural, slotStatus, unscopedName } from './format.js';
@@ -99,7 +100,7 @@ function nodeCard(ui, node, tasks) {
         );
       }),
     ),
-    h('p.actions', {}, actionButton(node.availability === 'active' ? 'drain' : 'activate', { node: node.hostname })),
+    h('p.actions', {}, actionButton(node.availability === 'active' ? 'drain' : 'activate', { node: node.hostname }), lossButton(node.hostname)),
   );
 }
 

@@ -1,0 +1,57 @@
+// What the cluster predicts: the plan of a commit (`stackd plan --source`) and the loss of a node (`stackd plan --without`).
+
+import { h, patch } from './dom.js';
+import { ago } from './format.js';
+
+/** Fetch a prediction. The result has `error` if there is none. */
+async function predict(path, query) {
+  const response = await fetch(`${path}?${new URLSearchParams(query)}`).catch(() => null);
+  const found = await response?.json().catch(() => null);
+  return response?.ok && found ? found : { error: found?.message ?? 'No response from the server.' };
+}
+
+export const loadPlan = ({ source, commit }) => predict('plan', { source, commit: commit ?? '' });
+export const loadDrain = ({ node }) => predict('node-loss', { node, drain: 1 });
+
+const pending = (found) =>
+  !found ? h('p.muted', {}, 'Planning…') : found.error && h('p.error-message', {}, `No plan: ${found.error}`);
+
+export const planDetails = (plan) => pending(plan) || h('div.scroll', {}, h('pre', {}, plan.outline.join('\n') || 'No changes.'));
+
+export const lossDetails = (loss) =>
+  pending(loss) ||
+  h(
+    'ul',
+    {},
+    [
+      loss.quorum,
+      loss.ingress,
+      ...loss.volumes.map((one) => [`volume ${one.name}: `, one.backed_up_at ? ['last backed up ', ago(one.backed_up_at)] : 'no backup']),
+      ...loss.services.map((one) => `${one.service}: ${one.running} of ${one.wanted} tasks; ${one.reason}`),
+      !loss.services.length && 'No service would be left with fewer tasks.',
+    ].map((line) => line && h('li', {}, line)),
+  );
+
+/** Return a button that shows what would not come back if a node were lost. */
+export const lossButton = (node) => h('button', { key: 'loss', type: 'button', onclick: () => openLoss(node) }, 'If it is lost…');
+
+async function openLoss(node) {
+  const dialog = document.getElementById('dialog');
+  const show = (loss) =>
+    patch(
+      dialog,
+      h(
+        'form.why',
+        { key: 'loss ' + node, method: 'dialog' },
+        h('h2', { id: 'dialog-title' }, `If ${node} is lost`),
+        h('div', {}, lossDetails(loss)),
+        h('p.muted', {}, 'CLI equivalent: ', h('code', {}, `stackd plan --without ${node}`)),
+        h('p.actions', {}, h('button.strong', { type: 'submit' }, 'Close')),
+      ),
+    );
+  show();
+  dialog.showModal();
+  const form = dialog.firstChild,
+    loss = await predict('node-loss', { node });
+  if (dialog.firstChild === form) show(loss);
+}
