@@ -16,10 +16,12 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
 from benchmarks.support.figures import figure
+from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.service import HISTORY, STATUS, SYNC, HistoryRequest, SyncRequest
 from stackd.api.control.sources import PUT_SOURCE, SUSPEND_SOURCE, PutSourceRequest, SuspendSourceRequest
@@ -144,6 +146,37 @@ def measure_rollbacks(node: Manager) -> None:
     figure("rollback_to_stored_ms", statistics.median(times), "ms", worst=max(times), stacks=STACKS)
 
 
+def measure_plans(node: Manager) -> None:
+    """Measure the plan of a branch that updates one running service, with a warm mirror, and a push during such a plan.
+
+    The plan includes the crash forecast. With one node, it has no loss of a node to simulate.
+    """
+    running = "services: {web: {image: none, command: [sleep, '%d'], x-stackd: {executor: process}}}"
+    node.client.call(PUT_SOURCE, PutSourceRequest(name="main", ref="main", allowed=("host",)))
+    node.repository.commit({"stack8.yaml": running % 1000})
+    node.client.call(SYNC, SyncRequest(source="main"))
+    wait_until(lambda: node.source().standing == "converged", 60, "the service did not start")
+    plan = lambda: node.client.call(PLAN_SOURCE, PlanSourceRequest(source="main", ref="change"))  # noqa: E731
+    times, pushes = [], []
+    for number in range(2000, 2001 + PUSHES):
+        node.repository.git("checkout", "-qB", "change")
+        node.repository.commit({"stack8.yaml": running % number})
+        node.repository.git("checkout", "-q", "main")
+        times.append(_milliseconds(plan))
+    assert [one.name for one in plan().services if one.if_crashes] == ["stack8_web"]
+    figure("plan_one_of_500_stacks_ms", statistics.median(times[1:]), "ms", worst=max(times[1:]), first=times[0], stacks=STACKS)
+    with ThreadPoolExecutor(1) as pool:
+        for number in range(200, 200 + PUSHES):
+            node.push(number)
+            planning = pool.submit(plan)
+            pushes.append(_milliseconds(node.send_webhook))
+            planning.result()
+    figure("push_during_plan_ms", statistics.median(pushes), "ms", worst=max(pushes), stacks=STACKS)
+    node.repository.commit({"stack8.yaml": _stack(0)})
+    node.client.call(SYNC, SyncRequest(source="main"))
+    wait_until(lambda: node.source().standing == "converged", 60, "the service did not stop")
+
+
 def measure_polls(node: Manager) -> None:
     """Measure the CPU time of one git poll that finds no new commit: the daemon's use at one poll per second, minus its idle
     use.
@@ -171,5 +204,6 @@ def main(arguments: Sequence[str] = ()) -> int:
         measure_pushes(node)
         measure_single_stack_change(node)
         measure_rollbacks(node)
+        measure_plans(node)
         measure_polls(node)
     return 0
