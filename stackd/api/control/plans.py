@@ -70,7 +70,7 @@ class LostVolumeView(View, frozen=True, kw_only=True):
 
 
 class NodeLossView(View, frozen=True, kw_only=True):
-    """What would not come back without `node`. `quorum` and `ingress` describe the effect on the managers and on the host
+    """The predicted result of losing `node`. `quorum` and `ingress` describe the effect on the managers and on the host
     names, and are "" if there is none.
     """
 

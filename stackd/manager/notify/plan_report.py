@@ -23,7 +23,7 @@ MAX_LINE_LENGTH = 500
 
 
 class PlanReport(NamedTuple):
-    """What a pull request is told. `summary` has no user's text. A comment is added only if there are `lines`."""
+    """The status and comment of a pull request. `summary` has no user's text. Only `lines` add a comment."""
 
     outcome: Outcome
     summary: str
@@ -65,7 +65,8 @@ def comment_text(marker: str, source: str, report: PlanReport, hostnames: Iterab
     """Return the Markdown of a comment. It starts with `marker`, and names none of the nodes."""
     names = "|".join(map(re.escape, sorted(filter(None, hostnames), key=len, reverse=True)))
     lines = masked(report.lines, {rf"(?<![\w-])(?:{names})(?![\w-])": "a node"} if names else {})
-    kept, length = [], 0
+    kept: list[str] = []
+    length = 0
     for line in (escape_line(one)[:MAX_LINE_LENGTH] for one in lines):
         if (length := length + len(line) + 1) > MAX_COMMENT_LENGTH:
             kept.append(f"and {len(lines) - len(kept)} more lines; run `stackd plan --source {source} --ref BRANCH`")

@@ -41,7 +41,7 @@ REPLAN_INTERVAL = 15 * MINUTE
 
 @dataclass(slots=True)
 class _Progress:
-    """What one source's pull requests were last planned against and told, by number, and when to list them again."""
+    """The inputs and the report of the last plan of one source's pull requests, by number, and when to list them again."""
 
     not_before: Instant = Instant(0)
     inputs: dict[int, object] = field(default_factory=dict)
