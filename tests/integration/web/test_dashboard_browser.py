@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import msgspec
 import pytest
 
+from stackd.api.views import PlanView
 from stackd.base.time import HOUR, SECOND
 from stackd.engine.admit.inputs import PutSource, ReportSource, ScaleService
 from stackd.engine.state.disks import DiskUsage
@@ -208,3 +209,25 @@ def test_dashboard_shows_the_traffic_of_a_host_name(browser: Browser) -> None:
             "0%",
             "75%",
         ]
+
+
+def test_dashboard_approves_the_plan_that_it_shows_and_predicts_a_node_loss(browser: Browser) -> None:
+    cluster = a_recent_cluster(2)
+    cluster.deploy(("db", DATABASE, settings()), stack="shop")
+    cluster.rounds(10)
+    source = Source(name="main", kind=SourceKind.GIT, location="x", needs_approval=True)
+    cluster.submit(PutSource(source=source, principal=SYSTEM))
+    cluster.submit(ReportSource(name="main", seen="6" * 40))
+    click = "[...document.querySelectorAll('button')].filter(one => one.textContent == '%s')[%d].click()"
+    with running_dashboard(cluster) as server:
+        server.plan = PlanView(base_version=1, changes=True, services=(), prune=(), digest="abc", outline=(f"~ {MARKUP}",))
+        browser.open(server.link(), "awaiting approval")
+        browser.run(click % ("Approve…", 0))
+        browser.wait_for(f"~ {MARKUP}")
+        browser.run(click % ("Approve", 0))
+        browser.wait_for("the plan is stale")
+        assert [(one.commit, one.plan) for one in server.approvals] == [("6" * 40, "abc")]
+        browser.run("document.getElementById('dialog').close(); location.hash = '#/nodes'")
+        browser.wait_for("If it is lost…")
+        browser.run(click % ("If it is lost…", int(cluster.view.copies_of("shop_data")[0].hostname[-1]) - 1))
+        assert "shop_db: 0 of 1 tasks" in browser.wait_for("volume shop_data: no backup")

@@ -9,7 +9,9 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE
 from stackd.api.control.service import LOGS, SCALE, WHO, LogsRequest, ScaleRequest
+from stackd.api.control.sources import APPROVE_SOURCE
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.views import CallerView, LogLineView, ServiceView
@@ -25,7 +27,9 @@ from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.ingress_activity import IngressActivity
+from stackd.manager.core.lookup import find_node
 from stackd.manager.core.watermark import Watermark
+from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.contained import ContainedViews
 from stackd.web.server import LOOPBACK, DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
@@ -54,6 +58,9 @@ class DashboardServer:
         self.applied = Watermark(cluster.store.index)
         self._listener: Callable[[Changes], None] = lambda _changes: None
         self.port = 0
+        self.plan: Any = None
+        """The plan of any commit."""
+        self.approvals: list[Any] = []
         self._role = role
         self._lines = lines
         self._ready = threading.Event()
@@ -107,6 +114,19 @@ class DashboardServer:
         self.cluster.submit(ScaleService(name=request.name, replicas=request.replicas, principal=TEST_USER, override=True))
         self._announce()
         return views.service_view(self.view, self.cluster.service(request.name))
+
+    @handles(PLAN_NODE_LOSS)
+    async def plan_node_loss(self, request, caller):
+        return node_loss(self.cluster.store.fork(), find_node(self.view, request.node).id, drain=request.drain)
+
+    @handles(PLAN_SOURCE)
+    async def plan_source(self, request, caller):
+        return self.plan
+
+    @handles(APPROVE_SOURCE)
+    async def approve_source(self, request, caller):
+        self.approvals.append(request)
+        raise StackdError("plan.stale", "the plan is stale")
 
     # Test controls.
 
