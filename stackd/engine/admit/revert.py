@@ -13,7 +13,7 @@ from stackd.engine.admit.deploy import deploy_revision
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.revision_results import failing_services
-from stackd.engine.admit.revisions import last_good_revision, latest_revision
+from stackd.engine.admit.revisions import FAILURES, last_good_revision, latest_revision
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
@@ -38,7 +38,7 @@ def revert_failed(draft: Draft, dirty: Dirty) -> None:
 
 
 def _revisions_to_revert(view: View) -> Iterator[Revision]:
-    for state in (RevisionState.FAILED, RevisionState.ROLLED_BACK):
+    for state in FAILURES:
         for revision in view.revisions_in(state):
             if revision.reverts and not revision.back_from and _is_latest(view, revision):
                 yield revision

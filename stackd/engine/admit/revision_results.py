@@ -16,7 +16,7 @@ from typing import NamedTuple
 import msgspec
 
 from stackd.engine.admit.failure_evidence import evidence_of
-from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.admit.revisions import FAILURES, failed_service_name, latest_revision
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health
 from stackd.engine.state.definitions import has_definition
@@ -27,7 +27,6 @@ from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.values import RevisionState, RolloutState
 from stackd.engine.state.view import View
 
-_FAILURES = (RevisionState.FAILED, RevisionState.ROLLED_BACK)
 _ROLLBACK_STATES = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
 
 
@@ -57,6 +56,8 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
     rows = (draft.services.get(key) or draft.former(Service, key) for key in dirty.services)
     stacks = {row.stack for row in rows if row is not None}
     for revision in _open_revisions(draft, stacks):
+        if _still_fails(draft, revision):
+            continue
         result = _result(draft, revision, dirty)
         if _replaces_state(revision.state, result.state):
             _finish(draft, revision, result)
@@ -66,7 +67,7 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
 def failing_services(view: View, revision: Revision) -> list[Service]:
     """Return the services of a revision that have failed with its definition."""
     members = [one for one in _members(view, revision) if not one.is_replaced]
-    return [one.service for one in members if one.service and _service_result(view, one, None).state in _FAILURES]
+    return [one.service for one in members if one.service and _service_result(view, one, None).state in FAILURES]
 
 
 def _open_revisions(draft: Draft, stacks: set[str]) -> list[Revision]:
@@ -85,11 +86,19 @@ def _open_revisions(draft: Draft, stacks: set[str]) -> list[Revision]:
     return sorted(found.values(), key=lambda row: (row.created_at, row.id))
 
 
+def _still_fails(view: View, revision: Revision) -> bool:
+    """Return True if the service that made a revision fail has not recovered. The other services then need not be scanned."""
+    service = view.service_named(failed_service_name(revision))
+    if service is None or _is_undone(view, service, revision):
+        return False
+    return service_health(view, service).health == FAILED
+
+
 def _replaces_state(recorded: RevisionState, found: RevisionState) -> bool:
     """Return True if the state `found` is to replace the `recorded` state of a revision."""
     if recorded is RevisionState.ROLLING:
         return found is not recorded
-    return found is RevisionState.CONVERGED or (recorded, found) == _FAILURES
+    return found is RevisionState.CONVERGED or (recorded, found) == FAILURES
 
 
 def _result(view: View, revision: Revision, dirty: Dirty) -> _Result:
@@ -125,7 +134,7 @@ def _failure_first(results: Iterable[_Result]) -> _Result:
     """Combine the results of services: the first failure, even if other services are still in progress."""
     combined = _CONVERGED
     for result in results:
-        if result.state in _FAILURES:
+        if result.state in FAILURES:
             return result
         combined = result if result is _ROLLING else combined
     return combined
@@ -217,9 +226,13 @@ def _is_all_new(view: View, revision: Revision) -> bool:
 
 def _finish(draft: Draft, revision: Revision, result: _Result) -> None:
     state, message = result
-    is_bad = state in _FAILURES
+    is_bad = state in FAILURES
     evidence = evidence_of(draft, revision, failing_services(draft, revision)) if is_bad else ()
-    draft.put(msgspec.structs.replace(revision, state=state, message=message, finished_at=draft.now, evidence=evidence))
+    draft.put(
+        msgspec.structs.replace(
+            revision, state=state, message=message, finished_at=draft.now, evidence=evidence, covers_all_services=True
+        )
+    )
     if revision.reverts and is_bad:
         draft.more[REVERTING] = None
     stack = revision.stacks[0] if len(revision.stacks) == 1 else ""

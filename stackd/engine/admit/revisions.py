@@ -6,14 +6,18 @@ from collections.abc import Iterable
 
 from stackd.base.ids import ManifestDigest
 from stackd.base.records import encode
+from stackd.engine.slots.health import service_health
+from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import StackManifest, manifest_of
+from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.model import Revision
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
 REVISIONS_KEPT = 100
 """Maximum number of records in the deployment history. The oldest finished deployments are deleted first."""
+
+FAILURES = (RevisionState.FAILED, RevisionState.ROLLED_BACK)
 
 
 def latest_revision(view: View, source: str) -> Revision | None:
@@ -37,12 +41,51 @@ def last_good_revision(view: View, source: str, *, stack: str = "") -> Revision 
     same = [row for row in own if latest is not None and row.label == latest.label]
     first = min((row.created_at for row in same), default=0)
     good = [row for row in own if row.created_at < first and row.state is RevisionState.CONVERGED and row.manifests]
-    return max(good, key=lambda row: (row.created_at, row.id), default=None)
+    good.sort(key=lambda row: (row.created_at, row.id), reverse=True)
+    return next((row for row in good if inherited_failure(view, row) is None), None)
 
 
 def has_converged(view: View, source: str, label: str) -> bool:
     """Return True if any deployment of the commit `label` from a GitOps source has converged, and so has run as a whole."""
-    return any((row.source, row.label) == (source, label) for row in view.revisions_in(RevisionState.CONVERGED))
+    same = (row for row in view.revisions_in(RevisionState.CONVERGED) if (row.source, row.label) == (source, label))
+    return any(inherited_failure(view, row) is None for row in same)
+
+
+def failed_service_name(revision: Revision) -> str:
+    """Return the name of the service that a failed revision's message blames, or "" if it doesn't start with one."""
+    name, separator, _ = revision.message.partition(": ")
+    return name if separator and revision.state in FAILURES else ""
+
+
+def inherited_failure(view: View, revision: Revision) -> Revision | None:
+    """Return an earlier revision that failed because of a service definition which the converged `revision` still has, or None.
+
+    Earlier releases judged a revision only by the services that it changed, so a commit that followed a failed migration could
+    be recorded as converged. A failure doesn't count if the definition is known to have run since.
+    """
+    if revision.covers_all_services:
+        return None
+    earlier = [row for row in view.revisions.values() if row.source == revision.source and row.created_at < revision.created_at]
+    converged = [revision, *(row for row in earlier if row.state is RevisionState.CONVERGED and not row.back_from)]
+    for failed in earlier:
+        name = failed_service_name(failed)
+        definition = _definition_in(view, failed, name) if name else None
+        if definition is None or definition != _definition_in(view, revision, name):
+            continue
+        service = view.service_named(name)
+        if service is None:
+            return failed
+        was_retried = any(row.created_at > failed.created_at and service.id in row.services for row in converged)
+        if not was_retried and not (has_definition(view, service, definition) and service_health(view, service).converged):
+            return failed
+    return None
+
+
+def _definition_in(view: View, revision: Revision, service: str) -> ServiceManifest | None:
+    """Return the stored definition that a revision has for the service with this full name, or None."""
+    stacks = (row.stack for row in filter(None, map(view.manifests.get, revision.manifests)))
+    candidates = ((stack, one) for stack in stacks if service.startswith(stack.name) for one in stack.services)
+    return next((one for stack, one in candidates if f"{stack.name}_{one.name}" == service), None)
 
 
 def trim_revisions(draft: Draft) -> None:

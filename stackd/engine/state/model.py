@@ -370,6 +370,7 @@ class Revision(Record, tag="revision"):
     - `approved_by`: the approver, if approval was required.
     - `left`: the stacks whose changes were deferred.
     - `reverts`: on failure, revert to the last converged revision.
+    - `covers_all_services`: the result includes the services that the revision did not change. Earlier releases left them out.
     """
 
     id: RevisionId
@@ -392,6 +393,7 @@ class Revision(Record, tag="revision"):
     left: Annotated[tuple[str, ...], since(4)] = ()
     reverts: Annotated[bool, since(4)] = False
     evidence: Annotated[tuple[FailureEvidence, ...], since(4)] = ()
+    covers_all_services: Annotated[bool, since(6)] = False
 
     @property
     def key(self) -> str:

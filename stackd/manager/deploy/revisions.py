@@ -24,7 +24,7 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.admit.revisions import has_converged, last_good_revision, latest_revision
+from stackd.engine.admit.revisions import has_converged, inherited_failure, last_good_revision, latest_revision
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
@@ -191,7 +191,8 @@ def _rollback_warnings(view: View, rollback: _Rollback) -> Iterator[str]:
     stored = PreparedStacks(manifests=tuple(manifests.values()), specs=(), blobs=())
     yield from (one.description for one in orphaned_volumes(view, stored, gone))
     if not has_converged(view, target.source, target.label):
-        result = f"{target.state.replace('_', ' ')}: {target.message}" if target.message else target.state
+        cause = inherited_failure(view, target) or target
+        result = f"{cause.state.replace('_', ' ')}: {cause.message}" if cause.message else cause.state
         yield f"{target.label[:12]} has never run as a whole ({result})"
     for stack in manifests.values():
         for one in stack.services:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import msgspec
+import pytest
+
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ScaleService
-from stackd.engine.admit.revisions import last_good_revision, latest_revision
+from stackd.engine.admit.revisions import has_converged, last_good_revision, latest_revision
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import RevisionState
 from stackd.spec.stack import FailureAction, UpdateConfig
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, once, settings
@@ -161,3 +165,36 @@ def test_failure_after_a_rollback_does_not_return_to_the_commit_that_was_rolled_
     release(cluster, "one", "v1", back_from="unwanted")
     release(cluster, "three", "v3", migration=FLAPPING)
     assert last_good_revision(cluster.view, "infra").label == "one"
+
+
+def record_as_earlier_releases_did(cluster, label):
+    """Mark a revision as converged because of the services that it changed, whatever became of the others."""
+    (row,) = (row for row in cluster.view.revisions.values() if row.label == label)
+    cluster.put(msgspec.structs.replace(row, state=RevisionState.CONVERGED, message="", covers_all_services=False))
+
+
+def test_commit_that_an_earlier_release_called_converged_after_a_failed_migration_is_no_rollback_target():
+    cluster = ToyCluster()
+    release(cluster, "one", "v1")
+    release(cluster, "two", "v2", migration=FLAPPING)
+    release(cluster, "unrelated", "v2", migration=FLAPPING, proxy="p2")
+    release(cluster, "three", "v3", proxy="p2")
+    record_as_earlier_releases_did(cluster, "unrelated")
+    assert last_good_revision(cluster.view, "infra").label == "one"
+    assert not has_converged(cluster.view, "infra", "unrelated")
+
+
+@pytest.mark.parametrize(("is_from_earlier_release", "last_version"), [(True, "v2"), (False, "v3")])
+def test_commit_is_a_rollback_target_if_the_failed_migration_is_known_to_have_run_since(is_from_earlier_release, last_version):
+    cluster = ToyCluster()
+    release(cluster, "one", "v1")
+    cluster.broken.add(ENDING)
+    release(cluster, "two", "v2")
+    release(cluster, "unrelated", "v2", proxy="p2")
+    cluster.broken.clear()
+    cluster.submit(ForceUpdate(name="shop_migrate", principal=TEST_USER))
+    cluster.settle()
+    release(cluster, "three", last_version, proxy="p3")
+    if is_from_earlier_release:
+        record_as_earlier_releases_did(cluster, "unrelated")
+    assert last_good_revision(cluster.view, "infra").label == "unrelated"
