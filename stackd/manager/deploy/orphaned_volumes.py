@@ -16,10 +16,17 @@ from typing import NamedTuple
 from stackd.api.views import WarningView
 from stackd.engine.admit.inputs import Rejected
 from stackd.engine.slots.volumes import persistent_volumes
-from stackd.engine.state.model import Service
+from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.stack import TaskSpec
+
+RECENT_REVISIONS = 10
+"""Number of a source's latest revisions in which the first half of a rename is looked for."""
+
+_STRONG = 2
+"""Weight of the same mount path or image in the likeness of two mounts. Each name that they share adds 1."""
 
 _SERVICE_NAME = re.compile(r"\{\{\s*\.Service\.Name\s*\}\}")
 
@@ -64,7 +71,10 @@ class OrphanedVolume(NamedTuple):
 
 
 def orphaned_volumes(view: View, prepared: PreparedStacks, removed: Collection[str] = ()) -> list[OrphanedVolume]:
-    """Return the volumes with data that no service would mount after deploying `prepared` and removing the stacks `removed`."""
+    """Return the volumes with data that no service would mount after deploying `prepared` and removing the stacks `removed`.
+
+    A volume that lost its last user in a recent revision is included only if an empty one now takes its place.
+    """
     affected = {*removed, *(stack.name for stack in prepared.manifests)}
     present = list(_present_uses(view, view.services.values()))
     wanted = list(_wanted_uses(view, prepared))
@@ -74,6 +84,10 @@ def orphaned_volumes(view: View, prepared: PreparedStacks, removed: Collection[s
     left: defaultdict[str, list[VolumeUse]] = defaultdict(list)
     for use in present:
         if use.volume not in mounted and _nodes_with_data(view, use):
+            left[use.volume].append(use)
+    sources = {stack.owner.source for stack in prepared.manifests} if empty else ()
+    for use in (use for source in sources for use in _recently_dropped(view, source, present)):
+        if use.volume not in mounted and any(_is_successor(use, new) for new in empty):
             left[use.volume].append(use)
     return [_orphan(view, left[name], empty) for name in sorted(left)]
 
@@ -131,6 +145,30 @@ def _orphan(view: View, uses: list[VolumeUse], empty: list[VolumeUse]) -> Orphan
     return OrphanedVolume(old, _nodes_with_data(view, old), new)
 
 
+def _recently_dropped(view: View, source: str, present: list[VolumeUse]) -> Iterator[VolumeUse]:
+    """Yield the last uses of the volumes with data that a recent revision of `source` mounted, and that are neither among the
+    `present` uses nor already replaced by one of them.
+    """
+    revisions = [row for row in view.revisions.values() if row.source == source]
+    revisions.sort(key=lambda row: (row.created_at, row.id), reverse=True)
+    seen = {use.volume for use in present}
+    for revision in revisions[:RECENT_REVISIONS]:
+        uses = list(_manifest_uses(view, (row.stack for row in filter(None, map(view.manifests.get, revision.manifests)))))
+        volumes = {use.volume for use in uses}
+        added = [use for use in present if use.volume not in volumes]
+        for use in uses:
+            if use.volume not in seen and _nodes_with_data(view, use) and not any(_is_successor(use, new) for new in added):
+                yield use
+        seen |= volumes
+
+
+def _is_successor(old: VolumeUse, new: VolumeUse) -> bool:
+    """Return True if a new mount takes the place of one that an earlier revision removed. Two commits are less likely to be
+    related than two changes in one, so this needs the same service, or the same path, image and one name.
+    """
+    return old.service == new.service or _likeness(old, new) > 2 * _STRONG
+
+
 def _likeness(old: VolumeUse, new: VolumeUse) -> int:
     """Return how much a new mount resembles an old one, or 0 if it is unrelated.
 
@@ -144,7 +182,7 @@ def _likeness(old: VolumeUse, new: VolumeUse) -> int:
         old.volume.removeprefix(f"{old.stack}_") == new.volume.removeprefix(f"{new.stack}_"),
     )
     is_related = old.service == new.service or all(strong) or (any(strong) and any(weak))
-    return 2 * sum(strong) + sum(weak) if is_related else 0
+    return _STRONG * sum(strong) + sum(weak) if is_related else 0
 
 
 def _nodes_with_data(view: View, use: VolumeUse) -> tuple[str, ...]:
@@ -162,8 +200,12 @@ def _present_uses(view: View, services: Iterable[Service]) -> Iterator[VolumeUse
 
 
 def _wanted_uses(view: View, prepared: PreparedStacks) -> Iterator[VolumeUse]:
-    specs = {row.digest: row for row in prepared.specs}
-    for stack in prepared.manifests:
+    return _manifest_uses(view, prepared.manifests, prepared.specs)
+
+
+def _manifest_uses(view: View, stacks: Iterable[StackManifest], unstored: Iterable[SpecRow] = ()) -> Iterator[VolumeUse]:
+    specs = {row.digest: row for row in unstored}
+    for stack in stacks:
         for one in stack.services:
             if (row := specs.get(one.spec) or view.specs.get(one.spec)) is not None:
                 yield from _uses(row.spec, stack.name, view.full_service_name(stack.name, one.name), stack.owner.file)

@@ -150,3 +150,33 @@ def test_plan_warns_of_a_replaced_volume_and_of_one_that_is_only_dropped():
         assert (plan.replaced_volumes, "left behind" in plan.warnings[0].message) == ((), True)
 
     with_database(story)
+
+
+@pytest.mark.parametrize(
+    ("between", "renamed"),
+    [((), {"name": "store"}), ((a_stack(volume=""),), {"volume": "pgdata"})],
+    ids=["stack", "volume"],
+)
+def test_rename_that_is_split_over_two_commits_is_held_back(between, renamed):
+    staging = a_stack("staging")
+
+    async def story(manager):
+        await push(manager, staging, *between, approve_prune=True)
+        with pytest.raises(Refused) as held:
+            await push(manager, staging, a_stack(**renamed))
+        assert "`name: shop_data`" in held.value.hint
+        await push(manager, staging, a_stack(**renamed), abandoned=("shop_data",))
+        await push(manager, staging, a_stack(**renamed), a_stack("blog"))  # the old volume has its successor
+
+    with_database(story, a_stack(), staging)
+
+
+def test_unrelated_database_is_deployed_after_another_was_removed():
+    other = a_stack("other", volume="")
+
+    async def story(manager):
+        await push(manager, other, approve_prune=True)
+        await push(manager, other, a_stack("wiki", service="postgres", volume="pages"))
+        assert manager.service("wiki_postgres")
+
+    with_database(story, a_stack(), other)
