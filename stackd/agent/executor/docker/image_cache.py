@@ -21,6 +21,7 @@ from stackd.agent.executor.docker.engine.engine import DockerEngine, Lane
 from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.agent.executor.image_cache import CollectedImages, UnavailableImages
+from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import StackdError
 from stackd.images.reference import normalize_image_name
 from stackd.util.files import write_atomic
@@ -54,9 +55,10 @@ class _Listed(NamedTuple):
 class DockerImageCache:
     """Implements `ImageCache` for Docker. `file` holds the list of the images that stackd has added."""
 
-    def __init__(self, engine: DockerEngine, logins: DockerLogins, file: Path) -> None:
+    def __init__(self, engine: DockerEngine, logins: DockerLogins, pushed: PushedImages, file: Path) -> None:
         self._engine = engine
         self._logins = logins
+        self._pushed = pushed
         self._file = file
         self._owned = _read(file)
         self._unavailable = UnavailableImages()
@@ -104,7 +106,7 @@ class DockerImageCache:
         return CollectedImages(names, sum(image.size_bytes for image in removed))
 
     async def _remove_if_fetchable(self, image: _Listed, entry: _Owned) -> bool:
-        if not entry.is_pushed and not await self._is_in_registry(image):
+        if not (self._is_in_cluster(image) if entry.is_pushed else await self._is_in_registry(image)):
             return False
         try:
             await self._call(Lane.REMOVE, lambda client: _remove_image(client, image))
@@ -112,6 +114,10 @@ class DockerImageCache:
             log.info("failed to remove an unused image: image=%s reason=%s", image.id, error.message)
             return False
         return True
+
+    def _is_in_cluster(self, image: _Listed) -> bool:
+        """Return True if the cluster has a pushed image for a tag of `image`, or a later push has taken all its tags."""
+        return not image.tags or any(self._pushed.find(tag) is not None for tag in image.tags)
 
     async def _is_in_registry(self, image: _Listed) -> bool:
         name = min(image.digests, default="")

@@ -37,7 +37,7 @@ class DockerImages:
         than the archive has.
         """
         self._pulls = ImagePulls(self._start_pull, logins.find)
-        self._cache = DockerImageCache(engine, logins, list_file)
+        self._cache = DockerImageCache(engine, logins, self.pushed, list_file)
         self.collector = ImageCollector(self._cache)
 
     def _start_pull(self, image: str, platform: str) -> Future[None]:

@@ -42,12 +42,12 @@ class ProcessImageCache:
         return CollectedImages(tuple(image.name for image in removed), freed_bytes)
 
     async def _can_be_fetched(self, image: Image) -> bool:
-        """Return True if the image's registry still has it, or if it came from the cluster, which keeps the original."""
+        """Return True if the image's registry still has it, or the cluster has a pushed image of that name."""
         from stackd.images.registry import resolve_digest  # lazy import: most daemons never need it
 
-        if not image.digest or self._pushed.find(image.name) is not None:
+        if self._pushed.find(image.name) is not None:
             return True
-        if (name := _by_digest(image)) in self._unavailable:
+        if not image.digest or (name := _by_digest(image)) in self._unavailable:
             return False
         try:
             await asyncio.wrap_future(run_detached(partial(resolve_digest, name, self._logins.find(name)), f"look up {name}"))

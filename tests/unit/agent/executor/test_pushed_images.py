@@ -7,15 +7,20 @@ import hashlib
 import json
 from collections.abc import AsyncGenerator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from stackd.agent.executor.docker import DockerExecutor
+from stackd.agent.executor.process.image_cache import ProcessImageCache
+from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import TaskFault, Unavailable
 from stackd.base.time import Instant
 from stackd.content.fetcher import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
 from stackd.engine.state.values import PushedImage
+from stackd.images.logins import RegistryLogins
+from stackd.images.model import Image
 from tests.support.builders.docker import a_context
 from tests.support.fakes.docker_engine import FakeEngine, fake_engine
 
@@ -67,3 +72,14 @@ def test_task_setup_fails_if_no_manager_can_provide_an_image_uploaded_to_the_clu
         prepared(engine, tmp_path, carrier(tmp_path, is_there=False))
     assert fault.value.code == "content.nowhere"
     assert json.dumps(engine.logins) == "[]"
+
+
+@pytest.mark.parametrize("is_in_cluster", [True, False])
+def test_copy_of_a_pushed_image_is_collected_only_while_the_cluster_has_the_image(tmp_path: Path, is_in_cluster: bool) -> None:
+    pushed, image, store = PushedImages(), Image(name=WEB.name, id=WEB.ids[0]), Mock()
+    pushed.connect(carrier(tmp_path), lambda: False)
+    pushed.apply((WEB,) if is_in_cluster else ())
+    store.list_images.return_value = [Mock(image=image, used_by=(), exited_tasks=(), used_at=0)]
+    store.prune.return_value = [image], 10
+    collected = asyncio.run(ProcessImageCache(store, RegistryLogins(), pushed).remove_unused(set(), 0))
+    assert collected.names == ((WEB.name,) if is_in_cluster else ())
