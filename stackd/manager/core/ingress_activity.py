@@ -57,6 +57,7 @@ class IngressActivity:
 
     def __init__(self, now: Callable[[], Instant] = lambda: Instant(0)) -> None:
         self._now = now
+        self._cleared_at = now()
         self.routes: dict[str, Series] = {}
         self.tasks: dict[TaskId, Series] = {}
         self.errors: dict[str, str] = {}
@@ -71,6 +72,12 @@ class IngressActivity:
             if task in view.tasks:
                 self.tasks.setdefault(task, Series()).add(now, counts)
 
+    @property
+    def has_full_history(self) -> bool:
+        """True once requests have been counted for HISTORY_NS. Until then, a lack of errors may only be a lack of data."""
+        return self._now() - self._cleared_at >= HISTORY_NS
+
     def clear(self) -> None:
+        self._cleared_at = self._now()
         for table in (self.routes, self.tasks, self.errors):
             table.clear()

@@ -16,7 +16,7 @@ from typing import Protocol
 from stackd.base.errors import Retry, StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.levels import downgrade
-from stackd.base.time import HOUR, MINUTE, Clock, Instant, after
+from stackd.base.time import HOUR, MINUTE, SECOND, Clock, Instant, after
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.admit.isolation import may_share
 from stackd.engine.state.model import Cluster, Revision, Service, Source
@@ -46,6 +46,9 @@ DEBOUNCE_SECONDS = 5.0
 """Delay between a state change and sending notifications. Problems that resolve within it are not reported, and simultaneous
 events share one message.
 """
+
+MAX_BUSY_SHARE = 0.025
+"""Share of the leader's time that listing the problems may take. In a very large cluster, it lengthens the delay."""
 
 NOTIFY_INTERVAL_SECONDS = 60.0
 """Interval between notification checks while the state is unchanged, for retries and for problems that arise with time."""
@@ -128,18 +131,21 @@ class NotificationSender:
         self._send = send
         self._off_loop = off_loop
         self._attempts: defaultdict[str, _Attempts] = defaultdict(_Attempts)
+        self._listing_seconds = 0.0
         self.controller = Controller("notifications", self.reconcile, NOTIFY_WATCHES, NOTIFY_INTERVAL_SECONDS)
 
     async def reconcile(self) -> None:
         """Send all due notifications and commit statuses."""
         if not self._channels():
             return
-        await asyncio.sleep(DEBOUNCE_SECONDS)
-        show = ContainedViews.of(self._writer)
+        await asyncio.sleep(max(DEBOUNCE_SECONDS, min(self._listing_seconds / MAX_BUSY_SHARE, NOTIFY_INTERVAL_SECONDS)))
+        show, began = ContainedViews.of(self._writer), self._clock.now()
         troubles = show.conditions()
         topics = topics_of(show.view, current_problems(show, troubles))
-        unsettled = unsettled_groups(show.view, troubles)
-        if any(troubles.values()):
+        unsettled = unsettled_groups(show.view, troubles, show.activity)
+        self._listing_seconds = (self._clock.now() - began) / SECOND
+        urgent = {topic.group for topic in topics if topic.is_urgent}
+        if any(troubles[service.id] and service.name not in urgent for service in show.view.services.values()):
             self.controller.wake()  # the severity of a service's problem rises with time, without any change of state
         for channel in self._channels():
             if self._clock.now() >= self._attempts[channel].not_before:

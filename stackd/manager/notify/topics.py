@@ -15,7 +15,9 @@ from stackd.engine.slots.health import ConditionKind
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.values import NodeState, RevisionState, WaitReason
 from stackd.engine.state.view import View
+from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.views.problems import ACT, Troubles
+from stackd.manager.views.traffic import SERVER_ERRORS
 from stackd.notify.message import Notification
 
 CLUSTER = ""
@@ -49,11 +51,13 @@ def topics_of(view: View, problems: Iterable[ProblemView]) -> list[Topic]:
     return [_topic(one) for problem in problems if not problem.expected for one in _per_stack(view, problem)]
 
 
-def unsettled_groups(view: View, troubles: Troubles) -> frozenset[str]:
+def unsettled_groups(view: View, troubles: Troubles, activity: IngressActivity) -> frozenset[str]:
     """Return the groups of problems that must not be reported as resolved yet: services that have not converged, git sources
-    that are deploying or suspended, and nodes that are not ready.
+    that are deploying or suspended, nodes that are not ready, and server errors that a new leader has not had time to count.
     """
     groups = {service.name for service in view.services.values() if troubles[service.id] is not None}
+    if not activity.has_full_history:
+        groups |= {_group(SERVER_ERRORS, "", service.name) for service in view.services.values()}
     groups |= {f"node {one.description.hostname}" for one in view.node_statuses.values() if one.state is not NodeState.READY}
     for source in view.sources.values():
         latest = latest_revision(view, source.name)
@@ -142,8 +146,13 @@ def _identity(problem: ProblemView) -> tuple[str, str]:
         return f"{problem.kind}:{problem.code}{problem.stack}:{group}:{problem.revision}", group
     if problem.level == ACT and problem.kind == "node":
         return f"node:{problem.subject}:{_checksum(problem.what)}", f"node {problem.subject}"
-    group = f"{problem.kind}:{problem.code}:{problem.subject}"
+    group = _group(problem.kind, problem.code, problem.subject)
     return f"{group}:{_checksum(problem.what)}", group
+
+
+def _group(kind: str, code: str, subject: str) -> str:
+    """Return the group of a problem that is resolved by itself, whatever other problems its subject has."""
+    return f"{kind}:{code}:{subject}"
 
 
 def _checksum(summary: str) -> str:

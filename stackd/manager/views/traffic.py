@@ -12,6 +12,9 @@ from stackd.ingress.traffic import LATENCY_BOUNDS_MS, STATUS_CLASSES, Counts, ad
 from stackd.manager.core.ingress_activity import HISTORY_NS, IngressActivity, Sample, Series
 from stackd.manager.ingress.resolve import ResolvedRoute
 
+SERVER_ERRORS = "errors"
+"""Kind of the problem of a service that answers mostly with 5xx."""
+
 WINDOW_NS = MINUTE
 
 MIN_RESPONSES = 10
@@ -63,7 +66,7 @@ def server_error_problems(now: Instant, routes: Iterable[ResolvedRoute], activit
         if errors > sum(others) and errors + sum(others) >= MIN_RESPONSES:
             yield ProblemView(
                 level="act",
-                kind="errors",
+                kind=SERVER_ERRORS,
                 subject=service_name,
                 stack=stack,
                 what=f"{service_name} answers most requests with a server error",

@@ -17,7 +17,7 @@ from stackd.engine.admit.inputs import DeployRevision, PutSource, RaiseLevel, Re
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SYSTEM, NodeState, Owner, SourceKind
+from stackd.engine.state.values import SYSTEM, NodeState, Owner, SentNotification, SourceKind
 from stackd.gitops.settings import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.notify.sender import NotificationSender
@@ -284,6 +284,35 @@ def test_problem_that_reached_no_target_is_retried_for_as_long_as_it_lasts() -> 
         targets.broken = set()
         await sender.reconcile()
         assert targets.received == [("chat", "node host1 is down")]
+
+    play_with_targets(story)
+
+
+def test_new_leader_reports_server_errors_as_resolved_only_after_it_has_counted_requests() -> None:
+    async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
+        repository.settings = read_settings(b"notify: [chat]")
+        await repository.push("aaaa1111", shop="v1")
+        sent = SentNotification(key="errors::shop_web:0", subject="errors::shop_web", at=manager.view.now)
+        await manager.submit(ReportNotifications(name="main", told=(sent,)))
+        manager.writer.ingress_activity.clear()
+        await targets.telling(manager).reconcile()
+        assert targets.received == []
+        await asyncio.sleep(300)
+        await targets.telling(manager).reconcile()
+        assert targets.received == [("chat", "resolved: a problem of shop_web")]
+
+    play_with_targets(story)
+
+
+def test_outage_that_was_notified_does_not_keep_the_sender_listing_problems(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
+        repository.settings = read_settings(b"notify: [chat]")
+        await repository.push("aaaa1111", shop="v1")
+        await lose_node(manager)
+        sender, wakes = targets.telling(manager), []
+        monkeypatch.setattr(sender.controller, "wake", lambda: wakes.append(True))
+        await sender.reconcile()
+        assert (len(targets.received), wakes) == (2, [])
 
     play_with_targets(story)
 
