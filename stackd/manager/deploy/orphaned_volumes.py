@@ -111,15 +111,33 @@ def orphan_refusal(orphans: Iterable[OrphanedVolume], source: str, abandoned: Co
     replaced = [one for one in orphans if one.replacement is not None]
     if all(one.old.volume in abandoned for one in replaced):
         return None
-    options = " ".join(f"--abandon-volume {shlex.quote(one.old.volume)}" for one in replaced)
     return Rejected(
         code="volume.orphaned",
         message=f"the commit is held back: {'; '.join(one.description for one in replaced)}",
-        hint=(
-            f"to keep the data, {'; '.join(one.remedy for one in replaced)}; "
-            f"to go on without it, run `stackd sync {source} {options}`"
-        ),
+        hint=f"to keep the data, {'; '.join(one.remedy for one in replaced)}; {_abandon_hint(replaced, source)}",
     )
+
+
+def skipped_stack_refusal(
+    orphans: Iterable[OrphanedVolume], skipped: str, source: str, abandoned: Collection[str]
+) -> Rejected | None:
+    """Return the refusal of a commit that removes stacks with data while its new stack `skipped` has errors, because that may
+    be one of them under a new name. Return None if the user has `abandoned` all the volumes.
+    """
+    left = list(orphans)
+    if all(one.old.volume in abandoned for one in left):
+        return None
+    data = "; ".join(one.description for one in left)
+    return Rejected(
+        code="volume.orphaned",
+        message=f"the commit is held back: its new stack {skipped} has errors and may be a renamed one, and {data}",
+        hint=f"to keep the data, fix the errors that `stackd validate` lists; {_abandon_hint(left, source)}",
+    )
+
+
+def _abandon_hint(orphans: Iterable[OrphanedVolume], source: str) -> str:
+    options = " ".join(f"--abandon-volume {shlex.quote(one.old.volume)}" for one in orphans)
+    return f"to go on without it, run `stackd sync {source} {options}`"
 
 
 def contest_refusal(old: VolumeUse, new: VolumeUse, source: str) -> Rejected:

@@ -20,7 +20,13 @@ from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.deploy.orphaned_volumes import contest_refusal, contested_volumes, orphan_refusal, orphaned_volumes
+from stackd.manager.deploy.orphaned_volumes import (
+    contest_refusal,
+    contested_volumes,
+    orphan_refusal,
+    orphaned_volumes,
+    skipped_stack_refusal,
+)
 from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
 from stackd.manager.sources.approvals import DeployablePart, deployable_part, deployed_manifests
@@ -141,7 +147,7 @@ class SourceDeployer:
             return DeployResult(_waiting(WAITING), waits)
         # A skipped stack is included in its deployed version, so that a rollback to this revision doesn't remove it.
         kept, deployed = sorted(snapshot.kept_stacks(self.owned_stacks(source))), deployed_manifests(view, source)
-        if (held := self._hold_for_data(source, prepared, part, kept, abandoned)) is not None:
+        if (held := self._hold_for_data(source, snapshot, prepared, part, abandoned)) is not None:
             return held
         command = DeployRevision(
             label=snapshot.label,
@@ -190,17 +196,24 @@ class SourceDeployer:
         return problems | {name: _problem_of(refusal, snapshot) for name, refusal in refused.items()}
 
     def _hold_for_data(
-        self, source: str, prepared: PreparedStacks, part: DeployablePart, skipped: Collection[str], abandoned: Collection[str]
+        self, source: str, snapshot: SourceSnapshot, prepared: PreparedStacks, part: DeployablePart, abandoned: Collection[str]
     ) -> DeployResult | None:
         """Return the result of a commit that is held back because it would replace a volume with an empty one, or run two
         stacks on one volume. Return None if `part` of it may be deployed.
 
-        A stack that the commit lacks counts as removed even if its removal has to wait, because nothing is checked later. The
-        `skipped` stacks stay as they are.
+        A stack that the commit lacks counts as removed even if its removal has to wait, because nothing is checked later.
+        Stacks that are skipped for errors stay as they are.
         """
-        view = self._writer.view
-        lacking = self.owned_stacks(source).keys() - {stack.name for stack in prepared.manifests} - set(skipped)
-        if (refusal := orphan_refusal(orphaned_volumes(view, prepared, lacking), source, abandoned)) is not None:
+        view, owned = self._writer.view, self.owned_stacks(source)
+        lacking = owned.keys() - {stack.name for stack in prepared.manifests} - snapshot.kept_stacks(owned)
+        orphans = orphaned_volumes(view, prepared, lacking)
+        refusal = orphan_refusal(orphans, source, abandoned)
+        added = [one.name for one in snapshot.broken if one.name not in owned and one.file not in owned.values()]
+        if refusal is None and added:
+            refusal = skipped_stack_refusal(
+                (one for one in orphans if one.old.stack in part.prune), added[0], source, abandoned
+            )
+        if refusal is not None:
             return DeployResult(refusal)
         for old, new in contested_volumes(view, prepared, lacking - set(part.prune)):
             if any(wait.stack == old.stack for wait in part.waits):

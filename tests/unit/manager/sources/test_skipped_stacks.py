@@ -64,6 +64,21 @@ def test_broken_stack_stays_as_it_runs_while_the_rest_is_deployed(tmp_path, brok
     play(story)
 
 
+def test_stack_with_data_is_not_removed_while_a_new_stack_that_may_replace_it_is_skipped(tmp_path):
+    database = stack("db:1", "volumes: ['data:/data']") + "volumes: {data: {}}\n"
+
+    async def story(manager):
+        repository = await following(manager)
+        await push(repository, tmp_path, "one", {**SKIP, "a.yaml": stack("a:1"), "shop.yaml": database})
+        await manager.settle()
+        (tmp_path / "shop.yaml").unlink()
+        with pytest.raises(StackdError, match="new stack store has errors") as held:
+            await push(repository, tmp_path, "two", {"store.yaml": database + EXTERNAL})
+        assert ("--abandon-volume shop_data" in held.value.hint, "shop_app" in repository.images()) == (True, True)
+
+    play(story)
+
+
 def test_by_default_one_broken_stack_stops_the_whole_commit(tmp_path):
     async def story(manager):
         repository = await following(manager)
