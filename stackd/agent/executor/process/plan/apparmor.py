@@ -23,6 +23,7 @@ PROFILE = f"""\
 profile {PROFILE_NAME} flags=(attach_disconnected,mediate_deleted) {{
   file,
   network,
+  unix,
   capability,
   umount,
   deny mount,
@@ -43,7 +44,14 @@ profile {PROFILE_NAME} flags=(attach_disconnected,mediate_deleted) {{
   deny /sys/{{firmware,kernel/security,devices/virtual/powercap}}/** rwklx,
 }}
 """
-"""Under /proc/sys only `kernel/shm*` stays writable, and under /sys only the cgroups."""
+"""Under /proc/sys only `kernel/shm*` stays writable, and under /sys only the cgroups. Since Linux 6.17, `network` alone may not
+cover Unix sockets.
+"""
+
+_ABI = Path("/etc/apparmor.d/abi/3.0")
+"""The feature set that the profile is written for, which AppArmor 2 lacks. Without it, a newer kernel denies whatever it has
+learned to mediate since, such as message queues.
+"""
 
 _ENABLED = Path("/sys/module/apparmor/parameters/enabled")
 _POLICY = Path("/sys/kernel/security/apparmor/.replace")
@@ -79,8 +87,9 @@ def _load_default_profile() -> str:
         log.warning("containers run without an AppArmor profile: reason=%s", reason)
         return ""
     command = [parser, "--replace", "--skip-cache"]
+    profile = f"abi <abi/{_ABI.name}>,\n{PROFILE}" if _ABI.exists() else PROFILE
     try:
-        subprocess.run(command, input=PROFILE, capture_output=True, text=True, timeout=_PARSER_SECONDS, check=True)
+        subprocess.run(command, input=profile, capture_output=True, text=True, timeout=_PARSER_SECONDS, check=True)
     except (OSError, subprocess.SubprocessError) as error:
         reason = error.stderr.strip() if isinstance(error, subprocess.CalledProcessError) else str(error)
         raise TaskFault(

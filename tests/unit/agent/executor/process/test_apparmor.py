@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 
 import pytest
@@ -9,6 +10,8 @@ import pytest
 from stackd.agent.executor.process.plan import apparmor
 from stackd.base.errors import TaskFault
 from stackd.spec.stack import ContainerSpec
+
+REAL_PARSER = shutil.which("apparmor_parser")
 
 
 @pytest.fixture
@@ -27,10 +30,20 @@ def parser(tmp_path, monkeypatch):
 
 
 @pytest.mark.needs("apparmor")
-def test_profile_compiles():
-    command = ["apparmor_parser", "--skip-kernel-load", "--skip-cache"]
-    done = subprocess.run(command, input=apparmor.PROFILE, capture_output=True, text=True, check=False)
+def test_profile_compiles(parser):
+    apparmor.profile_of(ContainerSpec(image="app"))
+    command = [REAL_PARSER, "--skip-kernel-load", "--skip-cache", parser.with_name("loaded")]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("has_abi", [False, True])
+def test_profile_declares_its_abi_where_apparmor_has_it(parser, monkeypatch, has_abi):
+    monkeypatch.setattr(apparmor, "_ABI", parser.with_name("3.0"))
+    if has_abi:
+        parser.with_name("3.0").touch()
+    apparmor.profile_of(ContainerSpec(image="app"))
+    assert parser.with_name("loaded").read_text().startswith("abi <abi/3.0>,\n") == has_abi
 
 
 @pytest.mark.parametrize(
