@@ -71,6 +71,8 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, tag="join"):
     peer: str = ""
     listen_error: str = ""
     """The reason why the node can't listen on a manager's ports, or "" if it can."""
+    knows_data_path_port: bool = False
+    """False for older nodes, which ignore `JoinResponse.data_path_port`."""
 
     def __repr__(self) -> str:
         return f"JoinRequest(hostname={self.hostname!r}, address={self.address!r})"

@@ -270,6 +270,7 @@ class NodeHandlers:
             hostname=socket.gethostname(),
             availability=request.availability,
             listen_error=_listen_error(listen),
+            knows_data_path_port=True,
         )
         last: StackdError | None = None
         for address in _join_addresses(request.manager):

@@ -43,8 +43,8 @@ class JoinHandlers:
     async def join(self, request: JoinRequest) -> JoinResponse | Redirect:
         """Admit a node that presents a join token.
 
-        Raises Refused with cluster.token.wrong, cluster.availability.bad or api.listen.failed, NotLeader, or the error of the
-        engine or the CA.
+        Raises Refused with cluster.token.wrong, cluster.join.outdated, cluster.availability.bad or api.listen.failed,
+        NotLeader, or the error of the engine or the CA.
         """
         if (leader := self._managers.remote_leader()) is not None:
             return Redirect(address=leader.joiners)
@@ -58,6 +58,9 @@ class JoinHandlers:
         if role is Role.MANAGER and request.listen_error:
             hint = "free the port or choose another with --listen-addr, or join as a worker"
             raise Refused("api.listen.failed", f"cannot join as a manager: {request.listen_error}", hint=hint)
+        if (port := self._data_path_port()) and not request.knows_data_path_port:
+            text = f"cannot join: the cluster uses the data path port {port}, which this node's stackd version does not support"
+            raise Refused("cluster.join.outdated", text, hint="upgrade stackd on this node")
         node_id = node_id_of(request.request)
         return self._response(node_id, await self._admit(node_id, role, request), request.peer)
 
@@ -89,8 +92,13 @@ class JoinHandlers:
             roots=self._issuer.roots,
             managers=tuple(str(address) for address in self._managers.addresses()),
             peer=peer,
-            data_path_port=cluster.data_path_port if (cluster := self._view().cluster) is not None else 0,
+            data_path_port=self._data_path_port(),
         )
+
+    def _data_path_port(self) -> int:
+        """Return the cluster's UDP port for VXLAN, or 0 if it uses the default."""
+        cluster = self._view().cluster
+        return cluster.data_path_port if cluster is not None else 0
 
     async def _admit(self, node_id: NodeId, role: Role, request: JoinRequest) -> bytes:
         """Store the node and return its certificate. Signing comes first, so that a bad request leaves no node behind."""

@@ -13,8 +13,8 @@ from stackd.api.transport.join_protocol import JoinRequest, JoinResponse, Redire
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, HOUR, Duration, Instant
-from stackd.engine.admit.inputs import CreateAuthority, FullPass, Input, Reply, UpdateNode
-from stackd.engine.state.model import CertificateAuthority
+from stackd.engine.admit.inputs import CreateAuthority, FullPass, Input, RaiseLevel, Reply, UpdateCluster, UpdateNode
+from stackd.engine.state.model import DOCKER_API_LEVEL, CertificateAuthority
 from stackd.engine.state.store import Store, encode_transaction
 from stackd.engine.state.values import SYSTEM, Availability, Role, UserRole
 from stackd.engine.step import step
@@ -69,11 +69,11 @@ class IssuerHarness:
             self.store.apply(self.store.index + 1, encode_transaction(decision.transaction))
         return decision.replies[0]
 
-    def join(self, key: NodeKey, secret: str, **fields: str) -> JoinResponse | Redirect:
+    def join(self, key: NodeKey, secret: str, **fields: object) -> JoinResponse | Redirect:
         request = JoinRequest(secret=secret, request=key.request(), hostname="box", peer="10.0.0.9", **fields)
         return asyncio.run(self.joiners.join(request))
 
-    def joined(self, key: NodeKey, role: Role, **fields: str) -> JoinResponse:
+    def joined(self, key: NodeKey, role: Role, **fields: object) -> JoinResponse:
         answer = self.join(key, self.issuer.token(role).secret, **fields)
         assert isinstance(answer, JoinResponse)
         return answer
@@ -199,6 +199,15 @@ def test_join_with_a_wrong_token_is_refused(desk: IssuerHarness) -> None:
         desk.join(NodeKey.create(), "0" * 25)
     assert caught.value.code == "cluster.token.wrong"
     assert len(desk.store.view.nodes) == 0
+
+
+def test_older_node_cannot_join_a_cluster_with_its_own_data_path_port(desk: IssuerHarness) -> None:
+    asyncio.run(desk.submit(RaiseLevel(level=DOCKER_API_LEVEL)))
+    asyncio.run(desk.submit(UpdateCluster(principal=SYSTEM, data_path_port=7789)))
+    with pytest.raises(Refused, match="data path port 7789"):
+        desk.joined(NodeKey.create(), Role.WORKER)
+    assert len(desk.store.view.nodes) == 0
+    assert desk.joined(NodeKey.create(), Role.WORKER, knows_data_path_port=True).data_path_port == 7789
 
 
 def test_invalid_join_request_leaves_no_node_behind(desk: IssuerHarness) -> None:
