@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 
+from stackd.net.constants import DEFAULT_VXLAN_PORT
 from stackd.net.firewall.commands import Firewall
 
 
@@ -71,6 +72,7 @@ class HostFacts:
     - `interfaces`: the number of network interfaces that tasks should have. `network_faults` lists their faults.
     - `engine_networks`: why containers use Docker's networks, or "" if they use stackd's. `engine_networks_fix` is the remedy.
     - `manager_port`: the first of the three TCP ports on which the node listens as a manager.
+    - `vxlan_port`: the UDP port of the cluster's overlay networks and routing mesh.
     """
 
     root: bool
@@ -107,6 +109,7 @@ class HostFacts:
     engine_networks_fix: str = ""
     firewall: Firewall | None = None
     manager_port: int = 2377
+    vxlan_port: int = DEFAULT_VXLAN_PORT
     version: str = ""
     daemon_version: str = ""
 

@@ -7,13 +7,11 @@ from collections.abc import Collection, Iterator, Sequence
 from stackd.api.views import NETWORK_PROBLEM, NodeView, ProblemView
 from stackd.daemon.doctor.facts import HostFacts
 from stackd.daemon.doctor.finding import Finding, Level
-from stackd.net.constants import DEFAULT_VXLAN_PORT, WIREGUARD_PORT
+from stackd.net.constants import WIREGUARD_PORT
 from stackd.net.firewall.commands import FIREWALLD, UFW, open_port
 from stackd.net.probes.paths import PATH_NAMES
 
 MAX_NODES_SHOWN = 5
-
-_UDP_PORTS = f"{DEFAULT_VXLAN_PORT}-{WIREGUARD_PORT}"
 
 
 def check_firewall(facts: HostFacts) -> Finding:
@@ -23,12 +21,15 @@ def check_firewall(facts: HostFacts) -> Finding:
     if not facts.firewall.name:
         return Finding(name="firewall", level=Level.OK, message="none is active on this host")
     tcp_ports = f"{facts.manager_port}-{facts.manager_port + 2}"
-    commands = (open_port(facts.firewall, "NODE", ports, kind) for ports, kind in ((_UDP_PORTS, "udp"), (tcp_ports, "tcp")))
+    is_range = facts.vxlan_port + 1 == WIREGUARD_PORT
+    udp_ports = [f"{facts.vxlan_port}-{WIREGUARD_PORT}"] if is_range else [str(facts.vxlan_port), str(WIREGUARD_PORT)]
+    commands = [open_port(facts.firewall, "NODE", ports, "udp") for ports in udp_ports]
+    commands.append(open_port(facts.firewall, "NODE", tcp_ports, "tcp"))
     name = facts.firewall.name if facts.firewall.name in (UFW, FIREWALLD) else f"a firewall of {facts.firewall.name} rules"
     return Finding(
         name="firewall",
         level=Level.WARNING,
-        message=f"{name} is active, but published ports bypass it. A cluster needs {DEFAULT_VXLAN_PORT}/udp "
+        message=f"{name} is active, but published ports bypass it. A cluster needs {facts.vxlan_port}/udp "
         f"and {WIREGUARD_PORT}/udp open between nodes, {tcp_ports}/tcp on managers, and 80/tcp and 443/tcp on entry nodes",
         remedy=f"for the address of each other node, run `{'` and `'.join(commands)}`; to restrict published ports, see "
         "docs/operations/firewalls.md",

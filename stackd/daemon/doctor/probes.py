@@ -31,6 +31,7 @@ from stackd.daemon.executors import docker_host
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity, load_identity
 from stackd.ingress.haproxy_process import find_haproxy
+from stackd.net.constants import DEFAULT_VXLAN_PORT
 from stackd.net.firewall.commands import Firewall
 from stackd.net.firewall.reconciler import read_ruleset
 from stackd.net.kernel.netlink import Netlink
@@ -114,6 +115,7 @@ def probe_host(
         engine_networks_fix=fix,
         firewall=_firewall() if root else None,
         manager_port=int(identity.listen.rpartition(":")[2]) if identity and identity.listen else DEFAULT_PORT,
+        vxlan_port=identity.data_path_port if identity and identity.data_path_port else DEFAULT_VXLAN_PORT,
         version=__version__,
         daemon_version=daemon_version,
     )

@@ -9,6 +9,7 @@ import pytest
 from stackd.daemon.doctor.checks import GIGABYTE, format_finding, run_checks, startup_findings
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortConflict, PortMode, RequiredPort
 from stackd.daemon.doctor.finding import Finding, Level
+from stackd.net.firewall.commands import UFW, Firewall
 
 SERVER = HostFacts(
     root=True,
@@ -199,3 +200,11 @@ def test_outdated_git_is_a_warning_with_an_upgrade_hint() -> None:
 def test_host_checks_at_first_start_list_problems_before_warnings() -> None:
     facts = replace(BARE, writable=False)
     assert [one.name for one in startup_findings(run_checks(facts))] == ["disk", "docker"]
+
+
+def test_firewall_advice_names_the_data_path_port_of_the_cluster() -> None:
+    usual = replace(SERVER, firewall=Firewall(UFW))
+    assert "port 2377:2378 proto udp" in found(usual, "firewall").remedy
+    advice = found(replace(usual, vxlan_port=7789), "firewall")
+    assert "7789/udp and 2378/udp" in advice.message
+    assert all(f"port {port} proto udp" in advice.remedy for port in (7789, 2378))
