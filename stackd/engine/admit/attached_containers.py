@@ -17,6 +17,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import AttachedContainer, Network
 from stackd.engine.state.status import NetworkStatus, TaskStatus
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import PrincipalKind
 from stackd.engine.state.view import View
 
 ALIASES_MAX, ALIAS_LENGTH_MAX = 64, 253
@@ -26,14 +27,16 @@ PREFIX_LENGTH = 4
 
 
 def attach_container(draft: Draft, dirty: Dirty, given: AttachContainer) -> Applied:
-    """Allocate an address on a network to a standalone container. If it is already attached, only update its name."""
+    """Allocate an address on a network to a standalone container. If it is already attached, only its node can rename it."""
     network, status = _attachable_network(draft, given.network, given.node_id)
     container = draft.guests.get(given.container) or AttachedContainer(
         id=given.container, name=given.name, node_id=given.node_id, created_at=draft.now
     )
     if any(one.network == network.id for one in container.attachments):
-        draft.put(msgspec.structs.replace(container, name=given.name))
-        return Applied(changed=container.name != given.name)
+        is_renamed = container.node_id == given.node_id and container.name != given.name
+        if is_renamed:
+            draft.put(msgspec.structs.replace(container, name=given.name))
+        return Applied(changed=is_renamed)
     _check_endpoint(given, status)
     allocator = AddressAllocator(draft)
     try:
@@ -111,11 +114,15 @@ def detach_container(draft: Draft, dirty: Dirty, given: DetachContainer) -> Appl
 
 
 def _find_container(view: View, given: DetachContainer, network: Network | None) -> AttachedContainer:
-    """Find an attached container by name, ID or ID prefix. If several match, prefer the container on the request's node."""
+    """Find an attached container by name, ID or ID prefix. If several match, prefer the container on the request's node.
+    A worker finds only its own containers.
+    """
     name = given.container
     attached = [
         one for one in view.guests.values() if network is None or any(at.network == network.id for at in one.attachments)
     ]
+    if given.principal.kind is PrincipalKind.NODE:
+        attached = [one for one in attached if one.node_id == given.node_id]
     found = [one for one in attached if name in (one.name, one.id)]
     found = found or [one for one in attached if len(name) >= PREFIX_LENGTH and one.id.startswith(name)]
     own = [one for one in found if one.node_id == given.node_id]

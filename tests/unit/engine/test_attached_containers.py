@@ -20,6 +20,7 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.spec.stack import ExternalKind, NetworkSpec
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_description
 from tests.support.builders.network import a_network, addresses_in_use, run_on, status_of
@@ -139,6 +140,22 @@ def test_detach_by_ambiguous_name_prefers_the_container_on_the_local_node() -> N
     missing = detach(cluster, "nobody")
     assert isinstance(missing, Rejected)
     assert missing.code == "network.container.unknown"
+
+
+def test_worker_cannot_detach_or_rename_the_container_of_another_node() -> None:
+    cluster = ToyCluster()
+    make(cluster, FRONT)
+    attach(cluster, "db-1")
+    before = list(cluster.view.guests.values())
+
+    def as_node(name: str) -> dict:
+        return {"network": FRONT.name, "node_id": NodeId(name), "principal": Principal(kind=PrincipalKind.NODE, name=name)}
+
+    assert isinstance(cluster.submit(DetachContainer(container="db", **as_node("node2"))), Rejected)
+    cluster.submit(AttachContainer(container=TaskId("db-1"), name="other", **as_node("node2")))
+    assert list(cluster.view.guests.values()) == before
+    cluster.submit(AttachContainer(container=TaskId("db-1"), name="other", **as_node("node1")))
+    assert isinstance(cluster.submit(DetachContainer(container="other", **as_node("node1"))), Applied)
 
 
 def test_attach_is_rejected_until_all_managers_are_upgraded() -> None:
