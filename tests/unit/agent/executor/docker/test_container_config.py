@@ -189,6 +189,11 @@ def test_macvlan_network_passes_its_driver_options_to_docker_unchanged() -> None
     assert (body["Driver"], body["Options"]) == ("macvlan", {"parent": "eth0"})
 
 
+def test_ipam_driver_of_a_network_gets_its_options() -> None:
+    body = network_body(NetworkSpec(name="lan", ipam_driver="dhcp", ipam_options=(("lease", "1h"),)), "d", engine_name)
+    assert body["IPAM"] == {"Driver": "dhcp", "Config": [], "Options": {"lease": "1h"}}
+
+
 def test_ipv6_network_without_a_subnet_gets_a_deterministic_unique_local_subnet() -> None:
     first, again, other = (
         network_body(NetworkSpec(name=name, ipv6=True), "d", engine_name)["IPAM"]["Config"] for name in ("a", "a", "b")

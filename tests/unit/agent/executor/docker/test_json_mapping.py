@@ -15,7 +15,7 @@ from stackd.agent.executor.docker.engine.records import (
     parse_timestamp,
 )
 from stackd.base.time import SECOND, Duration, Instant
-from stackd.spec.stack import Healthcheck, Mount, MountType, Port, Resources
+from stackd.spec.stack import GenericResource, Healthcheck, Mount, MountType, Port, Resources
 from tests.support.builders.docker import IMAGE, a_context, with_id
 
 LABELS = {
@@ -185,6 +185,19 @@ def test_docker_and_podman_events_are_parsed_to_the_same_records() -> None:
     removed = [parse_event({"Action": action, "Actor": {"ID": "c1"}, "timeNano": 7}) for action in ("destroy", "remove")]
     assert [event.action for event in removed] == ["destroy", "destroy"]
     assert (health.action, health.health) == ("health", "healthy")
+
+
+def test_node_offers_the_generic_resources_of_its_docker_engine() -> None:
+    offered = [
+        {"DiscreteResourceSpec": {"Kind": "ssd", "Value": 3}},
+        *({"NamedResourceSpec": {"Kind": "gpu", "Value": name}} for name in ("b", "a")),
+    ]
+    info = {"Name": "host1", "OSType": "linux", "Architecture": "x86_64", "NCPU": 2, "MemTotal": 1000, "ServerVersion": "29"}
+    assert parse_description({**info, "GenericResources": None}).resources.generic == ()
+    assert parse_description({**info, "GenericResources": offered}).resources.generic == (
+        GenericResource(kind="gpu", amount=0, names=("a", "b")),
+        GenericResource(kind="ssd", amount=3),
+    )
 
 
 def test_docker_info_is_parsed_to_a_node_description() -> None:
