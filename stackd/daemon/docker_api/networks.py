@@ -54,10 +54,9 @@ class SendToLeader(Protocol):
 
 
 class NetworkHandlers:
-    """Handlers of Docker's network endpoints. `engine`
-    returns the proxy to the local Docker Engine, or None if there is none. `ask` sends a request to the leader. `pass_on`
-    forwards one to the Docker Engine, along with its body if that was already read. `prune_engine` prunes the Docker Engine's
-    networks, if the caller may.
+    """Handlers of Docker's network endpoints. `engine` returns the proxy to the local Docker Engine, or None if there is none.
+    `ask` sends a request to the leader. `pass_on` forwards one to the Docker Engine, along with its body if that was already
+    read. `prune_engine` prunes the Docker Engine's networks, if the caller may.
     """
 
     def __init__(

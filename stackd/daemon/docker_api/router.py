@@ -340,22 +340,23 @@ class DockerApi:
         refers to a task on another node or a task run without Docker, which stackd serves itself.
         """
         data = await self._find_remote_task(request, word)
-        # A task's ID is no container's: only after a 404 does `docker inspect TASK_ID` ask for the task.
-        if data is None or (path[2] == "json" and word == data["Config"]["Labels"][TASK_LABEL]):
+        if data is None:
             local = self._local_containers(request) if (request.head.method, path[2]) == ("GET", "json") else None
             return await (local.inspect(request) if local else self._proxy(request))
+        task = data["Config"]["Labels"][TASK_LABEL]
         match path[2]:
+            case "json" if word == task:  # `docker inspect TASK_ID` asks for the task only after a 404
+                raise HttpError(404, f"No such container: {word}: that is a task, whose container is named {data['Name'][1:]}")
             case "json":
                 return json_response(data)
             case "logs":
-                return await self._logs(request, ("tasks", data["Config"]["Labels"][TASK_LABEL], "logs"))
+                return await self._logs(request, ("tasks", task, "logs"))
             case "exec":
                 self._access.check_admin(self._caller(request))
                 made = self._execs.create(data, await request.body(BODY_BYTES))
                 return Response(201, msgspec.json.encode(made) + b"\n", {"Content-Type": "application/json"})
             case step:
                 rpc_request = TaskRequest(request.head.method, step, request.head.parameters)
-                task = data["Config"]["Labels"][TASK_LABEL]
                 return await forward_to_task(self._role().calls, self._caller(request), task, rpc_request, request)
 
     async def _find_remote_task(self, request: Request, word: str) -> Any:

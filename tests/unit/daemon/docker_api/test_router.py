@@ -8,8 +8,21 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
+from msgspec.structs import replace
 
-from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.spec.stack import (
+    ContainerSpec,
+    Mount,
+    MountType,
+    Resources,
+    Route,
+    ServiceSettings,
+    ServiceSpec,
+    StackSpec,
+    TaskSpec,
+)
 from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEngine, with_docker
 
 SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
@@ -28,6 +41,7 @@ def test_container_lookup_checks_the_local_docker_engine_before_the_cluster(engi
         assert status == (200 if engine is not None else 404)
         for path in ("containers/nowhere/json", f"containers/{task.id}/json", f"images/{task.id}/json", f"volumes/{task.id}"):
             assert (await host.request(f"GET /v1.41/{path} HTTP/1.1"))[0] == 404
+        assert f"shop_web.1.{task.id}".encode() in (await host.request(f"GET /v1.41/containers/{task.id}/json HTTP/1.1"))[1]
 
     with_docker(scenario, engine)
 
@@ -94,6 +108,45 @@ def test_network_endpoints_combine_cluster_and_local_networks() -> None:
         assert await names() == ["used"]
 
     with_docker(scenario, engine)
+
+
+def test_network_is_returned_with_its_ipam_options() -> None:
+    async def scenario(host: DockerHost) -> None:
+        await host.manager.writer.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await host.post("/networks/create", {"Name": "front", "Driver": "overlay", "IPAM": {"Options": {"a": "b"}}})
+        _, body = await host.request("GET /v1.41/networks/front HTTP/1.1")
+        assert json.loads(body)["IPAM"]["Options"] == {"a": "b"}
+
+    with_docker(scenario)
+
+
+def test_service_update_keeps_the_settings_that_only_stack_files_have() -> None:
+    mounts = (
+        Mount(type=MountType.TMPFS, target="/work", tmpfs_options=("exec",)),
+        Mount(type=MountType.BIND, source="/var/run/docker.sock", target="/var/run/docker.sock"),
+    )
+    limits = Resources(memory_bytes=64 << 20, memory_swap_bytes=256 << 20, cpu_shares=512, cpuset="0")
+    container = ContainerSpec(image="a:1", mounts=mounts, host_namespaces=("pid",))
+    task = TaskSpec(container=container, limits=limits, docker_socket="engine")
+    settings = ServiceSettings(pin_image=True, exposed_ports=(80,), routes=(Route(host="shop.example.org", port=80),))
+
+    async def scenario(host: DockerHost) -> None:
+        await host.manager.writer.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await host.manager.apply(StackSpec(name="shop", services=(ServiceSpec(name="web", task=task, settings=settings),)))
+        shown = json.loads((await host.request("GET /v1.41/services/shop_web HTTP/1.1"))[1])
+        sent, template = shown["Spec"], shown["Spec"]["TaskTemplate"]
+        sent["Mode"]["Replicated"]["Replicas"] = 2
+        template["Resources"]["Limits"]["MemoryBytes"] = 128 << 20
+        template["ContainerSpec"]["Mounts"].reverse()
+        assert (await host.post(f"/services/shop_web/update?version={shown['Version']['Index']}", sent))[0] == 200
+
+        stored = host.manager.view.service_named("shop_web").submitted
+        assert stored.settings == replace(settings, replicas=2, labels=stored.settings.labels)
+        spec = host.manager.view.specs[stored.spec].spec
+        assert (spec.limits, spec.docker_socket) == (replace(limits, memory_bytes=128 << 20), "engine")
+        assert (spec.container.mounts, spec.container.host_namespaces) == (mounts[::-1], ("pid",))
+
+    with_docker(scenario)
 
 
 def test_config_label_update_requires_the_current_version() -> None:
