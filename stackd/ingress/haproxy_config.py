@@ -149,6 +149,7 @@ if !{{ var(txn.state) -m found }}
   http-request set-var(txn.scheme) ssl_fc,iif(https,http)
 lua: http-request lua.forwarded if {{ src,map_ip({folder}/{trusted}) -m found }}
   http-request del-header ^(x[-_]forwarded[-_]|x[-_]real[-_]ip$|forwarded$) -m reg if !trusted
+  http-request del-header ^(x_forwarded[-_]|x-forwarded_|x_real[-_]ip$|x-real_ip$) -m reg if trusted
   http-request add-header X-Forwarded-For %[src] if !trusted
   http-request add-header X-Real-IP %[src] if !trusted
   http-request add-header X-Forwarded-Proto %[var(txn.scheme)] if !trusted

@@ -305,7 +305,10 @@ local function ask_auth_service(txn, backend, authority, target)
   return line == "" and response or nil
 end
 
+local SET_BY_PROXY = set_of("x-forwarded-for x-forwarded-host x-forwarded-port x-forwarded-proto x-real-ip")
+
 local function is_identity_header(rules, name)
+  if SET_BY_PROXY[name] then return false end
   for _, pattern in ipairs(rules.identity or NONE) do
     local prefix = pattern[1]:match("^(.*)%*$")
     if name == pattern[1] or (prefix and name:sub(1, #prefix) == prefix) then return true end
@@ -316,7 +319,7 @@ local function check_forward_auth(txn, rules, state)
   if not rules.auth then return end
   local backend, authority, target, sign_in = table.unpack(rules.auth[1])
   for name in pairs(txn.http:req_get_headers()) do -- many servers read Remote_User as Remote-User
-    if is_identity_header(rules, (name:gsub("_", "-"))) then txn.http:req_del_header(name) end
+    if name ~= "authorization" and is_identity_header(rules, (name:gsub("_", "-"))) then txn.http:req_del_header(name) end
   end
   local response = ask_auth_service(txn, backend, authority, target)
   if not response then return reply(503, "The authentication service did not answer.") end
@@ -325,6 +328,7 @@ local function check_forward_auth(txn, rules, state)
     return reply(302, "Found", "location", sign_in .. back)
   end
   if response.status < 200 or response.status >= 300 then return response end
+  if is_identity_header(rules, "authorization") then txn.http:req_del_header("authorization") end -- the service has seen it
   for _, one in ipairs(response.headers) do
     if is_identity_header(rules, one[1]) then txn.http:req_add_header(one[1], one[2]) end
     if one[1] == "set-cookie" then table.insert(state.added, one) end
@@ -385,13 +389,19 @@ local function rewrite_request(txn, rules, state)
       break
     end
   end
-  if rules.prefix then path = rules.prefix[1][1] .. path end
+  if rules.prefix then
+    local flat, resolved = segments_of(path)
+    if #flat ~= #resolved then return reply(400, "Bad request") end -- `..` could lead out of the prefix
+    path = rules.prefix[1][1] .. path
+  end
   if path ~= original then txn.http:req_set_path(path) end
   if rules.users then
     local user_header, keeps_authorization = table.unpack(rules.users[1])
     if keeps_authorization == "" then txn.http:req_del_header("authorization") end
     if user_header ~= "" then
-      txn.http:req_del_header((user_header:gsub("-", "_")))
+      for name in pairs(txn.http:req_get_headers()) do
+        if name:gsub("_", "-") == user_header:lower():gsub("_", "-") then txn.http:req_del_header(name) end
+      end
       txn.http:req_set_header(user_header, state.user)
     end
   end

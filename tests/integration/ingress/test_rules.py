@@ -60,6 +60,8 @@ ROUTES = (
     a_route("slow.test", keys(timeout_ns=Duration(SECOND // 5))),
     a_route("sso.test", AUTHELIA, auth=AUTH),
     a_route("oauth.test", keys(forward_auth=ForwardAuth(url="http://auth/oauth2/auth", sign_in="/oauth2/start")), auth=AUTH),
+    a_route("token.test", keys(forward_auth=ForwardAuth(url="http://auth/", headers=("Authorization", "X-*"))), auth=AUTH),
+    a_route("named.test", Rules(basic_auth=BasicAuth(logins=LOGINS, user_header="X-Web-User"))),
     a_route("sso-down.test", AUTHELIA, auth=AuthService(service="gone", port=AUTH_PORT)),
     a_route("limited.test", Rules(rate_limit=RateLimit(per_second=0.001, burst=2))),
     a_route("cors.test", Rules(cors=Cors(origins=("https://a.test",), preflight_headers=(("Access-Control-Max-Age", "9"),)))),
@@ -228,6 +230,23 @@ def test_forward_auth_relays_a_refusal_and_passes_on_only_the_real_identity(prox
     passed = proxy.get("sso.test/", "-d", "x", "-H", "Remote_User: root", Cookie=SESSION, Remote_User="root", Remote_Groups="a")
     seen = {name: value for name, value in passed.seen["headers"].items() if name.startswith(("remote", "x-other"))}
     assert (seen, passed.headers["set-cookie"]) == ({"remote-user": "ann"}, ["refreshed=1"])
+
+
+def test_forward_auth_sees_the_clients_token_and_leaves_the_proxys_own_headers(proxy: ProxyUnderTest) -> None:
+    assert proxy.get("token.test/").headers["location"] == ["https://auth.test/?rd=https://token.test/&rm=GET"]
+    seen = proxy.get("token.test/", source=STRANGER, Authorization=f"Bearer {SESSION}", X_Role="root").seen["headers"]
+    names = ("authorization", "x-role", "x-other", "x-forwarded-for")
+    assert [seen.get(name) for name in names] == [None, None, "private", STRANGER]
+
+
+def test_headers_spelled_with_underscores_cannot_pose_as_the_proxys(proxy: ProxyUnderTest) -> None:
+    forged = [word for name in ("X-Web_User", "X_Real_IP", "X-Forwarded_For") for word in ("-H", f"{name}: forged")]
+    seen = proxy.get("named.test/", "-u", "bob:hashed", *forged, source=CDN).seen["headers"]
+    assert (seen["x-web-user"], "forged" in seen.values()) == ("bob", False)
+
+
+def test_path_cannot_leave_an_added_prefix(proxy: ProxyUnderTest) -> None:
+    assert [proxy.get(f"dav.test{path}").status for path in ("/../y", "/%2e%2e/y", "/..y")] == [400, 400, 200]
 
 
 def test_forward_auth_sends_browsers_to_sign_in_and_fails_closed(proxy: ProxyUnderTest) -> None:

@@ -75,7 +75,7 @@ class AuthHandler(EchoHandler):
 
     def do_GET(self) -> None:
         proto, host, uri, method = (self.headers[f"X-Forwarded-{name}"] for name in ("Proto", "Host", "Uri", "Method"))
-        if SESSION in self.headers.get("Cookie", ""):
+        if SESSION in self.headers.get("Cookie", "") + self.headers.get("Authorization", ""):
             self.answer(200, "", ("Remote-User", "ann"), ("X-Other", "private"), ("Set-Cookie", "refreshed=1"))
         elif self.path == "/oauth2/auth":
             self.answer(401, "Unauthorized")
