@@ -6,6 +6,7 @@ route for a shorter path, without the rules.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import cached_property
@@ -27,6 +28,9 @@ from stackd.spec.routing.rules import NO_RULES, Rules, combine
 
 MAX_MIDDLEWARES = 100
 """Maximum number of middlewares of one router, including those in chains."""
+
+_REDIRECT_NAME = re.compile(r"(?!.*(auth|sso|allow|list)).*(redir|to.?https|https.?only|force.?(https|ssl))", re.IGNORECASE)
+"""The usual names of a middleware that redirects to HTTPS."""
 
 
 class AuthTarget(NamedTuple):
@@ -101,8 +105,8 @@ class RouteResolver:
         best: dict[str, ResolvedRoute] = {}
         for one in found:
             is_http_redirect = one.redirects_to_https and not one.router.terminates_tls and one.host in secure_hosts
-            if not is_http_redirect and (one.key not in best or _replaces(one, best[one.key])):
-                best[one.key] = one
+            if one.rules.restricts_access or not is_http_redirect:
+                best[one.key] = _stricter(one, best[one.key]) if one.key in best else one
         for router in routers:
             if router.unusable is not None:
                 best |= {one.key: one for one in self._guards(service, router, list(best.values()))}
@@ -139,6 +143,9 @@ class RouteResolver:
                 found = found._replace(auth=self._auth_target(service, values.url(rules.forward_auth.url)))
             if rules.redirects_everything:
                 return found._replace(port=0)
+            if router.backend_host and not self._has_name(service, router.backend_host):
+                hint = 'write "{{upstreams PORT}}" on the service that gets the requests'
+                raise _unresolved(f"its backend {router.backend_host} is not a name of {service.name}", hint)
             if not found.port and self._view.ledger.running.count(service.id):
                 hint = "add the label traefik.http.services.NAME.loadbalancer.server.port, or `expose: [PORT]`"
                 raise _unresolved("neither the labels, `expose` nor the image give a port", hint)
@@ -259,6 +266,10 @@ class RouteResolver:
                     found[router.route.host].append(AuthTarget(service, port, router.https))
         return found
 
+    def _has_name(self, service: Service, dns_name: str) -> bool:
+        named = self._auth_targets.get(dns_name.removeprefix("tasks."), [])
+        return any(one.service.id == service.id and not one.port for one in named)
+
     def _networks(self, service: Service) -> set[str]:
         row = self._view.specs.get(service.spec)
         return {one.network for one in row.spec.networks} if row is not None else set()
@@ -282,6 +293,15 @@ def _outranks(one: Router, other: Router) -> bool:
     return (one.priority or one.rule_length) > (other.priority or other.rule_length)
 
 
+def _stricter(one: ResolvedRoute, other: ResolvedRoute) -> ResolvedRoute:
+    """Return the route to serve of two that one service has for a path, with a note if that loses the other's access rules."""
+    winner, loser = (one, other) if _replaces(one, other) else (other, one)
+    if not loser.rules.restricts_access or loser.rules.access == winner.rules.access:
+        return winner
+    message = f"{winner.name} has routers with different access rules, of which only one applies"
+    return winner._replace(skipped=(*winner.skipped, Unsupported(message, "give each router its own host name, or remove one")))
+
+
 def _replaces(one: ResolvedRoute, other: ResolvedRoute) -> bool:
     """Choose between two routers of one service for the same path, which Traefik may have told apart by entry point. Unless a
     priority decides, the more restrictive one wins.
@@ -291,8 +311,9 @@ def _replaces(one: ResolvedRoute, other: ResolvedRoute) -> bool:
 
     def rank(route: ResolvedRoute) -> tuple[bool, ...]:
         is_blocked, is_secure = route.problem is not None, route.router.terminates_tls
-        is_http_only = bool(route.router.entry_points) and not is_secure  # its unknown middleware is the usual redirect
-        return is_blocked and not is_http_only, route.rules.restricts_access, is_secure, is_blocked, route.rules != NO_RULES
+        names = route.router.inline.chain
+        only_redirects = bool(route.router.entry_points and names) and not is_secure and all(map(_REDIRECT_NAME.match, names))
+        return is_blocked and not only_redirects, route.rules.restricts_access, is_secure, is_blocked, route.rules != NO_RULES
 
     return rank(one) > rank(other)
 

@@ -7,6 +7,7 @@ import binascii
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import msgspec
 
@@ -22,11 +23,15 @@ from stackd.spec.stack import TLS_AUTO, TLS_OFF, ForwardAuth, Route
 _SITE = re.compile(r"caddy(_\d+)?")
 _ORDER = re.compile(r"^\d+_|_\d+$")
 _WORD = re.compile(r'\{\{[^{}]*\}\}|"([^"]*)"|`([^`]*)`|\S+')
-_UPSTREAMS = re.compile(r"\{\{\s*upstreams(?:\s+(https?|h2c))?(?:\s+(\d+))?\s*\}\}")
+_UPSTREAMS = re.compile(r"\{\{\s*upstreams(?:\s+(https?|h2c))?()(?:\s+(\d+))?\s*\}\}")
+_NAMED_UPSTREAM = re.compile(r"(?:(https?|h2c)://)?([A-Za-z][\w.-]*)(?::(\d+))?", re.ASCII)
+"""Both patterns capture the scheme, the host name and the port."""
+
 _ADDRESS = re.compile(r"(?:(https?)://)?([^/:]+)(?::(80|443))?/?")
 _MAX_DEPTH = 8
 
 _BLOCKS = ("handle", "handle_path", "route")
+_LOG_DIRECTIVES = ("log", "log_append", "log_name", "log_skip", "skip_log")
 _AUTOMATIC_PROXY_OPTIONS = ("flush_interval", "health_", "lb_", "transport", "trusted_proxies")
 _PRIVATE_RANGES = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "127.0.0.0/8", "fd00::/8", "::1/128")
 _STATUSES = {"": 302, "temporary": 302, "permanent": 301, "301": 301, "302": 302, "303": 303, "307": 307, "308": 308}
@@ -49,16 +54,24 @@ class _Directive:
         return StackdError("spec.route.bad", f"the label {self.label} is not supported", hint=_HINT)
 
 
+class _Upstream(NamedTuple):
+    """The target of a `reverse_proxy`. `host` is "" for `{{upstreams}}`."""
+
+    scheme: str = ""
+    host: str = ""
+    port: int = 0
+
+
 @dataclass(slots=True)
 class _Scope:
-    """The rules and the backend that apply at and below one path of a site. `fallback` has the rules of a `handle` without
-    a matcher, which don't apply to paths that have a backend of their own.
+    """The rules and the backend that apply at and below one path of a site. `has_handle` is set if a `handle` block for
+    the path takes its requests away from the site's `handle` without a matcher.
     """
 
     rules: list[Rules] = field(default_factory=list)
-    fallback: list[Rules] = field(default_factory=list)
     imports: list[str] = field(default_factory=list)
-    upstream: tuple[str, int] | None = None
+    upstream: _Upstream | None = None
+    has_handle: bool = False
 
 
 _Path = tuple[str, PathMatch]
@@ -128,6 +141,9 @@ class _Site:
         self.scopes: dict[_Path, _Scope] = {_ROOT: _Scope()}
         self._site = site
         self._matchers: dict[str, _Directive] = {}
+        self._fallback: list[Rules] = []
+        """The rules of the `handle` without a matcher."""
+        self._is_in_fallback = False
         self._read_block(site, _ROOT)
 
     def routers(self) -> Iterator[Router]:
@@ -136,12 +152,14 @@ class _Site:
         for (path, match), own in self.scopes.items():
             above = [scope for key, scope in sorted(self.scopes.items()) if scope is own or _covers(key, path)]
             serving = next((scope for scope in reversed(above) if scope.upstream is not None), above[0])
-            rules, upstream = combine([*(one for scope in above for one in scope.rules), *serving.fallback]), serving.upstream
-            if upstream is not None or rules.redirects_everything:
+            is_handled = serving is not above[0] and any(scope.has_handle for scope in above)
+            rules = combine([*(one for scope in above for one in scope.rules), *(() if is_handled else self._fallback)])
+            if serving.upstream is not None or rules.redirects_everything:
                 served += 1
-                scheme, port = upstream or ("", 0)
+                scheme, host, port = serving.upstream or _Upstream()
                 inline = Middleware(rules, tuple(name for scope in above for name in scope.imports))
-                yield Router(Route(host="", path=path, port=port, http2=scheme == "h2c"), inline, match, scheme == "https")
+                route = Route(host="", path=path, port=port, http2=scheme == "h2c")
+                yield Router(route, inline, match, scheme == "https", backend_host=host)
         if not served:
             hint = 'add caddy.reverse_proxy: "{{upstreams PORT}}"'
             raise StackdError("spec.route.bad", f"the site in the label {self._site.label} has no reverse_proxy", hint=hint)
@@ -149,7 +167,7 @@ class _Site:
     def _read_block(self, block: _Directive, path: _Path) -> None:
         self._matchers |= {one.name: one for one in block.block.values() if one.name.startswith("@")}
         for directive in block.block.values():
-            if directive.name.startswith("@") or directive.name == "log":
+            if directive.name.startswith("@") or directive.name in _LOG_DIRECTIVES:
                 continue
             if directive.name == "tls" and not any(directive.find("client_auth")):
                 continue
@@ -189,16 +207,25 @@ class _Site:
                     raise directive.unsupported()
         return paths, networks, is_negated
 
+    def _read_handler(self, directive: _Directive, path: _Path, scope: _Scope) -> None:
+        """Read a `handle`, `handle_path` or `route` block."""
+        if directive.name == "handle" and path == _ROOT and not self._is_in_fallback:
+            inherited, self._is_in_fallback = len(scope.rules), True
+            self._read_block(directive, path)
+            self._is_in_fallback = False
+            if scope.upstream is not None:
+                self._fallback += scope.rules[inherited:]
+                del scope.rules[inherited:]
+            return
+        if path != _ROOT:
+            scope.has_handle |= directive.name != "route" and not self._is_in_fallback
+            scope.rules += [Rules(strip_prefixes=(path[0],))] if directive.name == "handle_path" else []
+        self._read_block(directive, path)
+
     def _read_directive(self, directive: _Directive, words: list[str], path: _Path, scope: _Scope) -> None:
         match directive.name, words:
             case "handle" | "handle_path" | "route", []:
-                if directive.name == "handle_path" and path != _ROOT:
-                    scope.rules.append(Rules(strip_prefixes=(path[0],)))
-                inherited = len(scope.rules)
-                self._read_block(directive, path)
-                if directive.name == "handle" and path == _ROOT and scope.upstream is not None:
-                    scope.fallback += scope.rules[inherited:]
-                    del scope.rules[inherited:]
+                self._read_handler(directive, path, scope)
             case "reverse_proxy", [upstream] if scope.upstream is None:
                 scope.upstream = _upstream(directive, upstream)
                 scope.rules += _proxy_options(directive)
@@ -251,14 +278,14 @@ def _path(directive: _Directive, pattern: str) -> _Path:
     return values.path_prefix(prefix), match
 
 
-def _upstream(directive: _Directive, word: str) -> tuple[str, int]:
-    match = _UPSTREAMS.fullmatch(word)
-    port = whole_number(match[2] or ("443" if match[1] == "https" else "80"), 1, LARGEST_PORT) if match else None
+def _upstream(directive: _Directive, word: str) -> _Upstream:
+    match = _UPSTREAMS.fullmatch(word) or _NAMED_UPSTREAM.fullmatch(word)
+    port = whole_number(match[3] or ("443" if match[1] == "https" else "80"), 1, LARGEST_PORT) if match else None
     if match is None or port is None:
         message = f"the label {directive.label} does not lead to a port of this service"
         raise StackdError("spec.route.bad", message, hint='write "{{upstreams PORT}}" on the service that gets the requests')
     uses_tls = any(option.name.startswith("tls") for one in directive.find("transport") for option in one.block.values())
-    return "https" if uses_tls else match[1] or "http", port
+    return _Upstream("https" if uses_tls else match[1] or "http", match[2].lower(), port)
 
 
 def _proxy_options(directive: _Directive) -> Iterator[Rules]:

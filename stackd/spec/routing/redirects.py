@@ -18,8 +18,9 @@ _TOKEN = re.compile(r"(?:\\[./-]|\.|\[\^?[\w./\\-]{1,20}\]|[\w:/-])[*+?]?|\((?:\
 _MAX_LENGTH, _MAX_REPEATS, _MAX_CHOICES = 200, 2, 6
 """Limits that keep backtracking short. No group may repeat."""
 
-_PATH_PART = re.compile(r"/((?:[\w./-]|\((?:\?:)?[\w.|-]+\))+?)(?:/\??)?\$?")
-_ANY_PATH = re.compile(r"(?:/\??)?(?:\(?/?\.[*+]\)?\??)?\$?")
+_PATH_PART = re.compile(r"/((?:[\w./-]|\((?:\?:)?[\w.|-]+\))+?)(?:/\??)?")
+_ANY_SEGMENT = re.compile(r"/\(?\[[\w-]+\][*+]\)?")
+_ANY_PATH = re.compile(r"(?:/\??)?(?:\(?/?\.[*+]\)?\??)?")
 _GROUP = re.compile(r"\((?:\?:)?([^()]+)\)")
 _REFERENCE = re.compile(r"\$(?:\{(\d)\}|(\d))")
 _SAMPLES = ("/a/b?c=d", "/e")
@@ -45,8 +46,7 @@ def redirects_for(rule: RegexRedirect, host: str, path: str) -> tuple[Redirect, 
         new = pattern.sub(lambda match: _expand(rule.replacement, match), url, count=1)
         return "" if new == url else location(new)
 
-    rest = rule.regex.replace("\\", "").replace("[^/]", ".").split("://", 1)[-1]
-    tail = re.sub(r"^.*?(?=\(?/|$)", "", rest, count=1)
+    tail = _path_part(rule.regex)
     if _ANY_PATH.fullmatch(tail):
         samples = [path.rstrip("/") + sample for sample in _SAMPLES]
         first, second = map(follow, samples)
@@ -59,10 +59,21 @@ def redirects_for(rule: RegexRedirect, host: str, path: str) -> tuple[Redirect, 
         paths = ["/"]
     elif literal := _PATH_PART.fullmatch(tail):
         paths = [f"/{one}{slash}" for one in _alternatives(literal[1]) for slash in ("", "/")]
+    elif _ANY_SEGMENT.fullmatch(tail) and path != "/" and rule.regex.rstrip(")").endswith("$"):
+        paths = [path]  # the usual way to add a slash to the route's own path
     else:
         raise _too_complex(rule.regex)
     targets = ((one, follow(one)) for one in paths)
     return tuple(Redirect(location=to, status=rule.status, keeps_path=False, path=one) for one, to in targets if to)
+
+
+def _path_part(regex: str) -> str:
+    """Return the part of an expression that follows the host name, without escapes, `$` and the ends of enclosing groups."""
+    rest = regex.replace("\\", "").replace("$", "").replace("[^/]", ".").split("://", 1)[-1]
+    tail = re.sub(r"^.*?(?=\(?/|$)", "", rest, count=1)
+    while tail.endswith(")") and tail.count(")") > tail.count("("):
+        tail = tail[:-1]
+    return tail
 
 
 def _compile(regex: str) -> re.Pattern[str]:

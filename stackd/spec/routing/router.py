@@ -47,6 +47,7 @@ class Router(NamedTuple):
     - `route`: its port is 0 if the labels give none. `https` means that the tasks serve TLS.
     - `excluded`: paths below the route's that it must not serve.
     - `priority`: 0 unless the labels set one. `rule_length` is Traefik's default priority, and 0 outside of Traefik.
+    - `backend_host`: the DNS name to which the labels send requests, if they give one. It must name the service itself.
     - `unusable`: set if stackd cannot tell which requests the router matches, or where it sends them. `route` then covers all
       requests that it may match, and its host is "" if that could be any.
     """
@@ -60,6 +61,7 @@ class Router(NamedTuple):
     rule_length: int = 0
     entry_points: frozenset[str] = frozenset()
     terminates_tls: bool = False
+    backend_host: str = ""
     unusable: Unsupported | None = None
 
 

@@ -14,6 +14,7 @@ from stackd.spec.routing.router import Middleware, PathMatch, Router, Routing, U
 from stackd.spec.routing.rules import Rules
 from stackd.spec.routing.traefik_middlewares import PREFIX, middlewares_in
 from stackd.spec.routing.traefik_rule import Alternative, parse_rule
+from stackd.spec.routing.traefik_v1 import frontends_in, is_v1_label
 from stackd.spec.stack import Route
 
 _ROUTER = re.compile(r"traefik\.http\.routers\.([^.]+)\.(.+)", re.IGNORECASE)
@@ -40,20 +41,35 @@ class _Backend(NamedTuple):
 
 
 def read_traefik(labels: Mapping[str, str]) -> Routing:
-    """Return the routers and middlewares that a service's Traefik labels define."""
+    """Return the routers and middlewares that a service's Traefik labels define. The labels of Traefik 1 count only if
+    there is no router of a later version.
+    """
     routers: dict[str, dict[str, str]] = {}
     services: dict[str, dict[str, str]] = {}
-    skipped = []
+    skipped, v1_labels = [], []
     for label, value in labels.items():
         name = label.lower()
         if match := _ROUTER.fullmatch(name):
             routers.setdefault(match[1], {})[match[2]] = value.strip()
         elif (match := _SERVICE.fullmatch(name)) and _SERVICE_OPTIONS.fullmatch(match[2]):
             services.setdefault(match[1], {})[match[2].removeprefix("loadbalancer.")] = value.strip()
+        elif is_v1_label(name):
+            v1_labels.append(label)
         elif name.startswith("traefik.") and not name.startswith(PREFIX) and not _HARMLESS.fullmatch(name):
             skipped.append(Unsupported(f"the label {label} is ignored", _instead_of(name)))
-    found = (router for name, options in routers.items() for router in _routers(name, options, services))
-    return Routing(tuple(found), tuple(middlewares_in(labels).items()), tuple(skipped))
+    found = [
+        router
+        for name, options in routers.items()
+        for router in _routers(f"traefik.http.routers.{name}", name, options, services)
+    ]
+    middlewares = middlewares_in(labels)
+    for frontend in frontends_in(labels) if not routers else ():
+        found += _routers(frontend.label, frontend.label, frontend.router, {frontend.label: frontend.service})
+        middlewares |= middlewares_in(frontend.middlewares)
+    if v1_labels and (routers or not found):
+        hint = "remove them: the routers of the later version apply" if routers else "add traefik.frontend.rule=Host:NAME"
+        skipped.append(Unsupported(f"these labels of Traefik 1 are ignored: {', '.join(v1_labels)}", hint))
+    return Routing(tuple(found), tuple(middlewares.items()), tuple(skipped))
 
 
 def _instead_of(label: str) -> str:
@@ -62,9 +78,9 @@ def _instead_of(label: str) -> str:
     return "keep sessions in a shared store, or run one replica" if ".sticky" in label else f"remove it, or {_ROUTE_HINT}"
 
 
-def _routers(name: str, options: Mapping[str, str], services: Mapping[str, Mapping[str, str]]) -> Iterator[Router]:
-    """Yield a router for each alternative in the rule of one Traefik router."""
-    label, rule = f"traefik.http.routers.{name}", options.get("rule", "")
+def _routers(label: str, name: str, options: Mapping[str, str], services: Mapping[str, Mapping[str, str]]) -> Iterator[Router]:
+    """Yield a router for each alternative in the rule of one Traefik router, whose labels start with `label`."""
+    rule = options.get("rule", "")
     backend, unusable = _Backend(), None
     try:
         alternatives = parse_rule(rule) if rule else [Alternative()]
@@ -97,6 +113,8 @@ def _routers(name: str, options: Mapping[str, str], services: Mapping[str, Mappi
 def _rule_problem(label: str, alternative: Alternative) -> Unsupported | None:
     if alternative.unsupported:
         hint = f"match with Host, Path, PathPrefix and ClientIP only, or {_ROUTE_HINT}"
+        if any(matcher.lower() == "hostregexp" for matcher in alternative.unsupported):
+            hint = "list the host names in full with Host, or use x-stackd: {route: '*.DOMAIN:PORT'} for all subdomains"
         return Unsupported(f"{label}.rule uses {', '.join(dict.fromkeys(alternative.unsupported))}", hint)
     return None if alternative.host else Unsupported(f"{label}.rule names no host", "add Host(`NAME`) to the rule")
 
@@ -117,6 +135,8 @@ def _backend(router: str, written: str, services: Mapping[str, Mapping[str, str]
     if name not in services:
         if name == _NO_BACKEND or (name == router and not services):
             return _Backend()
+        if name.endswith("@internal"):
+            raise StackdError("spec.route.bad", f"{name} exists only inside Traefik", hint="remove the router")
         hint = f"move the router's labels to the service that should get the requests, or {_ROUTE_HINT}"
         raise StackdError("spec.route.bad", f'its Traefik service "{name}" is not defined in these labels', hint=hint)
     options = services[name]

@@ -26,6 +26,8 @@ _INDEX = re.compile(r"\[\d+\]$")
 _OLD_PREFIX = re.compile(r"\^((?:/[\w-]+)*)(/?)\(\.\*\)\$?")
 _NEW_PREFIX = re.compile(r"((?:/[\w.:+~-]+)*)(/?)\$(?:1|\{1\})")
 
+_HEADER_PREFIXES = re.compile(r"\^?(?:([\w-]+)|\((?:\?:)?([\w|-]+)\))(?:\.[*+]\$?|\(\.[*+]\)\$?)?")
+
 _FIXED_HEADERS = {
     "framedeny": ("X-Frame-Options", "DENY"),
     "contenttypenosniff": ("X-Content-Type-Options", "nosniff"),
@@ -58,10 +60,14 @@ _OPTIONAL_TYPES = {
 """Types of middleware without which a route is still served, and what to do instead."""
 
 _INSTEAD = {
+    "accesscontrolalloworigin": "list the origins in accesscontrolalloworiginlist",
+    "accesscontrolalloworiginlistregex": "list the origins in accesscontrolalloworiginlist",
     "digestauth": "use a basicauth middleware, or x-stackd.route with `users: SECRET`",
     "replacepath": "use a stripprefix or addprefix middleware",
     "stripprefixregex": "use a stripprefix middleware, or x-stackd.route with `strip_path: true`",
 }
+"""What to write in place of an unsupported type or option."""
+
 _OTHERWISE = "remove it from the router, or replace it with a forwardauth middleware"
 
 
@@ -149,9 +155,10 @@ def _middleware(name: str, kinds: Mapping[str, Mapping[str, str]]) -> Middleware
     if not options.unread:
         return found
     message = f"middleware {name} has unsupported options: {', '.join(sorted(options.unread))}"
+    hint = next((_INSTEAD[option] for option in sorted(options.unread) if option in _INSTEAD), "remove these options")
     if found.rules.restricts_access:
-        return Middleware(problem=Unsupported(message, "remove these options"))
-    return found._replace(skipped=(Unsupported(message, "remove these options"),))
+        return Middleware(problem=Unsupported(message, hint))
+    return found._replace(skipped=(Unsupported(message, hint),))
 
 
 def _invalid(message: str, hint: str) -> StackdError:
@@ -190,7 +197,9 @@ def _forward_auth(options: _Options) -> Middleware:
     values.url(address)
     headers = [values.header_name(name) for name in options.items("authresponseheaders")]
     if pattern := options.text("authresponseheadersregex"):
-        headers.append(values.header_name(pattern.removeprefix("^").removesuffix(".*")) + "*")
+        if (prefixes := _HEADER_PREFIXES.fullmatch(pattern)) is None:
+            raise _invalid("authresponseheadersregex is not a prefix such as ^X-Auth-", "list them in authresponseheaders")
+        headers += (f"{values.header_name(prefix)}*" for prefix in (prefixes[1] or prefixes[2]).split("|"))
     auth = ForwardAuth(url=address, headers=tuple(headers), sign_in=values.location(sign_in) if sign_in else "")
     return Middleware(Rules(forward_auth=auth))
 

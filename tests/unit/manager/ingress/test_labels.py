@@ -42,6 +42,10 @@ def with_middleware(*options: str) -> str:
         (["stripprefix.prefixes=/a,/b/"], Rules(strip_prefixes=("/a", "/b"))),
         ([f"basicauth.users=ann:{APR1}"], Rules(basic_auth=BasicAuth(logins=(("ann", APR1),), keeps_authorization=True))),
         (["forwardauth.address=http://web:9091/verify", "forwardauth.authResponseHeaders=Remote-User"], SSO),
+        (
+            ["forwardauth.address=http://web:9091/", "forwardauth.authResponseHeadersRegex=^(X-Auth-|Remote-)(.*)$"],
+            Rules(forward_auth=ForwardAuth(url="http://web:9091/", headers=("X-Auth-*", "Remote-*"))),
+        ),
         (["ratelimit.average=30", "ratelimit.period=1m"], Rules(rate_limit=RateLimit(per_second=0.5, burst=1))),
         (
             [
@@ -82,6 +86,7 @@ def test_redirect_of_fixed_paths_leaves_the_others_to_the_service() -> None:
         (["basicauth.users=ann:"], "htpasswd"),
         (["basicauth.usersfile=/etc/users"], "/run/secrets/NAME"),
         (["forwardauth.address=https://elsewhere.example/verify"], "names no service"),
+        (["forwardauth.address=http://web/", "forwardauth.authresponseheadersregex=User$"], "list them in authresponseheaders"),
         (["redirectregex.regex=^(a+)+$", "redirectregex.replacement=x"], "`redirect: HOST`"),
     ],
 )
@@ -90,6 +95,13 @@ def test_route_with_an_unresolved_middleware_answers_503_and_says_what_to_write(
     route = shop.deploy(web=labelled(with_middleware(*options)))["a.test"]
     assert (route.status, route.servers) == (503, ())
     assert words in shop.warnings()
+
+
+@pytest.mark.parametrize("regex", [r"(^.*\/wiki$)", "^(https?://[^/]+/[a-z0-9_]+)$", "^(https://a.test/wiki)$"])
+def test_redirect_adds_a_slash_to_the_routes_path(regex: str) -> None:
+    labels = with_middleware(f"redirectregex.regex={regex}", "redirectregex.replacement=${1}/")
+    route = routes_from(f"{labels}\n~routers.web.rule=Host(`a.test`) && PathPrefix(`/wiki`)")["a.test/wiki"]
+    assert route.rules.redirects == (Redirect(location="https://a.test/wiki/", status=307, keeps_path=False, path="/wiki"),)
 
 
 def test_chain_uses_middlewares_of_other_services_and_of_the_cluster() -> None:
@@ -129,6 +141,30 @@ def test_router_that_only_redirects_to_https_gives_way_and_the_stricter_twin_win
         ~routers.http.entrypoints=web
         ~routers.http.middlewares=https-redirect@file"""
     assert routes_from(labels)["a.test"].rules == ALLOW
+
+
+def test_router_that_redirects_to_https_keeps_its_access_rule() -> None:
+    labels = f"""{WEB}{OFFICE}~routers.web.tls=true
+        ~routers.admin.rule=Host(`a.test`) && PathPrefix(`/admin`)
+        ~routers.admin.middlewares=secure,office
+        ~middlewares.secure.redirectscheme.scheme=https"""
+    assert routes_from(labels)["a.test/admin"].rules == ALLOW
+
+
+@pytest.mark.parametrize(("names", "status"), [("to-https@file", 0), ("login@file", 503), ("to-https,auth-redirect", 503)])
+def test_open_router_does_not_replace_one_for_plain_http_that_may_authenticate(names: str, status: int) -> None:
+    labels = f"""{WEB}~routers.web.entrypoints=websecure
+        ~routers.tunnel.rule=Host(`a.test`)
+        ~routers.tunnel.entrypoints=web
+        ~routers.tunnel.middlewares={names}"""
+    assert routes_from(labels)["a.test"].status == status
+
+
+def test_routers_with_different_access_rules_for_one_path_are_reported() -> None:
+    shop = RoutedCluster()
+    labels = with_middleware(f"basicauth.users=ann:{APR1}") + "\n~routers.lan.rule=Host(`a.test`) && ClientIP(`10.0.0.0/8`)"
+    assert shop.deploy(web=labelled(labels))["a.test"].rules.restricts_access
+    assert "only one applies" in shop.warnings()
 
 
 def test_rule_may_negate_paths_and_name_clients_and_exact_paths() -> None:
@@ -213,6 +249,32 @@ def test_caddy_paths_inherit_the_sites_rules_and_backend() -> None:
         "a.test/admin": (80, ("users", "compress")),
         "a.test/api": (81, ("strip_path", "compress")),
     }
+
+
+@pytest.mark.parametrize(
+    ("api", "is_restricted"),
+    [
+        ("caddy.handle_1=/api/*\ncaddy.handle_1.reverse_proxy={{upstreams 81}}", False),
+        ("caddy.handle.handle=/api/*\ncaddy.handle.handle.reverse_proxy={{upstreams 81}}", True),
+        ("caddy.handle.reverse_proxy_1=/api/* {{upstreams 81}}", True),
+        ("caddy.reverse_proxy=/api/* {{upstreams 81}}", True),
+    ],
+)
+def test_only_a_sibling_handle_escapes_the_rules_of_caddys_default_handle(api: str, is_restricted: bool) -> None:
+    found = routes_from(
+        f"caddy=a.test\ncaddy.handle.basic_auth.ann={APR1}\ncaddy.handle.reverse_proxy={{{{upstreams}}}}\n{api}"
+    )
+    assert [found[name].rules is not None for name in ("a.test", "a.test/api")] == [True, is_restricted]
+
+
+@pytest.mark.parametrize(
+    ("upstream", "status", "port"),
+    [("web:81", 0, 81), ("http://shop_web", 0, 80), ("other:81", 503, 0), ("a.test:81", 503, 0), ("10.0.0.1:81", 503, 0)],
+)
+def test_caddy_upstream_may_name_the_service_itself(upstream: str, status: int, port: int) -> None:
+    web = labelled(f"caddy=a.test\ncaddy.log_skip=/health\ncaddy.reverse_proxy={upstream}")
+    route = RoutedCluster().deploy(web=web, other=routed())["a.test"]
+    assert (route.status, route.port) == (status, port)
 
 
 @pytest.mark.parametrize("label", ["caddy.import=auth", "caddy.authorize=with policy", "caddy.tls.client_auth.mode=require"])
