@@ -66,7 +66,7 @@ _INSTEAD = {
     "replacepath": "use a stripprefix or addprefix middleware",
     "stripprefixregex": "use a stripprefix middleware, or x-stackd.route with `strip_path: true`",
 }
-"""What to write in place of an unsupported type or option."""
+"""The hints for unsupported types and options."""
 
 _OTHERWISE = "remove it from the router, or replace it with a forwardauth middleware"
 
