@@ -88,6 +88,7 @@ _CHECKS = {
     "chromium": _chromium,
     "certutil": partial(_program, "certutil"),
     "restic": partial(_program, "restic"),
+    "gitea": partial(_program, "gitea"),
     "sops": partial(_program, "sops"),
     "postgres": _postgres,
     "applications": _applications,
