@@ -47,7 +47,7 @@ def checkout_folder(selection: StackSelection) -> tuple[Path, Path] | None:
 
 
 def source_of_checkout(daemon: Daemon, top: Path, folder: Path) -> SourceView | None:
-    """Return the git source that deploys `folder` of the checkout at `top`, or None. Raises click.UsageError if several do."""
+    """Return the git source that deploys `folder` of the checkout at `top`, or None unless exactly one does."""
     path = "" if folder == top else folder.relative_to(top).as_posix()
     sources = [one for one in daemon.call(SOURCES, Empty()).items if one.kind == "git" and one.path.strip("/") == path]
     if not sources:
@@ -56,10 +56,9 @@ def source_of_checkout(daemon: Daemon, top: Path, folder: Path) -> SourceView | 
     found = [one for one in sources if _repository(one.location) in map(_repository, urls)]
     found = found or [one for one in sources if one.label and _git(top, "cat-file", "-t", "--end-of-options", one.label)]
     if len(found) > 1:
-        raise click.UsageError(
-            f"the sources {', '.join(one.name for one in found)} deploy this directory; choose one with --source"
-        )
-    return found[0] if found else None
+        names = ", ".join(one.name for one in found)
+        click.echo(f"warning: the sources {names} deploy this directory; add --source to include their removals", err=True)
+    return found[0] if len(found) == 1 else None
 
 
 def _repository(url: str) -> str:
