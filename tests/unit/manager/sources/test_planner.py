@@ -7,6 +7,8 @@ import pytest
 
 from stackd.base.errors import Refused, SpecErrors
 from stackd.cli.render.plan import plan_text
+from stackd.engine.admit.inputs import SuspendSource
+from stackd.engine.state.values import SYSTEM
 from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
@@ -101,5 +103,18 @@ def test_digest_survives_unrelated_deployments_but_not_another_effect() -> None:
         with pytest.raises(Refused) as refused:
             await source.planner.check_digest("main", plan.commit.id, plan.digest)
         assert refused.value.code == "plan.stale"
+
+    play(story)
+
+
+def test_plan_of_a_suspended_source_shows_the_changed_config_and_all_that_it_waits_for() -> None:
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add()
+        await source.push({"shop.yaml": app(more="configs: [conf]") + "configs: {conf: {file: ./conf}}", "conf": "old"})
+        await manager.submit(SuspendSource(name="main", principal=SYSTEM))
+        source.commit({"conf": "new", ".stackd.yaml": "approval: manual"})
+        plan = await source.plan()
+        assert plan.services[0].files[0].lines[1:] == ("-old", "+new")
+        assert plan.deferred == ("the source is suspended until `stackd source resume main`", "shop waits for an approval")
 
     play(story)
