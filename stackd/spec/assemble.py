@@ -16,20 +16,20 @@ from typing import TypeVar
 import msgspec
 
 from stackd.base.errors import StackdError
-from stackd.spec import dotenv, encrypted
+from stackd.spec import compose_dialect, dotenv, encrypted
 from stackd.spec import environment as variables
 from stackd.spec.decoding import decoded
 from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
-from stackd.spec.interpolate import ENCODING_HINT, interpolate, is_text
+from stackd.spec.interpolate import ENCODING_HINT, Interpolation, interpolate, is_text
 from stackd.spec.load_context import COMPOSE_FORMAT, FileText, LoadContext, layered
 from stackd.spec.merge import merge_services, merge_stacks, with_defaults
 from stackd.spec.merge_tags import remove_path, tagged_paths
 from stackd.spec.nodes import Mapping as MappingNode
-from stackd.spec.nodes import Node
+from stackd.spec.nodes import Node, Scalar
 from stackd.spec.problems import Problems
 from stackd.spec.read.ports import MAX_PORTS
 from stackd.spec.read.service import Base, WrittenService
-from stackd.spec.read.stack import Include, WrittenStack, read_stack
+from stackd.spec.read.stack import Include, WrittenStack, read_base_service, read_stack
 from stackd.spec.rebase import rebased_service, rebased_stack
 from stackd.spec.source_map import SourceMap
 
@@ -49,18 +49,22 @@ many services extend could exhaust memory.
 MAX_ENV_BYTES = 64 * 1024 * 1024
 """Maximum total size of a stack's env files, counting each use separately."""
 
+_CONFLICT_HINT = "rename one of them, or set `env_file: compose` to merge them as Compose does"
+
 Parse = Callable[[bytes, str, Problems], Node]
 
 
 @dataclass(frozen=True, slots=True)
 class Assembled:
     """The result of merging a stack's files. `sources` gives the file position of each key. `side_files` lists the other files
-    looked up, such as includes and env files, relative to the Compose project directory.
+    looked up, such as includes and env files, relative to the Compose project directory. `env_file_format` is the one that the
+    files or their source chose.
     """
 
     document: StackDocument
     sources: SourceMap
     side_files: frozenset[str]
+    env_file_format: str
 
 
 def assemble(texts: Sequence[FileText], parse: Parse, around: LoadContext, problems: Problems) -> Assembled:
@@ -68,7 +72,7 @@ def assemble(texts: Sequence[FileText], parse: Parse, around: LoadContext, probl
     assembler = _Assembler(parse, around, problems)
     document = assembler.stack(texts, _FileContext(around.environment))
     document = msgspec.structs.replace(document, secrets=assembler.env_secrets | document.secrets)
-    return Assembled(document, assembler.sources, frozenset(assembler.read_paths))
+    return Assembled(document, assembler.sources, frozenset(assembler.read_paths), assembler.env_file_format)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +116,7 @@ class _Assembler:
         self._trees: dict[str, Node | None] = {}
         self._bases: dict[str, _File] = {}
         self._env_files: dict[tuple[tuple[str, ...], str, bool], dict[str, str]] = {}
-        self._env_file_format = around.env_file_format
+        self.env_file_format = around.env_file_format
         self._services: dict[tuple[str, str, str], ServiceDocument | None] = {}
         self._included: set[str] = set()
         self._values_left = MAX_EXTENDED_VALUES
@@ -124,21 +128,60 @@ class _Assembler:
     def stack(self, texts: Sequence[FileText], place: _FileContext) -> StackDocument:
         """Load several stack files and merge them in order."""
         first, *others = [(self._parse(text.text, text.file, self._problems), text.file) for text in texts]
+        roots = [root for root, _ in (first, *others)]
+        for root in roots:
+            self.env_file_format = compose_dialect.written_text(root, "x-stackd", "env_file") or self.env_file_format
+        if self._as_compose:
+            name = {compose_dialect.PROJECT_NAME: self._project_name(roots, place)}
+            place = replace(place, environment=layered(place.environment, name))
         stack = self._stack_of(*first, place)
         for root, display_path in others:
-            stack = merge_stacks(self._apply_merge_tags(stack, root), self._stack_of(root, display_path, place))
+            stack = self._overridden(stack, root, self._stack_of(root, display_path, place))
         return with_defaults(stack)
+
+    @property
+    def _as_compose(self) -> bool:
+        return self.env_file_format == COMPOSE_FORMAT
+
+    def _project_name(self, roots: Sequence[Node], place: _FileContext) -> str:
+        """Return the stack's name before the rest of its files is interpolated."""
+        for root in reversed(roots):
+            if (
+                isinstance(root, MappingNode)
+                and "name" in root.entries
+                and isinstance(node := root.entries["name"].value, Scalar)
+            ):
+                default = {compose_dialect.PROJECT_NAME: self._load_context.name or ""}
+                Interpolation(layered(place.environment, default), self._problems).visit(node)
+                return str(node.value)
+        return self._load_context.name or ""
+
+    def _overridden(self, stack: StackDocument, root: Node, upper: StackDocument) -> StackDocument:
+        """Merge an override file, whose YAML tree is `root` and whose content is `upper`, into `stack`."""
+        lower = self._apply_merge_tags(stack, root)
+        merged = merge_stacks(lower, upper)
+        if not self._as_compose:
+            return merged
+        objects = compose_dialect.merge_definitions(lower, upper)
+        return msgspec.structs.replace(merged, networks=objects.networks, volumes=objects.volumes)
+
+    def _interpolate(self, root: Node, place: _FileContext) -> None:
+        if self._as_compose and "PWD" not in place.environment:
+            compose_dialect.resolve_working_directory(root, place.folder)
+        interpolate(root, place.environment, self._problems, as_compose=self._as_compose)
+        if self._as_compose:
+            compose_dialect.drop_repeated_items(root)
 
     def _stack_of(self, root: Node, display_path: str, place: _FileContext) -> StackDocument:
         """Convert one stack file's YAML tree to typed services, networks and so on, after interpolating variables. Everything
         that the file includes or extends is merged in.
         """
-        interpolate(root, place.environment, self._problems)
+        self._interpolate(root, place)
         self.sources.add_root(root)
         file = _File(read_stack(root, self._problems), root, display_path, place)
         written = file.written
         if written.extension.env_file and not place.include_chain:
-            self._env_file_format = written.extension.env_file
+            self.env_file_format = written.extension.env_file
         services = {name: self._service(file, name, 0) for name in written.services}
         own = StackDocument(
             name=written.name,
@@ -152,11 +195,14 @@ class _Assembler:
             extras=written.extras,
         )
         own = rebased_stack(own, place.folder)
+        lower = StackDocument()
         for located in written.includes:
             included = self._include(located, file)
-            if included is not None:
+            if included is not None and self._as_compose:
+                lower = compose_dialect.merge_definitions(lower, included)
+            elif included is not None:
                 own = self._add_included(own, included, located)
-        return own
+        return compose_dialect.merge_definitions(self._apply_merge_tags(lower, root), own) if lower != StackDocument() else own
 
     def _tree(self, path: str, display_path: str, located: Located[object]) -> Node | None:
         """Return the YAML tree of an included or extended file, or None after reporting an error. Each file is parsed once."""
@@ -214,7 +260,7 @@ class _Assembler:
                 upper = self._stack_of(root, display_path, place)
                 if stack is not None and not located.value.project_directory:
                     self._warn_of_foreign_files(upper, path, folder)
-                stack = upper if stack is None else merge_stacks(self._apply_merge_tags(stack, root), upper)
+                stack = upper if stack is None else self._overridden(stack, root, upper)
         return None if stack is None else with_defaults(stack)
 
     def _warn_of_foreign_files(self, upper: StackDocument, path: str, folder: str) -> None:
@@ -259,7 +305,7 @@ class _Assembler:
             for name in own_items.keys() & included_items.keys():
                 if own_items[name] != included_items[name]:
                     message = f'{located.path}: {section}.{name} is defined both in this file and in "{located.value.paths[0]}"'
-                    self._error("spec.include.conflict", message, located, "rename one of them")
+                    self._error("spec.include.conflict", message, located, _CONFLICT_HINT)
             sections[section] = {**included_items, **own_items}
         return msgspec.structs.replace(own, **sections)
 
@@ -286,6 +332,8 @@ class _Assembler:
         if source is None:
             return service
         if located.value.service not in source.written.services:
+            source.written.services.update(read_base_service(source.root, located.value.service, self._problems))
+        if located.value.service not in source.written.services:
             message = f'{located.path}: service "{located.value.service}" is not defined in {source.display_path}'
             self._error("spec.extends.bad", message, located)
             return service
@@ -306,6 +354,7 @@ class _Assembler:
         return merge_services(base if own is None else self._apply_merge_tags(base, own), service)
 
     def _base_file(self, located: Located[Base], file: _File) -> _File | None:
+        """Return the file that `extends` refers to. Its services are read on demand, since the others may be anything."""
         if not located.value.file:
             return file
         path = posixpath.normpath(posixpath.join(file.context.folder, located.value.file))
@@ -315,8 +364,8 @@ class _Assembler:
             if root is None:
                 return None
             place = replace(file.context, folder=posixpath.dirname(path))
-            interpolate(root, place.environment, self._problems)
-            self._bases[path] = _File(read_stack(root, self._problems), root, display_path, place)
+            self._interpolate(root, place)
+            self._bases[path] = _File(WrittenStack(), root, display_path, place)
         return self._bases[path]
 
     def _count_ports(self, service: ServiceDocument) -> None:
@@ -343,7 +392,7 @@ class _Assembler:
                 secrets[secret] = Located(located.path, ReferenceDocument(source=secret), located.node)
         joined |= written.document.environment
         outside = file.context.environment
-        unset = (None,) if self._env_file_format == COMPOSE_FORMAT else (None, "")
+        unset = (None,) if self._as_compose else (None, "")
         filled = {name: outside.get(name, value) if value in unset else value for name, value in joined.items()}
         for name, value in filled.items():
             if value and not is_text(value):
@@ -362,7 +411,7 @@ class _Assembler:
         data = self._optional(path) if not located.value.required else self._read(path, located)
         if data is None or not self._fits_env_limit(data, located):
             return {}
-        as_compose = self._env_file_format == COMPOSE_FORMAT and located.value.format != "raw"
+        as_compose = self._as_compose and located.value.format != "raw"
         if as_compose and earlier and b"$" in data:
             known = {name: value for name, value in earlier.items() if value is not None}
             return self._variables(path, data, located, layered(file.context.environment, known), as_compose)

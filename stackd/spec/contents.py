@@ -61,6 +61,15 @@ class Contents:
             return b""
         return data
 
+    def is_missing(self, item: FileObjectDocument) -> bool:
+        """Return True if the file of a config or secret doesn't exist."""
+        try:
+            if item.file:
+                self._read(item.file)
+        except StackdError as error:
+            return error.code == "spec.file.missing"
+        return False
+
     def _note_encrypted(self, section: str, key: str, item: FileObjectDocument, data: bytes) -> bool:
         """Return True if `data` is the SOPS-encrypted file of a secret, and remember the file so that it is decrypted later.
         Configs are never decrypted, so an encrypted one causes a warning.

@@ -378,7 +378,8 @@ class FileObjectDocument(msgspec.Struct, frozen=True, kw_only=True):
 class StackDocument(msgspec.Struct, frozen=True, kw_only=True):
     """A whole stack file, or several merged files.
 
-    `name` and `version` are "" if absent. `inactive` lists the services that were dropped because they have no active profile.
+    `name` and `version` are "" if absent. `inactive` lists the services that were dropped because they have no active profile,
+    and `inactive_files` the configs and secrets that only they use, as (section, key).
     """
 
     name: str = ""
@@ -389,5 +390,6 @@ class StackDocument(msgspec.Struct, frozen=True, kw_only=True):
     secrets: dict[str, FileObjectDocument] = field(default_factory=dict)
     configs: dict[str, FileObjectDocument] = field(default_factory=dict)
     inactive: frozenset[str] = frozenset()
+    inactive_files: frozenset[tuple[str, str]] = frozenset()
     extension: Extension = Extension()
     extras: dict[str, Any] = field(default_factory=dict)

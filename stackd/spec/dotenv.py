@@ -27,7 +27,6 @@ VARIABLES_FILE = ".env"
 
 _NOTHING = re.compile(r"[ \t]*(?:#.*)?")
 _NAME = re.compile(r"[ \t]*(?:export[ \t]+)?(?P<name>[\w.\[\]-]+)[ \t]*", re.ASCII)
-_LITERAL_DOLLAR = re.compile(r"\$\$|\$(?![A-Za-z_{])")
 _COMMENT = re.compile(r"[ \t]#.*")
 _QUOTED = {
     '"': re.compile(r'"([^"\\]*(?:\\.[^"\\]*)*)"', re.DOTALL),
@@ -106,7 +105,7 @@ class _Reader:
         self._line = 0
         self._line_start = 0
         self._found: dict[str, str] = {}
-        self._interpolation = Interpolation(layered(environment, self._found), problems)
+        self._interpolation = Interpolation(layered(environment, self._found), problems, as_compose=as_compose)
 
     def read(self) -> dict[str, str]:
         while self._line_start <= len(self._text):
@@ -160,7 +159,6 @@ class _Reader:
         """Interpolate a `.env` value, which spans `start` to `end` in the file, and assign it to its variable."""
         if self._as_compose:
             warn_of_lookalike(name, value, Position(self._source.file, self._line + 1, 1), self._problems)
-        value = _LITERAL_DOLLAR.sub("$$", value) if self._as_compose else value
         column = start - self._line_start
         last = self._line + self._text.count("\n", start, end)
         scalar = Scalar(self._source, self._line, column, max(len(value), 1), value, value, plain=True, end_line=last)

@@ -36,6 +36,8 @@ MAX_UNSET_WARNINGS = 100
 _BYTES = re.compile("[\ud800-\udfff]")
 """Matches the surrogate escapes that Python uses for undecodable bytes."""
 
+_LITERAL_DOLLAR = re.compile(r"\$\$|\$(?![A-Za-z_{])")
+
 _TOKEN = re.compile(
     r"\$(?:(?P<dollar>\$)|(?P<name>[A-Za-z_][A-Za-z0-9_]*)|\{(?P<braced>[A-Za-z_][A-Za-z0-9_]*)(?P<operator>:?[-?+])?|)|(?P<end>\})"
 )
@@ -64,13 +66,13 @@ class _InterpolationError(Exception):
     hint: str | None = None
 
 
-def interpolate(root: Node, environment: Environment[str, str], problems: Problems) -> None:
+def interpolate(root: Node, environment: Environment[str, str], problems: Problems, *, as_compose: bool = False) -> None:
     """Replace `${VAR}` expressions in the values of a stack file's YAML tree, in place, and add errors to `problems`. Only the
-    top-level keys in SECTIONS, such as `services`, are visited.
+    top-level keys in SECTIONS, such as `services`, are visited. With `as_compose`, a `$` that starts no variable is literal.
     """
     if not isinstance(root, Mapping):
         return
-    interpolation = Interpolation(environment, problems)
+    interpolation = Interpolation(environment, problems, as_compose=as_compose)
     for section in SECTIONS:
         if section in root.entries:
             interpolation.visit(root.entries[section].value)
@@ -100,7 +102,8 @@ def escaped(value: Any) -> Any:
 class Interpolation:
     """Interpolates variables in the YAML nodes of one stack file. A node shared by several aliases is visited once."""
 
-    def __init__(self, environment: Environment[str, str], problems: Problems) -> None:
+    def __init__(self, environment: Environment[str, str], problems: Problems, *, as_compose: bool = False) -> None:
+        self._as_compose = as_compose
         self._environment = environment
         self._problems = problems
         self._seen: dict[int, Node] = {}
@@ -130,8 +133,9 @@ class Interpolation:
     def _replace(self, scalar: Scalar, text: str) -> None:
         scalar.interpolated = True
         try:
-            template, _ = _parse(text, 0, 0)
-            scalar.value = self._expand(template, scalar)
+            template, _ = _parse(_LITERAL_DOLLAR.sub("$$", text) if self._as_compose else text, 0, 0)
+            expanded = self._expand(template, scalar)
+            scalar.value = text if scalar.broken else expanded
         except _InterpolationError as error:
             scalar.broken = True
             self._problems.error(error.code, error.message, _expression_position(scalar, error.expression), error.hint)
@@ -166,7 +170,8 @@ class Interpolation:
     def _required(self, reference: _Reference, scalar: Scalar) -> None:
         detail = self._expand(reference.word, scalar).strip()
         message = f'the variable "{shortened(reference.name)}" must be set' + (f": {shortened(detail)}" if detail else "")
-        raise _InterpolationError("spec.variable.required", message, reference.text)
+        scalar.broken = True  # not raised, so that the value's other variables are reported too
+        self._problems.error("spec.variable.required", message, _expression_position(scalar, reference.text))
 
     def _inserted(self, value: str, reference: _Reference) -> str:
         if not is_text(value):

@@ -34,7 +34,7 @@ from stackd.spec.decoding import decoded
 from stackd.spec.document import BuildDocument, StackDocument
 from stackd.spec.dotenv import with_variable_files
 from stackd.spec.encrypted import reject_encrypted
-from stackd.spec.load_context import FileText, LoadContext
+from stackd.spec.load_context import DOCKER_FORMAT, FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
@@ -85,6 +85,7 @@ class LoadedStack:
     file: str
     side_files: tuple[str, ...]
     builds: Mapping[str, BuildDocument] = field(default_factory=dict)
+    env_file_format: str = DOCKER_FORMAT
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
         """Return an error for each key that the cluster refuses, unless the service is already deployed without it."""
@@ -105,7 +106,15 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
     resolved = resolve(_with_built_images(loaded, builds), loaded.around, loaded.sources, loaded.problems)
     loaded.problems.raise_errors(with_warnings=True)
     side_files = tuple(sorted(loaded.side_files | resolved.side_files))
-    return LoadedStack(resolved.spec, loaded.sources, loaded.problems.warnings(), around.file, side_files, builds)
+    return LoadedStack(
+        resolved.spec,
+        loaded.sources,
+        loaded.problems.warnings(),
+        around.file,
+        side_files,
+        builds,
+        loaded.around.env_file_format,
+    )
 
 
 def _with_built_images(loaded: LoadedDocument, builds: Mapping[str, BuildDocument]) -> StackDocument:
@@ -126,6 +135,7 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
     environment, looked_for = with_variable_files(around, problems, skip_encrypted=b"env_file" in text)
     around = replace(around, environment=environment, variable_files=())
     assembled = assemble((FileText(text, around.file), *overrides), parse, around, problems)
+    around = replace(around, env_file_format=assembled.env_file_format)
     active = {*around.profiles, *filter(None, environment.get("COMPOSE_PROFILES", "").split(","))}
     document = with_profiles(assembled.document, active)
     return LoadedDocument(document, around, assembled.sources, problems, looked_for | assembled.side_files)

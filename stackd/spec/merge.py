@@ -43,7 +43,7 @@ def merge_stacks(base: StackDocument, upper: StackDocument) -> StackDocument:
         volumes={**base.volumes, **upper.volumes},
         secrets={**base.secrets, **upper.secrets},
         configs={**base.configs, **upper.configs},
-        extension=_records(base.extension, upper.extension, {}),
+        extension=merge_records(base.extension, upper.extension, {}),
         extras={**base.extras, **upper.extras},
     )
 
@@ -53,7 +53,7 @@ def with_defaults(stack: StackDocument) -> StackDocument:
     if stack.extension == Extension():
         return stack
     services = {
-        name: replace(service, extension=_records(stack.extension, service.extension, {}))
+        name: replace(service, extension=merge_records(stack.extension, service.extension, {}))
         for name, service in stack.services.items()
     }
     return replace(stack, services=services)
@@ -63,11 +63,11 @@ def merge_services(base: ServiceDocument, upper: ServiceDocument) -> ServiceDocu
     """Merge the overriding service definition `upper` into a base definition. The result has the name and key path of
     `upper`.
     """
-    merged: ServiceDocument = _records(base, upper, _SPECIAL)
+    merged: ServiceDocument = merge_records(base, upper, _SPECIAL)
     return replace(merged, name=upper.name, path=upper.path)
 
 
-def _records(base: T, upper: T, special: Mapping[str, Callable[[Any, Any], Any]]) -> T:
+def merge_records(base: T, upper: T, special: Mapping[str, Callable[[Any, Any], Any]]) -> T:
     """Merge a section of an override file (`upper`) into the same section of the base file, field by field. Fields that `upper`
     does not set keep the value from `base`. `special` gives the merge function for fields with their own rules.
     """
@@ -101,7 +101,7 @@ def _values(lower: Any, above: Any) -> Any:
     if isinstance(above, tuple):
         return (*lower, *above)
     if isinstance(above, msgspec.Struct) and type(above) is type(lower):
-        return _records(lower, above, {})
+        return merge_records(lower, above, {})
     return above
 
 
@@ -110,7 +110,7 @@ def _entry(lower: Any, above: Any) -> Any:
     replaced. Ulimits are replaced.
     """
     if isinstance(above, AttachmentDocument) and isinstance(lower, AttachmentDocument):
-        return replace(_records(lower, above, {}), aliases=above.aliases)
+        return replace(merge_records(lower, above, {}), aliases=above.aliases)
     return lower if isinstance(lower, AttachmentDocument) and above is None else above
 
 
@@ -126,7 +126,7 @@ def _logging(lower: LoggingDocument | None, above: LoggingDocument) -> LoggingDo
 
 
 def _healthcheck(lower: HealthcheckDocument | None, above: HealthcheckDocument) -> HealthcheckDocument:
-    return above if lower is None else _records(lower, above, {"test": _replaced})
+    return above if lower is None else merge_records(lower, above, {"test": _replaced})
 
 
 def _by(key: Callable[[Any], Hashable]) -> Callable[[Any, Any], Any]:

@@ -304,6 +304,16 @@ def object_name(text: str) -> str:
     raise StackdError("spec.name.bad", f'"{shortened(text)}" is not a valid name', hint=hint)
 
 
+def volume_name(text: str) -> str:
+    """Return `text` if it is a valid volume name. A Go template such as `{{.Task.Slot}}` may stand for a part of it."""
+    if "{{" not in text:
+        return object_name(text)
+    if not _OBJECT_NAME.fullmatch(re.sub(r"\{\{[^{}]*\}\}", "x", text)):
+        hint = "use letters, digits, - _ and . around the template, starting with a letter or digit"
+        raise StackdError("spec.name.bad", f'"{shortened(text)}" is not a valid name', hint=hint)
+    return text
+
+
 def hostname(text: str) -> str:
     """Return `text` if it is a valid container hostname. A Go template such as `{{.Node.Hostname}}` is accepted here and
     checked later, when its values are known.

@@ -27,6 +27,7 @@ def check_service(service: ServiceDocument, problems: PathProblems) -> None:
     checker = _Checker(service, problems)
     checker.check_image()
     checker.check_mode()
+    checker.check_restart()
     checker.check_update()
     checker.check_max_replicas_per_node()
     checker.check_resources()
@@ -73,6 +74,14 @@ class _Checker:
             path = f"{self._path}.x-stackd.run"
             message = f"{path} has no effect: the service is not a job"
             self._problems.key_warning("spec.key.ignored", message, path, "remove it, or set deploy.mode: replicated-job")
+
+    def check_restart(self) -> None:
+        """Warn about `restart: "no"`, which the Docker CLI treats as unset, so tasks are still restarted."""
+        if self._service.restart == "no" and self._service.deploy.restart_policy is None:
+            path, hint = f"{self._path}.restart", "use deploy.restart_policy.condition: none"
+            self._problems.warning(
+                "spec.value.ignored", f'{path}: "no" has no effect in a stack; tasks are still restarted', path, hint
+            )
 
     def check_update(self) -> None:
         """Warn if an update would stop all replicas at once, which defeats the purpose of having several."""

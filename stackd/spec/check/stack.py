@@ -100,9 +100,10 @@ def _is_within(inner: _Network, outer: _Network) -> bool:
 
 
 def _check_volume(path: str, volume: VolumeDocument, problems: PathProblems) -> None:
-    """Report invalid Go templates, such as a misspelled `{{.Task.Slot}}`, in a volume's labels and driver options (semantics
-    25).
+    """Report invalid Go templates, such as a misspelled `{{.Task.Slot}}`, in a volume's name, labels and driver options
+    (semantics 25).
     """
+    check_template(volume.name, f"{path}.name", problems)
     for section, values in (("labels", volume.labels), ("driver_opts", volume.driver_opts)):
         for name, text in values.items():
             check_template(text, f"{path}.{section}.{name}", problems)

@@ -185,7 +185,8 @@ def _identity(kind: str, key: str, value: Value, fields: Fields) -> tuple[str, b
     default, STACK_KEY) and whether it is external.
     """
     external, old_name = _external(fields["external"]) if "external" in fields else (False, "")
-    name = fields.read("name", lambda field: field.sound_text(shorthand.object_name), "")
+    check = shorthand.volume_name if kind == "volume" else shorthand.object_name
+    name = fields.read("name", lambda field: field.sound_text(check), "")
     if old_name and name:
         message = f"{value.path} has both name and external.name"
         fields["name"].key_error("spec.external.conflict", message, "remove external.name")

@@ -128,7 +128,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         profiles=fields.read("profiles", _profiles, ()),
         pull_policy=fields.read("pull_policy", _pull_policy, ""),
         read_only=fields.read("read_only", Value.boolean, None),
-        restart=fields.read("restart", _restart, ""),
+        restart=fields.read("restart", lambda field: field.sound_text(shorthand.restart), ""),
         runtime=fields.read("runtime", Value.text, ""),
         scale=fields.read("scale", lambda field: field.integer(0, REPLICAS_MAX), None),
         secrets=fields.read("secrets", read_references, ()),
@@ -286,15 +286,6 @@ def _profile(text: str) -> str:
 def _pull_policy(value: Value) -> str:
     """Read `pull_policy`. Compose's periodic policies such as `daily` are not supported."""
     return value.choice(_PULL_POLICIES)
-
-
-def _restart(value: Value) -> str:
-    """Read the `restart` key. Warns about `no`, which the Docker CLI treats as unset, so tasks are still restarted."""
-    text = value.sound_text(shorthand.restart)
-    if isinstance(value.node, Scalar) and value.node.value == "no":
-        hint = "use deploy.restart_policy.condition: none"
-        value.warning("spec.value.ignored", f'{value.path}: "no" has no effect in a stack; tasks are still restarted', hint)
-    return text
 
 
 def _tmpfs(value: Value) -> tuple[str, ...]:

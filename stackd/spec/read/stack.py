@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from stackd.spec import shorthand
 from stackd.spec.document import Extension, FileObjectDocument, Located, NetworkDocument, VolumeDocument
-from stackd.spec.nodes import Node, shortened
+from stackd.spec.nodes import Mapping, Node, shortened
 from stackd.spec.problems import Problems
 from stackd.spec.read import keys
 from stackd.spec.read.extension import read_stack_extension
@@ -61,6 +61,14 @@ def read_stack(root: Node, problems: Problems) -> WrittenStack:
         extension=fields.read(EXTENSION, read_stack_extension, Extension()),
         extras={name: entry for name, entry in fields.extras().items() if name != EXTENSION},
     )
+
+
+def read_base_service(root: Node, name: str, problems: Problems) -> dict[str, WrittenService]:
+    """Read only the service `name` of a file that `extends` refers to. Return it by name, or nothing if it isn't defined."""
+    section = root.entries["services"].value if isinstance(root, Mapping) and "services" in root.entries else None
+    if not isinstance(section, Mapping) or name not in section.entries:
+        return {}
+    return dict(_read_services({name: Value(section, "services", problems).entries()[name]}))
 
 
 def _version(value: Value) -> str:

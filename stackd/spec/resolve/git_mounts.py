@@ -43,9 +43,10 @@ class GitMounts:
         self._problems = problems
         self._pack = pack
         self._kind_of = kind_of
-        self._owners = {name_of(stack, key, volume): f"volumes.{key}" for key, volume in document.volumes.items()}
-        """The owner of each volume name: a volume of the stack file, or a directory."""
-        mounts = (item.value for service in document.services.values() for item in service.volumes)
+        mounts = [item.value for service in document.services.values() for item in service.volumes]
+        mounted = {one.source for one in mounts if one.type == MountType.VOLUME}
+        self._owners = {name_of(stack, key, one): f"volumes.{key}" for key, one in document.volumes.items() if key in mounted}
+        """The owner of each volume name: a volume that a service mounts, or a directory."""
         self._written = {
             posixpath.normpath(one.source)
             for one in mounts

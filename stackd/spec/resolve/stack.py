@@ -17,12 +17,13 @@ from stackd.base.ids import BlobDigest
 from stackd.base.records import pairs
 from stackd.spec import shorthand
 from stackd.spec.check.stack import check
+from stackd.spec.compose_dialect import with_compose_meaning
 from stackd.spec.contents import Contents
 from stackd.spec.deploy import enum_or_default, limits_of, placement_of, reservations_of, restart_of, settings_of
 from stackd.spec.digest import blob_digest
 from stackd.spec.docker_socket import mounts_usual_socket
 from stackd.spec.document import FileObjectDocument, NetworkDocument, PortDocument, ServiceDocument, StackDocument
-from stackd.spec.load_context import LoadContext
+from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
@@ -62,6 +63,8 @@ def resolve(document: StackDocument, around: LoadContext, sources: SourceMap, pr
     conflicts. Errors are added to `problems`, and the result is valid only if there are none.
     """
     stack = stack_name(document, around, problems)
+    if around.env_file_format == COMPOSE_FORMAT:
+        document = with_compose_meaning(document)
     path_problems = PathProblems(problems, sources)
     resolver = _Resolver(document, stack, around, path_problems)
     spec = resolver.spec()
@@ -149,7 +152,7 @@ class _Resolver:
 
     def _configs(self) -> dict[str, ConfigSpec]:
         found: dict[str, ConfigSpec] = {}
-        for key, item in _own(self._document.configs):
+        for key, item in self._needed("configs"):
             data = self.contents.of("configs", key, item)
             found[key] = ConfigSpec(
                 name=name_of(self._stack, key, item),
@@ -171,8 +174,14 @@ class _Resolver:
                 driver_options=pairs(item.driver_opts),
                 encrypted=self._load_context.shown(self.contents.encrypted[key]) if key in self.contents.encrypted else "",
             )
-            for key, item in _own(self._document.secrets)
+            for key, item in self._needed("secrets")
         ]
+
+    def _needed(self, section: str) -> Iterable[tuple[str, FileObjectDocument]]:
+        """Return the stack's own `configs` or `secrets`, except those that lack their file and belong to inactive profiles."""
+        optional = {key for kind, key in self._document.inactive_files if kind == section}
+        own = _own(getattr(self._document, section))
+        return [(key, item) for key, item in own if key not in optional or not self.contents.is_missing(item)]
 
     def _networks(self) -> tuple[NetworkSpec, ...]:
         """Return the non-external networks that services use. As in Swarm, unused networks are not created."""
@@ -209,7 +218,7 @@ class _Resolver:
         )
         for kind, keys in sections:
             for key in keys:
-                if (kind, key) not in self._references.used:
+                if (kind, key) not in self._references.used and (f"{kind}s", key) not in self._document.inactive_files:
                     message = f'no service uses the {kind} "{key}"'
                     self._problems.key_warning("spec.reference.unused", message, f"{kind}s.{key}", "remove it")
 

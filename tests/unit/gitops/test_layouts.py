@@ -149,7 +149,7 @@ def test_writable_directory_becomes_a_seeded_volume_and_a_single_file_follows_gi
     ("volumes", "code"),
     [
         ("[./acme.json:/acme.json]", "spec.file.missing"),
-        ("[./taken:/a]", "spec.mount.relative_in_git"),
+        ("[./taken:/a, taken:/b]", "spec.mount.relative_in_git"),
         ("[../../x:/a]", "spec.file.escapes"),
     ],
 )

@@ -1,0 +1,107 @@
+"""Tests the stacks that are read as Docker Compose reads them, and the forms that real Compose projects use."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackd.base.errors import SpecErrors
+from stackd.spec.files import DictFiles
+from stackd.spec.load import load_stack
+from stackd.spec.load_context import LoadContext
+from stackd.spec.stack import RestartCondition, ServiceMode
+
+
+def load(text, files=None, syntax="compose"):
+    side_files = DictFiles({path: content.encode() for path, content in (files or {}).items()}, directory="/project")
+    return load_stack(text.encode(), LoadContext("compose.yaml", "shop", side_files, {}, env_file_format=syntax)).spec
+
+
+def container(settings, rest="", **options):
+    return load(f"services:\n  app: {{image: app, {settings}}}\n{rest}", **options).services[0].task.container
+
+
+def codes(call, *args, **options):
+    with pytest.raises(SpecErrors) as caught:
+        call(*args, **options)
+    return [problem.code for problem in caught.value.problems]
+
+
+@pytest.mark.parametrize(
+    ("rest", "syntax", "expected"),
+    [
+        ("", "compose", "shop"),
+        ("name: ${SITE:-store}", "compose", "store"),
+        ("x-stackd: {env_file: compose}", "docker", "shop"),
+        ("", "docker", ""),
+    ],
+)
+def test_project_name_variable_is_set_only_as_in_compose(rest, syntax, expected):
+    assert container("environment: ['P=${COMPOSE_PROJECT_NAME}']", rest, syntax=syntax).env == (f"P={expected}",)
+
+
+def test_working_directory_in_a_path_is_the_project_directory_even_in_an_included_file():
+    files = {"parts/a.yaml": "services: {app: {image: app, volumes: ['${PWD}/data:/data', './own:/own']}}"}
+    mounts = load("include: [parts/a.yaml]", files).services[0].task.container.mounts
+    assert [mount.source for mount in mounts] == ["/project/data", "/project/parts/own"]
+
+
+def test_lone_dollar_sign_is_literal_only_as_in_compose():
+    settings = "labels: ['path=^/a$', 'cost=$$5 or $6']"
+    assert container(settings).labels == (("cost", "$5 or $6"), ("path", "^/a$"))
+    assert set(codes(container, settings, syntax="docker")) == {"spec.variable.syntax"}
+
+
+def test_repeated_list_items_are_dropped_and_the_last_mount_of_a_target_wins():
+    found = container("environment: [A=1, A=2, A=1], volumes: ['/old:/data', '/new:/data:ro']")
+    assert (found.env, [mount.source for mount in found.mounts]) == (("A=1",), ["/new"])
+
+
+def test_template_of_another_program_is_passed_on_and_stackds_own_is_still_checked():
+    found = container("environment: {A: '{{.Title}}', B: '{{.Task.Slot}}'}")
+    assert found.env == ('A={{"{{"}}.Title}}', "B={{.Task.Slot}}")
+    assert codes(container, "environment: {A: '{{.Task.Slto}}'}") == ["spec.template.bad"]
+
+
+def test_included_definitions_are_merged_and_the_including_file_wins():
+    text = "include: [a.yaml]\nservices: {app: {image: new}}\nnetworks: {edge: {name: edge}}"
+    files = {"a.yaml": "services: {app: {image: old, user: ann, networks: [edge]}}\nnetworks: {edge: {internal: true}}"}
+    spec = load(text, files)
+    assert (spec.services[0].task.container.image, spec.services[0].task.container.user) == ("new", "ann")
+    assert [(network.name, network.internal) for network in spec.networks] == [("edge", True)]
+    assert "spec.include.conflict" in codes(load, text, files, "docker")
+
+
+def test_service_whose_completion_is_awaited_is_a_job_only_as_in_compose():
+    text = "services: {app: {image: app, depends_on: {init: {condition: service_completed_successfully}}}, init: {image: app}}"
+    assert [one.settings.mode for one in load(text).services] == [ServiceMode.REPLICATED, ServiceMode.REPLICATED_JOB]
+    assert {one.settings.mode for one in load(text, syntax="docker").services} == {ServiceMode.REPLICATED}
+
+
+@pytest.mark.parametrize(("syntax", "expected"), [("compose", RestartCondition.NONE), ("docker", RestartCondition.ANY)])
+def test_restart_no_takes_effect_only_as_in_compose(syntax, expected):
+    assert load("services: {app: {image: app, restart: 'no'}}", syntax=syntax).services[0].task.restart.condition is expected
+
+
+def test_only_the_extended_services_of_a_base_file_are_checked():
+    files = {"base.yaml": "services: {root: {user: ann}, used: {extends: root}, odd: {volumes: null}}"}
+    assert container("extends: {file: base.yaml, service: used}", files=files, syntax="docker").user == "ann"
+    assert codes(container, "extends: {file: base.yaml, service: odd}", files=files)
+
+
+def test_secret_of_an_inactive_profile_needs_no_file():
+    rest = "  extra: {image: app, profiles: [extra], secrets: [key]}\nsecrets: {key: {file: key.txt}}"
+    assert container("user: ann", rest).secrets == ()
+    assert codes(container, "secrets: [key]", rest) == ["spec.file.missing"]
+
+
+def test_every_required_variable_of_a_value_is_reported():
+    assert codes(container, "user: '${A:?}:${B:?}'") == ["spec.variable.required"] * 2
+
+
+def test_volume_name_may_be_a_template():
+    def source(name):
+        return container("volumes: ['data:/data']", f"volumes: {{data: {{name: '{name}'}}}}", syntax="docker").mounts[0].source
+
+    assert source("{{.Service.Name}}-data") == "{{.Service.Name}}-data"
+    assert codes(source, "{{.Service.Nmae}}-data") == ["spec.template.bad"]
+    assert codes(source, "../{{.Service.Name}}") == ["spec.name.bad"]
