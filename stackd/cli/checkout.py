@@ -8,9 +8,10 @@ import hashlib
 import os
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from stackd.base.errors import StackdError
 from stackd.content.archive import pack
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.worktree import worktree
@@ -29,6 +30,17 @@ def checkout_tree(folder: Path) -> GitTree:
     folder = folder.resolve()
     top = repository_root(folder) or folder
     return worktree(top, DigestOnlyStore(), _committable_paths(top), "" if top == folder else str(folder.relative_to(top)))
+
+
+def ignored_files(folder: Path, tree: GitTree, paths: Iterable[str]) -> list[str]:
+    """Return those of `paths` that are files in the checkout `folder`, but not in its committable `tree`."""
+    found = []
+    for path in sorted(path for path in paths if os.path.isfile(folder / path)):
+        try:
+            tree.files("").read(path)
+        except StackdError as error:
+            found += [path] if error.code == "spec.file.missing" else []
+    return found
 
 
 def _committable_paths(top: Path) -> list[str] | None:

@@ -29,6 +29,7 @@ from stackd.gitops.layout import derived_name, find_candidates, is_variant, with
 from stackd.gitops.load_options import env_file_format, override_texts
 from stackd.gitops.not_stacks import LoadOutcome, files_to_skip
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
+from stackd.gitops.shared_objects import share_networks
 from stackd.gitops.snapshot import Packer
 from stackd.spec.load import LoadedDocument, LoadedStack, load_document, load_stack
 from stackd.spec.load_context import FileText, LoadContext
@@ -129,18 +130,24 @@ def read_stacks(selection: StackSelection, environment: Mapping[str, str], *, bu
 
 
 def check_stacks(
-    selection: StackSelection, environment: Mapping[str, str], *, as_new_source: bool = False, builds: bool = False
+    selection: StackSelection,
+    environment: Mapping[str, str],
+    *,
+    as_new_source: bool = False,
+    checks_settings: bool = False,
+    builds: bool = False,
 ) -> StackLoadResult:
     """Load the selected stack files and collect all problems. If a stack name is given, merge the files in order into one
     stack.
 
     Directories are searched like a source that already exists, so that a script deploys no more after an upgrade; or, with
-    `as_new_source` or if that finds nothing, like a new one.
+    `as_new_source` or if that finds nothing, like a new one. Errors in `.stackd.yaml` are warnings, unless `checks_settings`
+    is set.
 
     Raises click.UsageError if no path is given, and StackdError (`source.unreadable` or `spec.file.missing`) if a path or an
     env file can't be read.
     """
-    candidates, problems, skipped = _candidates(selection, environment, new_names=as_new_source)
+    candidates, problems, skipped = _candidates(selection, environment, new_names=as_new_source, is_strict=checks_settings)
     if is_merged := selection.name is not None or selection.project_name is not None:
         candidates = [_merged(selection, candidates)]
     stacks: list[StackFile] = []
@@ -155,6 +162,9 @@ def check_stacks(
             stacks.append(stack)
             problems += _unused_name(selection, stack.spec.name, stack.position("name"))
     problems += _duplicate_stack_problems(stacks)
+    stacks = [
+        replace(one, loaded=loaded) for one, loaded in zip(stacks, share_networks([one.loaded for one in stacks]), strict=True)
+    ]
     read = {posixpath.join(posixpath.dirname(stack.path), path) for stack in stacks for path in stack.loaded.side_files}
     return StackLoadResult(
         len(candidates), tuple(stacks), _deduplicate(drop_used_override_warnings(problems, lambda: read)), skipped
@@ -193,7 +203,9 @@ class _Found(NamedTuple):
     skipped: dict[str, str]
 
 
-def _candidates(selection: StackSelection, environment: Mapping[str, str], *, new_names: bool) -> _Found:
+def _candidates(
+    selection: StackSelection, environment: Mapping[str, str], *, new_names: bool, is_strict: bool = False
+) -> _Found:
     """Find the selected stack files. Return them with the problems and skipped files of the discovery."""
     if not selection.paths:
         ctx = click.get_current_context()
@@ -206,9 +218,9 @@ def _candidates(selection: StackSelection, environment: Mapping[str, str], *, ne
         if not path.is_dir():
             candidates.append(_explicit_file(path, selection.project_directory))
             continue
-        found = _in_directory(path, selection, environment, new_names, is_strict=new_names)
+        found = _in_directory(path, selection, environment, new_names, is_strict)
         if not found.candidates and found.skipped and not new_names:
-            found = _in_directory(path, selection, environment, new_names=True, is_strict=False)
+            found = _in_directory(path, selection, environment, new_names=True, is_strict=is_strict)
         candidates += found.candidates
         problems += found.problems
         skipped |= found.skipped

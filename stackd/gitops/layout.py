@@ -34,6 +34,10 @@ _NAME_FIRST = re.compile(r"(?!docker-(?:compose|stack)$)(.+?)[._-](?:docker-)?(?
 _VARIANT = re.compile(r"(?:docker-)?(?:compose|stack)(?:[._-].+)?")
 """Matches the stem of `docker-compose.prod.yml`, whose suffix usually names an environment rather than a stack."""
 
+_ASIDE = "(?:test|dev|example|sample|template|old|override)"
+_NOT_DEPLOYED = re.compile(rf"{_ASIDE}[._-](?:docker-)?(?:compose|stack)|(?:docker-)?(?:compose|stack)[._-]{_ASIDE}")
+"""Matches the stem of `test.docker-compose.yml` and of `compose-example.yml`, whose names say that they aren't deployed."""
+
 _FIXTURE_FOLDERS = frozenset({"tests", "testdata", "fixtures", "__tests__", "node_modules"})
 
 
@@ -121,7 +125,7 @@ def _names_a_stack(path: str, is_alone: bool) -> bool:
     """Return True if an unconventional file name marks a stack. In the root, `web-stack.yaml` already is the stack
     `web-stack`.
     """
-    if "/" not in path and "." not in _stem(path):
+    if ("/" not in path and "." not in _stem(path)) or _NOT_DEPLOYED.fullmatch(_stem(path)):
         return False
     return bool(_NAME_FIRST.fullmatch(_stem(path)) or (is_alone and _VARIANT.fullmatch(_stem(path)) and not _is_override(path)))
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import posixpath
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -18,6 +18,7 @@ from stackd.gitops.patterns import pattern_for
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings import DeployRules, SourceSettings
 from stackd.gitops.snapshot import SourceTree
+from stackd.spec.compose_dialect import PROJECT_NAME
 from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.shorthand import MAX_NAME, parse_or_default, stack_name
 
@@ -27,9 +28,11 @@ _PREFERRED = ("stack.yaml", "stack.yml", "compose.yaml", "compose.yml", "docker-
 _NOT_DEPLOYED = frozenset({"test", "tests", "testdata", "fixtures", "e2e", "example", "examples", "docs", "node_modules"})
 
 
-def propose_settings(tree: SourceTree, root_name: str) -> SourceSettings:
+def propose_settings(
+    tree: SourceTree, root_name: str, variables_in: Callable[[str], Mapping[str, str]] = lambda _folder: {}
+) -> SourceSettings:
     """Return the settings for the repository `tree`. They name every decision, so they also suit a source that already
-    exists.
+    exists. `variables_in` returns the variables of the `.env` file in a directory, even if git ignores it.
     """
     paths = sorted(tree.paths())
     settings = SourceSettings(
@@ -56,7 +59,10 @@ def propose_settings(tree: SourceTree, root_name: str) -> SourceSettings:
     listed = [file.path for file in files if file.path not in paths or not _counts_everywhere(file.path)]
     skipped = [path for path, reason in found.skipped.items() if not reason.endswith(NEEDS_INCLUDE)]
     return replace(
-        settings, include=tuple(map(pattern_for, listed)), exclude=tuple(map(pattern_for, skipped)), names=_names(tree, files)
+        settings,
+        include=tuple(map(pattern_for, listed)),
+        exclude=tuple(map(pattern_for, skipped)),
+        names=_names(tree, files, variables_in),
     )
 
 
@@ -95,12 +101,21 @@ def _may_be_deployed(path: str) -> bool:
     return not is_other_variant and not _NOT_DEPLOYED & set(path.split("/")[:-1])
 
 
-def _names(tree: SourceTree, files: Sequence[StackFile]) -> dict[str, str]:
-    """Return a name, made from its path, for each stack whose own name is invalid or not unique."""
-    own = {file.path: declared_name(_text(tree, file.path)) or file.name for file in files}
-    counts, names = Counter(own.values()), {}
+def _names(tree: SourceTree, files: Sequence[StackFile], variables_in: Callable[[str], Mapping[str, str]]) -> dict[str, str]:
+    """Return a name, made from its path, for each stack whose own name is invalid or not unique. A project that `.env` names
+    keeps that name, because the names of its volumes start with it.
+    """
+    written = {file.path: declared_name(_text(tree, file.path)) or file.name for file in files}
+    own = written | {
+        file.path: name
+        for file in files
+        if is_conventional(file.path) and (name := variables_in(file.folder).get(PROJECT_NAME))
+    }
+    counts = Counter(own.values())
+    names: dict[str, str] = {}
     for path, name in own.items():
         if counts[name] == 1 and parse_or_default(stack_name, name, ""):
+            names |= {path: name} if name != written[path] else {}
             continue
         last = derived_name(path, name)
         words = (

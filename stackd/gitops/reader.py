@@ -21,6 +21,7 @@ from stackd.gitops.layout import find_candidates
 from stackd.gitops.load_options import env_file_format, override_texts
 from stackd.gitops.not_stacks import LoadOutcome, declared_name, files_to_skip
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
+from stackd.gitops.shared_objects import share_networks
 from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
 from stackd.spec.files import Packed, PathKind
 from stackd.spec.load import LoadedStack, load_stack
@@ -80,7 +81,7 @@ class StackReader:
         problems = drop_used_override_warnings(dict.fromkeys(problems), self.paths_read)
         broken = tuple(_broken_stacks(parsed, duplicates, _errors(found.problems))) if settings.skips_errors else ()
         return ReadResult(
-            stacks=tuple(stack for stack in stacks if all(one.file != stack.file for one in broken)),
+            stacks=share_networks([stack for stack in stacks if all(one.file != stack.file for one in broken)]),
             problems=() if settings.skips_errors else _errors(problems),
             warnings=tuple(problem for problem in problems if problem.severity != "error"),
             unseen=tree.unseen,

@@ -5,19 +5,22 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.engine.state.host_policy import DATA_FOLDERS, HOST, HostAccess, denied_access, host_access_of, is_within
 from stackd.gitops.discovery import StackFile
 from stackd.gitops.load_options import env_file_format, override_texts
 from stackd.gitops.settings import SourceSettings
-from stackd.gitops.snapshot import TreeFiles
+from stackd.gitops.shared_objects import conflicts_between, share_networks
+from stackd.gitops.snapshot import SourceTree, TreeFiles
+from stackd.spec.compose_dialect import PROJECT_NAME
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.load import LoadedStack, load_document
 from stackd.spec.load_context import LoadContext
 from stackd.spec.resolve.stack import resolve
+from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import ExternalKind, StackSpec
 
 _UNSET = ("spec.variable.unset", "spec.variable.required")
@@ -37,11 +40,10 @@ class SeededVolume:
 class StackNeeds:
     """A stack's needs: allowlist entries, external objects, variables without a value, and files that git doesn't have. Of
     those, `secret_files` are env files and secrets, which may be committed encrypted. `errors` are its other errors, which need
-    a change of its files. `spec` is incomplete if anything is missing.
+    a change of its files. `stack` is incomplete if anything is missing.
     """
 
-    file: str
-    spec: StackSpec
+    stack: LoadedStack
     host_access: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
@@ -49,17 +51,62 @@ class StackNeeds:
     volumes: tuple[SeededVolume, ...] = ()
     errors: tuple[Problem, ...] = ()
 
+    @property
+    def file(self) -> str:
+        return self.stack.file
+
+    @property
+    def spec(self) -> StackSpec:
+        return self.stack.spec
+
     def externals(self, kind: ExternalKind) -> tuple[str, ...]:
         return tuple(one.name for one in self.spec.externals if one.kind is kind)
 
 
-def needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings) -> StackNeeds:
+def needs_of_stacks(
+    files: Sequence[StackFile], tree: SourceTree, settings: SourceSettings, ignored_variables: Mapping[str, Mapping[str, str]]
+) -> list[StackNeeds]:
+    """Return the needs of the stacks in `files`, including the conflicts between them. `ignored_variables` has the variables of
+    the `.env` files that git ignores, by directory.
+    """
+    alone = [_needs_of(file, tree.files(file.folder), settings, ignored_variables.get(file.folder, {})) for file in files]
+    stacks = share_networks([one.stack for one in alone])
+    conflicts: dict[str, list[Problem]] = {}
+    for file, problem in conflicts_between(stacks):
+        conflicts.setdefault(file, []).append(problem)
+    return [
+        replace(one, stack=stack, errors=(*one.errors, *conflicts.get(stack.file, ())))
+        for one, stack in zip(alone, stacks, strict=True)
+    ]
+
+
+class _NoVariables(Mapping[str, str]):
+    """An empty environment that records the `names` that are looked up in it."""
+
+    def __init__(self) -> None:
+        self.names: set[str] = set()
+
+    def __getitem__(self, name: str) -> str:
+        self.names.add(name)
+        raise KeyError(name)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(())
+
+    def __len__(self) -> int:
+        return 0
+
+
+def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignored_variables: Mapping[str, str]) -> StackNeeds:
     """Load a stack as far as possible, so that one missing file doesn't hide its other needs, and return them."""
     assert files.packer is not None
+    looked_up = _NoVariables()
     try:
         text = files.text(posixpath.basename(file.path))
         syntax, packer = env_file_format(settings, file, text), files.packer
-        context = LoadContext(file.path, file.name, files, {}, pack=packer.pack, kind_of=packer.kind_of, env_file_format=syntax)
+        context = LoadContext(
+            file.path, file.name, files, looked_up, pack=packer.pack, kind_of=packer.kind_of, env_file_format=syntax
+        )
         loaded = load_document(text, context, override_texts(file, files.text))
     except StackdError as error:
         own = (
@@ -67,20 +114,20 @@ def needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings) -> Sta
             if isinstance(error, SpecErrors)
             else (Problem(error.code, error.message, Position(file.path), error.hint),)
         )
-        return StackNeeds(file.path, StackSpec(name=file.name), errors=own)
+        return StackNeeds(LoadedStack(StackSpec(name=file.name), SourceMap(), (), file.path, ()), errors=own)
     spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
     errors, warnings = loaded.problems.errors(), loaded.problems.warnings()
     missing = {one: name for one in errors if one.code == "spec.file.missing" and (name := _quoted(one))}
-    unsupported = LoadedStack(spec, loaded.sources, (), file.path, ()).unsupported_keys()
+    stack = LoadedStack(spec, loaded.sources, (), file.path, (), env_file_format=loaded.around.env_file_format)
+    unset = {one: name for one in (*errors, *warnings) if (name := _unset_variable(one))}
     return StackNeeds(
-        file=file.path,
-        spec=spec,
+        stack=stack,
         host_access=allowlist_entries(denied_host_access(spec, DATA_FOLDERS)),
-        variables=tuple(sorted({name for one in (*errors, *warnings) if one.code in _UNSET and (name := _quoted(one))})),
+        variables=tuple(sorted({*unset.values(), *(looked_up.names & ignored_variables.keys() - {PROJECT_NAME})})),
         files=tuple(sorted({_from_root(file, name) for name in missing.values()})),
         secret_files=tuple(_from_root(file, name) for one, name in missing.items() if _SECRET_KEY.match(one.message)),
         volumes=_seeded_volumes(file, spec),
-        errors=(*(one for one in errors if one.code not in _UNSET and one not in missing), *unsupported),
+        errors=(*(one for one in errors if one not in unset and one not in missing), *stack.unsupported_keys()),
     )
 
 
@@ -117,6 +164,13 @@ def _seeded_volumes(file: StackFile, spec: StackSpec) -> tuple[SeededVolume, ...
 
 def _from_root(file: StackFile, path: str) -> str:
     return posixpath.normpath(posixpath.join(file.folder, path))
+
+
+def _unset_variable(problem: Problem) -> str:
+    """Return the name of the variable whose absence caused `problem`, or ""."""
+    if problem.code == "spec.mount.home" and _quoted(problem)[1:2] in ("", "/"):
+        return "HOME"
+    return _quoted(problem) if problem.code in _UNSET else ""
 
 
 def _quoted(problem: Problem) -> str:

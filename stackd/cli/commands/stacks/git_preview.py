@@ -10,9 +10,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+import msgspec
+
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.cli.stack_files import StackFile, relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS
+from stackd.gitops.shared_objects import conflicts_between
 from stackd.spec.load import LoadedStack
 from stackd.spec.stack import MountType, StackSpec
 
@@ -40,7 +43,7 @@ def as_committed(files: Sequence[StackFile], names: frozenset[str]) -> tuple[Sta
             trees[top] = checkout_tree(top)
         packer = trees[top].files(os.path.relpath(folder, top)).packer
         assert packer is not None
-        specs.append(file.load_from_git(packer).spec)
+        specs.append(msgspec.structs.replace(file.spec, services=file.load_from_git(packer).spec.services))
     return tuple(specs)
 
 
@@ -49,21 +52,27 @@ def git_source_problems(root: Path, known: Sequence[Problem], *, strict: bool) -
     and otherwise warnings, because the files may be deployed in another way. Without `strict`, a directory outside git has
     none.
     """
-    from stackd.cli.checkout import checkout_tree, repository_root  # lazy import: takes 0.1 s
+    from stackd.cli.checkout import checkout_tree, ignored_files, repository_root  # lazy import: takes 0.1 s
     from stackd.gitops.reader import StackReader
 
     if not strict and repository_root(root.resolve()) is None:
         return
     try:
-        found = StackReader({}).read(checkout_tree(root), root.resolve().name)
+        tree = checkout_tree(root)
+        found = StackReader({}).read(tree, root.resolve().name)
     except StackdError as error:
         if strict:
             yield Problem(error.code, f"from git: {error.message}", Position(str(root)), error.hint)
         return  # the directory is ignored by git, so it isn't deployed from there
-    errors = (*found.problems, *(one.problem for one in found.broken))
+    errors = (
+        *found.problems,
+        *(one.problem for one in found.broken),
+        *(problem for _, problem in conflicts_between(found.stacks)),
+    )
     warnings = (
         *(one for stack in found.stacks for one in stack.warnings if one.code in _GIT_WARNINGS),
         *(one for stack in found.stacks for one in _host_access(stack)),
+        *map(_ignored_file, ignored_files(root, tree, _optional_files(found.stacks))),
     )
     seen = {(one.code, one.position) for one in known}
     for problem in (relative_to_root(root, one) for one in (*errors, *warnings)):
@@ -72,6 +81,17 @@ def git_source_problems(root: Path, known: Sequence[Problem], *, strict: bool) -
 
 
 _GIT_WARNINGS = ("spec.variable.unset", "spec.mount.read_only")
+
+
+def _optional_files(stacks: Sequence[LoadedStack]) -> set[str]:
+    """Return the paths that `stacks` looked for, such as `.env`. The stacks have loaded, so any missing one is optional."""
+    return {os.path.normpath(os.path.join(os.path.dirname(stack.file), path)) for stack in stacks for path in stack.side_files}
+
+
+def _ignored_file(path: str) -> Problem:
+    message = f"{path} is ignored by git, so the stack is deployed without its values"
+    hint = "run `stackd import repo` on the checkout to see what to provide instead"
+    return Problem("spec.file.missing", message, Position(path), hint, severity="warning")
 
 
 def _host_access(stack: LoadedStack) -> Iterator[Problem]:

@@ -8,7 +8,6 @@ from pathlib import Path
 import click
 
 from stackd.base.errors import Position, Problem
-from stackd.cli.commands.stacks.git_preview import git_source_problems
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
 from stackd.cli.render.formats import document
@@ -21,7 +20,9 @@ from stackd.spec.report import format_problems, format_summarized, problem_recor
     epilog=example("stackd validate -f stacks/", "stackd validate --git -f .", "stackd validate -f web.yaml -o github")
 )
 @file_options
-@click.option("--git", "from_git", is_flag=True, help="Report what a git source would refuse as errors, not as warnings.")
+@click.option(
+    "--git", "from_git", is_flag=True, help="Search like a new git source, and report what it would refuse as errors."
+)
 @click.option("--all", "show_all", is_flag=True, help="List each harmless warning instead of summing them up.")
 @output_option("table", "json", "github", "sarif")
 @pass_invocation
@@ -35,11 +36,15 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
     roots = [path for path in map(Path, selection.paths) if path.is_dir()]
     if from_git and len(roots) != len(selection.paths):
         raise click.UsageError("--git needs the directory that the source deploys from, not a file")
-    findings = check_stacks(selection, invocation.environment, as_new_source=True)
+    findings = check_stacks(selection, invocation.environment, as_new_source=from_git, checks_settings=True)
     unsupported = (problem for stack in findings.stacks for problem in stack.loaded.unsupported_keys())
     findings = replace(findings, problems=(*findings.problems, *unsupported, *settings_problems(selection, findings)))
-    from_source = [one for root in roots for one in git_source_problems(root, findings.problems, strict=from_git)]
-    findings = replace(findings, problems=(*findings.problems, *from_source))
+    for root in roots:
+        from stackd.cli.commands.stacks.git_preview import git_source_problems  # lazy import: single files don't need it
+
+        findings = replace(
+            findings, problems=(*findings.problems, *git_source_problems(root, findings.problems, strict=from_git))
+        )
     match invocation.output:
         case "json":
             click.echo(document("ValidationReport", _report(findings)))

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import posixpath
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from stackd.base.errors import NotFound, SpecErrors
+from stackd.base.errors import NotFound, SpecErrors, StackdError
 from stackd.cli.commands.takeover.write_files import write_new_file
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, output_option
@@ -36,16 +38,17 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
     external networks, variables, secrets and files that git ignores), and prints the commands that provide it. No daemon is
     needed.
     """
-    from stackd.cli.checkout import checkout_tree  # lazy imports: they take 0.1 s
+    from stackd.cli.checkout import checkout_tree, ignored_files  # lazy imports: they take 0.1 s
     from stackd.gitops.directory import DirectoryFiles
     from stackd.gitops.proposed_settings import propose_settings, settings_document
     from stackd.gitops.reader import StackReader
     from stackd.gitops.settings import SETTINGS_FILE, load_settings
-    from stackd.gitops.stack_needs import needs_of
+    from stackd.gitops.stack_needs import needs_of_stacks
 
     tree, name, path = checkout_tree(folder), folder.resolve().name, folder / SETTINGS_FILE
+    variables_in = cache(partial(_variables_in, folder))
     exists = path.exists() or path.is_symlink()
-    settings, problems = load_settings(DirectoryFiles(folder)) if exists else (propose_settings(tree, name), ())
+    settings, problems = load_settings(DirectoryFiles(folder)) if exists else (propose_settings(tree, name, variables_in), ())
     if problems:
         raise SpecErrors(problems)
     found = StackReader({}, settings=settings).read(tree, name)
@@ -53,8 +56,9 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
         raise NotFound(
             "cli.files.none", f"no Compose file in {folder}", hint="pass the root of a checkout; ignored files don't count"
         )
-    stacks = [needs_of(file, tree.files(file.folder), settings) for file in found.files]
-    proposal = settings_document(propose_settings(tree, name) if exists else settings)
+    ignored = ignored_files(folder, tree, {posixpath.join(file.folder, ".env") for file in found.files})
+    stacks = needs_of_stacks(found.files, tree, settings, {one: variables_in(one) for one in map(posixpath.dirname, ignored)})
+    proposal = settings_document(propose_settings(tree, name, variables_in) if exists else settings)
     if not exists and not dry_run:
         write_new_file(path, yaml_text(proposal).encode(), mode=0o644)
     without_exclude = StackReader({}, settings=replace(settings, exclude=())).read(tree, name)
@@ -79,6 +83,20 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
         click.echo(yaml_text(proposal), nl=False)
     for title, commands in steps:
         click.echo("\n".join((f"\n# {title}", *commands)))
+
+
+def _variables_in(checkout: Path, folder: str) -> Mapping[str, str]:
+    """Return the variables of the `.env` file in a directory of the checkout, as far as it can be read."""
+    from stackd.gitops.directory import DirectoryFiles
+    from stackd.spec import dotenv
+    from stackd.spec.load_context import FileText
+    from stackd.spec.problems import Problems
+
+    try:
+        text = DirectoryFiles(checkout, folder, confined=False).read(dotenv.VARIABLES_FILE)
+    except StackdError:
+        return {}
+    return dotenv.parse(FileText(text, dotenv.VARIABLES_FILE), {}, Problems(), as_compose=True)
 
 
 def _needs(one: StackNeeds) -> dict[str, Sequence[str]]:

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from tests.support.builders.sources import write
 from tests.support.stack_files.repositories import STACK, Layout
 
 pytestmark = pytest.mark.needs("git")
@@ -76,3 +77,59 @@ def test_validate_sums_up_harmless_warnings_in_one_line(stackd, tmp_path):
     file.write_text("services: {a: {image: a, build: ., attach: false}, b: {image: b, build: .}}\n")
     assert stackd("validate", "-f", str(file)).out.count("warning[") == 1
     assert stackd("validate", "-f", str(file), "--all").out.count("warning[") == 3
+
+
+def imported(stackd, tmp_path, files):
+    checkout = Layout(files, ()).create(tmp_path / "repo")
+    return checkout, json.loads(stackd("import", "repo", str(checkout.path), "-o", "json").out)
+
+
+def test_values_from_an_ignored_env_file_are_needed_even_if_they_have_a_default(stackd, tmp_path):
+    files = {
+        ".gitignore": ".env\n",
+        "web/.env": "TAG=2\nUNUSED=1\nCOMPOSE_PROFILES=all\nCOMPOSE_PROJECT_NAME=site\n",
+        "web/compose.yaml": "services: {app: {image: 'app:${TAG:-1}', volumes: ['~/media:/media']}}",
+    }
+    _, report = imported(stackd, tmp_path, files)
+    (stack,) = report["stacks"]
+    assert (stack["name"], stack["variables"], stack["errors"]) == ("site", ["COMPOSE_PROFILES", "HOME", "TAG"], [])
+
+
+def test_validate_warns_that_git_lacks_an_optional_file_that_the_checkout_has(stackd, tmp_path):
+    checkout, _ = imported(stackd, tmp_path, {".gitignore": ".env\n", "web/.env": "TAG=2\n", "web/compose.yaml": STACK})
+    assert "from git: web/.env is ignored by git" in stackd("validate", "--git", "-f", str(checkout.path)).out
+
+
+def test_stacks_share_a_network_that_each_defines_but_not_a_port(stackd, tmp_path):
+    text = "services: {app: {image: app, ports: ['80:80']}}\nnetworks: {default: {name: edge%s}}"
+    checkout, report = imported(stackd, tmp_path, {"a/compose.yaml": text % "", "b/compose.yaml": text % ", attachable: true"})
+    found = [(one["external_networks"], [error["code"] for error in one["errors"]]) for one in report["stacks"]]
+    assert found == [(["edge"], []), ([], ["deploy.port.conflict"])]
+    done = stackd("validate", "--git", "-f", str(checkout.path), "-o", "json")
+    assert (done.code, [one["code"] for one in json.loads(done.out)["items"]]) == (1, ["deploy.port.conflict"])
+
+
+def test_directory_may_become_a_volume_with_the_name_of_an_unused_one(stackd, tmp_path):
+    text = "services: {app: {image: app, volumes: [%s]}}\nvolumes: {data: {}}"
+    files = {"a/compose.yaml": text % "./data:/a", "b/compose.yaml": text % "./data:/a, data:/b"}
+    _, report = imported(stackd, tmp_path, files)
+    assert [[error["code"] for error in one["errors"]] for one in report["stacks"]] == [[], ["spec.mount.relative_in_git"]]
+
+
+def test_file_named_after_an_environment_is_not_a_stack_of_that_name(stackd, tmp_path):
+    _, report = imported(
+        stackd, tmp_path, {"dns/compose.yaml": STACK, "dns/test.docker-compose.yml": STACK, "x/compose-example.yml": STACK}
+    )
+    assert [one["name"] for one in report["stacks"]] == ["dns"]
+
+
+def test_validate_without_the_git_option_searches_a_directory_like_earlier_releases(stackd, tmp_path):
+    files = {
+        "tests/a/compose.yaml": STACK,
+        "web/compose.yaml": STACK,
+        "web/web.compose.yaml": STACK,
+        "x/compose.prod.yaml": "a",
+    }
+    write(tmp_path / "plain", files)
+    done = stackd("validate", "-f", str(tmp_path / "plain"), "-o", "json")
+    assert (done.code, json.loads(done.out)["files"]) == (0, 2)

@@ -1,0 +1,86 @@
+"""Handles what several stacks of one repository claim at once: network, config and secret names, and ports. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+import msgspec
+
+from stackd.base.errors import Position, Problem
+from stackd.spec.compose_keys import effective_task
+from stackd.spec.load import LoadedStack
+from stackd.spec.load_context import COMPOSE_FORMAT
+from stackd.spec.stack import External, ExternalKind, NetworkSpec, PublishMode, StackSpec
+
+
+def share_networks(stacks: Sequence[LoadedStack]) -> tuple[LoadedStack, ...]:
+    """Return `stacks` with one owner for each network that several of them define, if they are read as Compose reads them.
+
+    Compose lets a project use the network that another one has created. Here, the others use it as an external network. The
+    owner is the first stack by name that gives the network any options, or else the first of all.
+    """
+    claims = [
+        (network != NetworkSpec(name=network.name), stack.spec.name, network.name)
+        for stack in stacks
+        if stack.env_file_format == COMPOSE_FORMAT
+        for network in stack.spec.networks
+    ]
+    owners: dict[str, str] = {}
+    for _, stack_name, network_name in sorted(claims, key=lambda claim: (not claim[0], claim[1])):
+        owners.setdefault(network_name, stack_name)
+    return tuple(_using(stack, owners) if stack.env_file_format == COMPOSE_FORMAT else stack for stack in stacks)
+
+
+def _using(stack: LoadedStack, owners: Mapping[str, str]) -> LoadedStack:
+    spec = stack.spec
+    foreign = {network.name for network in spec.networks if owners[network.name] != spec.name}
+    if not foreign:
+        return stack
+    externals = {*spec.externals, *(External(kind=ExternalKind.NETWORK, name=name) for name in foreign)}
+    spec = msgspec.structs.replace(
+        spec,
+        networks=tuple(network for network in spec.networks if network.name not in foreign),
+        externals=tuple(sorted(externals, key=lambda external: (external.kind, external.name))),
+    )
+    return replace(stack, spec=spec)
+
+
+def conflicts_between(stacks: Iterable[LoadedStack]) -> Iterator[tuple[str, Problem]]:
+    """Yield the errors with which a cluster would refuse a stack because of an earlier one in `stacks`, each with the
+    path of the stack's file.
+    """
+    owners: dict[tuple[ExternalKind, str], str] = {}
+    publishers: dict[tuple[str, PublishMode], str] = {}
+    for stack in stacks:
+        for kind, name in _objects(stack.spec):
+            if (owner := owners.setdefault((kind, name), stack.spec.name)) != stack.spec.name:
+                message = f'{kind} "{name}" is also defined by the stack {owner}'
+                yield (
+                    stack.file,
+                    Problem("deploy.object.owned", message, Position(stack.file), "rename it, or use `external: true`"),
+                )
+        ports = list(_ports(stack.spec))
+        for service, port, mode in ports:
+            rivals = (PublishMode.INGRESS,) if mode is not PublishMode.INGRESS else tuple(PublishMode)
+            if other := next(filter(None, (publishers.get((port, rival)) for rival in rivals)), ""):
+                message = f"{service} publishes port {port}, which the stack {other} also publishes"
+                hint = "choose another port, or list one of the stacks under exclude in .stackd.yaml"
+                yield (
+                    stack.file,
+                    Problem("deploy.port.conflict", message, stack.sources.position(f"services.{service}.ports"), hint),
+                )
+        for _, port, mode in ports:
+            publishers.setdefault((port, mode), stack.spec.name)
+
+
+def _objects(spec: StackSpec) -> Iterator[tuple[ExternalKind, str]]:
+    yield from ((ExternalKind.NETWORK, network.name) for network in spec.networks)
+    yield from ((ExternalKind.CONFIG, config.name) for config in spec.configs)
+    yield from ((ExternalKind.SECRET, secret.name) for secret in spec.secrets)
+
+
+def _ports(spec: StackSpec) -> Iterator[tuple[str, str, PublishMode]]:
+    for service in spec.services:
+        published = (port for port in effective_task(service).ports if port.published)
+        yield from ((service.name, f"{port.published}/{port.protocol}", port.mode) for port in published)
