@@ -17,7 +17,6 @@ from stackd.spec import constraints
 from stackd.spec.cron import parse_schedule
 from stackd.spec.nodes import shortened
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
-from stackd.spec.proxy_labels import routes_in
 from stackd.spec.read.resources import cpu_list
 from stackd.spec.routing.validation import route_errors
 from stackd.spec.shorthand import TMPFS_OPTION
@@ -138,6 +137,10 @@ def invalid_numbers(record: Record, above: str = "") -> Iterator[InvalidValue]:
 
 def invalid_labels(labels: Mapping[str, str]) -> Iterator[InvalidValue]:
     """Yield the Traefik and Caddy labels that would define a route to a port above 65535."""
+    if not labels:
+        return
+    from stackd.spec.proxy_labels import routes_in  # imported lazily: most services have no labels
+
     for name in routes_in(labels).bad_ports:
         message = f'the port in the label {name} must be between 1 and {LARGEST_PORT}: "{shortened(labels[name])}"'
         yield InvalidValue(RANGE, message, name)
