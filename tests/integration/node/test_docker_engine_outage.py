@@ -36,7 +36,7 @@ def test_node_accepts_changes_during_a_docker_engine_restart_and_then_converges(
 
     ended = node.eventually(all_ended, "the old tasks' exit codes are recorded")
     assert {task.exit_code for task in ended} == {0}, "the engine stops its containers with SIGTERM"
-    assert {task.state for task in ended} == {"complete"}
+    assert {task.state for task in ended} == {"failed"}, "a task that the engine stopped has not completed"
 
 
 def test_daemon_started_while_the_docker_engine_is_down_waits_for_it(docker_node: RunningNode) -> None:
