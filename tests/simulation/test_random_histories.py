@@ -66,4 +66,4 @@ def test_simulation_runs_cover_every_required_event_and_branch(played: list[RunR
         pytest.skip("not all seeds were run")
     counts, wanted = total_coverage(played), load_required_coverage()
     print("\n".join(format_table(counts, wanted)))
-    assert missing_events(counts, wanted) == list(UNREACHABLE)
+    assert missing_events(counts, wanted) == sorted(UNREACHABLE)

@@ -16,7 +16,7 @@ def test_ci_runs_every_documented_make_target():
     documented = set(re.findall(r"^([a-z-]+):.*##", (ROOT / "Makefile").read_text(), re.MULTILINE))
     scripts = (ROOT / ".ci/run").read_text() + (ROOT / "tests/targets.sh").read_text()
     assert len(documented) > 15
-    assert documented - set(re.findall(r"^make (?:-C \S+ )?([a-z-]+)", scripts, re.MULTILINE)) == set()
+    assert documented - set(re.findall(r"^ *make (?:-C \S+ )?([a-z-]+)", scripts, re.MULTILINE)) == set()
 
 
 @pytest.mark.parametrize("name", [module.name for module in pkgutil.iter_modules(suites.__path__)])
