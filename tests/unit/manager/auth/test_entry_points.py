@@ -14,6 +14,7 @@ import pytest
 
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import RECORD_ENGINE_REQUEST
+from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.service import EVENTS, INSPECT, LOGS, NETWORKS, EventsRequest, LogsRequest, NameRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Streaming
@@ -55,7 +56,7 @@ DOCKER = {
     "local only": "POST /swarm/init, POST /swarm/join, POST /swarm/leave, POST /swarm/unlock",
 }
 DASHBOARD = {
-    "viewer": "watch, logs, why",
+    "viewer": "watch, logs, why, plan, node-loss",
     "deployer": "sync, prune, approve, follow, revision, rollback, restart, scale, pause, resume",
     "admin": "drain, activate",
 }
@@ -63,6 +64,8 @@ DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
     "watch": (WATCH_DASHBOARD, Empty()),
     "logs": (LOGS, LogsRequest(name="x")),
     "why": (WHY, WhyRequest(name="x")),
+    "plan": (PLAN_SOURCE, PlanSourceRequest(source="x")),
+    "node-loss": (PLAN_NODE_LOSS, PlanNodeLossRequest(node="x")),
 }
 DASHBOARD_FILES = {"/", "/door.js", "/favicon.ico", "/enter", "/{home}/", "/{home}/{name}", "/{home}/{folder}/{name}"}
 """The routes that don't call the cluster."""
