@@ -112,12 +112,13 @@ class Manager:
         roles = RoleManager(self._view, writer.submit, members, self.managers)
         rotation = RootRotationReconciler(self._view, writer.submit, self.issuer)
         certificates = CertificateReconciler(self._view, writer.submit, key, clock, acme_orders)
+        sender = NotificationSender(writer, key, clock, planner=self.planner if previews else None)
         controllers = (
             Controller("roles", roles.reconcile, (Node, NodeStatus), MEMBER_POLL_SECONDS),
             Controller("root-rotation", rotation.reconcile, (CertificateAuthority, Node, NodeStatus)),
             Controller("certificates", certificates.reconcile, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
-            NotificationSender(writer, key, clock, planner=self.planner if previews else None).controller,
-            *((PullRequestPlans(writer, key, clock, self.planner).controller,) if previews else ()),
+            sender.controller,
+            *((PullRequestPlans(writer, key, clock, self.planner, sender.report_plan_error).controller,) if previews else ()),
             acme_orders.controller,
             acme_orders.renewal_controller,
             VolumeBackupScheduler(writer, backups, clock).controller,

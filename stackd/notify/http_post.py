@@ -78,9 +78,10 @@ def exchange(post: PostRequest, ca_pem: str = "", limit_bytes: int = MAX_RESPONS
         return _post_following_redirects(client, post, limit_bytes)
     except urllib.error.HTTPError as http_error:
         with http_error:
-            retry = Retry.LATER if _is_transient(http_error) else Retry.NEVER
             message = f"{host} returned HTTP {http_error.code}{_reason(http_error)}"
-        refusal = (RateLimited if _is_rate_limit(http_error) else StackdError)("news.refused", message, retry=retry)
+        is_limited = _is_rate_limit(http_error, message)
+        retry = Retry.LATER if is_limited or _is_transient(http_error) else Retry.NEVER
+        refusal = (RateLimited if is_limited else StackdError)("news.refused", message, retry=retry)
         if isinstance(refusal, RateLimited):
             refusal.seconds = _rate_limit_seconds(http_error)
         raise refusal from None  # the original exception contains the URL
@@ -109,17 +110,19 @@ def _post_following_redirects(client: urllib.request.OpenerDirector, post: PostR
 
 def _is_transient(http_error: urllib.error.HTTPError) -> bool:
     """Return True if the request may succeed later."""
-    return http_error.code >= HTTPStatus.INTERNAL_SERVER_ERROR or http_error.code in _TRANSIENT or _is_rate_limit(http_error)
+    return http_error.code >= HTTPStatus.INTERNAL_SERVER_ERROR or http_error.code in _TRANSIENT
 
 
-def _is_rate_limit(http_error: urllib.error.HTTPError) -> bool:
-    """Return True if the response reports a rate limit. GitHub does that with 403 and one of two headers."""
+def _is_rate_limit(http_error: urllib.error.HTTPError, message: str) -> bool:
+    """Return True if the response reports a rate limit. GitHub does that with 403 and one of two headers, or only a message."""
     has_header = "Retry-After" in http_error.headers or http_error.headers.get("X-RateLimit-Remaining") == "0"
-    return has_header or http_error.code == HTTPStatus.TOO_MANY_REQUESTS
+    return has_header or http_error.code == HTTPStatus.TOO_MANY_REQUESTS or "secondary rate limit" in message
 
 
 def _rate_limit_seconds(http_error: urllib.error.HTTPError) -> float:
     delay, reset = (whole_number(http_error.headers.get(name, "")) for name in ("Retry-After", "X-RateLimit-Reset"))
+    if http_error.headers.get("X-RateLimit-Remaining", "0") != "0":
+        reset = None  # GitHub always sends the end of the hourly window, even if another limit was exceeded
     shortest, longest = RATE_LIMIT_SECONDS
     return min(longest, max(shortest, delay or (reset or 0) - int(time.time())))
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 import msgspec
@@ -81,17 +81,21 @@ class ForgeClient:
         return _decode(self._request("GET", ""), _Repository).default_branch or ""
 
     def open_pull_requests(self) -> list[PullRequest]:
+        """List the open pull requests. On GitLab, those from forks are left out: their statuses belong to the fork."""
         if self._is_gitlab:
+            merges = list(self._pages("/merge_requests?state=opened&", list[_GitLabMerge]))
+            if merges:  # GitLab refuses writes to the old path of a renamed project, so use its ID from now on
+                self._api = replace(self._api, url=f"{self._api.url.rpartition('/')[0]}/{merges[0].target_project_id}")
             found = [
-                PullRequest(
-                    one.iid, one.sha or "", one.source_branch, one.target_branch, one.source_project_id != one.target_project_id
-                )
-                for one in self._pages("/merge_requests?state=opened&", list[_GitLabMerge])
+                PullRequest(one.iid, one.sha or "", one.source_branch, one.target_branch, is_fork=False)
+                for one in merges
+                if one.source_project_id == one.target_project_id
             ]
         else:
             found = [
                 PullRequest(one.number, one.head.sha, one.head.ref, one.base.ref, _is_fork(one))
-                for one in self._pages("/pulls?state=open&", list[_GitHubPull])
+                for one in self._pages("/pulls?state=open&", list[_GitHubPull | None])
+                if one is not None  # Gitea lists null for a pull request that it fails to load
             ]
         return [one for one in found if _COMMIT_ID.fullmatch(one.commit)]
 
@@ -136,6 +140,9 @@ class ForgeClient:
 
 
 def _is_fork(pull: _GitHubPull) -> bool:
+    """Return True unless the commits are on a branch of the repository itself. Gitea's AGit pull requests have no branch."""
+    if pull.head.ref.startswith("refs/pull/"):
+        return True
     return pull.head.repo is None or pull.base.repo is None or pull.head.repo.id != pull.base.repo.id
 
 

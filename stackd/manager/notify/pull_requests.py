@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -49,15 +50,24 @@ class _Progress:
 
 
 class PullRequestPlans:
-    """Plans a pull request again when it, its target branch or the cluster has changed."""
+    """Plans a pull request again when it, its target branch or the cluster has changed. `on_result` gets the name of
+    the source and the error, or None, after each attempt.
+    """
 
     def __init__(
-        self, writer: Writer, keys: BlobSealer, clock: Clock, planner: SourcePlanner, off_loop: OffLoop = asyncio.to_thread
+        self,
+        writer: Writer,
+        keys: BlobSealer,
+        clock: Clock,
+        planner: SourcePlanner,
+        on_result: Callable[[str, StackdError | None], None],
+        off_loop: OffLoop = asyncio.to_thread,
     ) -> None:
         self._writer = writer
         self._keys = keys
         self._clock = clock
         self._planner = planner
+        self._on_result = on_result
         self._off_loop = off_loop
         self._progress: defaultdict[str, _Progress] = defaultdict(_Progress)
         self.controller = Controller("pull-requests", self.reconcile, (), CHECK_SECONDS)
@@ -79,7 +89,10 @@ class PullRequestPlans:
         except StackdError as error:
             log.warning("failed to post plans on pull requests: source=%s reason=%s", source.name, error.message)
             delay = max(delay, int(error.seconds * SECOND) if isinstance(error, RateLimited) else MINUTE)
+            self._on_result(source.name, error)
             raise
+        else:
+            self._on_result(source.name, None)
         finally:
             progress.not_before = after(self._clock.now(), delay)
 

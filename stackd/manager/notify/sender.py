@@ -58,6 +58,7 @@ NOTIFY_WATCHES = (Source, SourceStatus, Revision, Service, Rollout, TaskStatus, 
 
 _RETRY_DELAY = MINUTE
 _GIVE_UP = HOUR
+_PLAN_ERROR = "cannot post plans on pull requests: "
 
 
 class Keys(Protocol):
@@ -132,6 +133,7 @@ class NotificationSender:
         self._off_loop = off_loop
         self._attempts: defaultdict[str, _Attempts] = defaultdict(_Attempts)
         self._listing_seconds = 0.0
+        self._plan_errors: dict[str, str] = {}
         self.controller = Controller("notifications", self.reconcile, NOTIFY_WATCHES, NOTIFY_INTERVAL_SECONDS)
 
     async def reconcile(self) -> None:
@@ -151,12 +153,25 @@ class NotificationSender:
             if self._clock.now() >= self._attempts[channel].not_before:
                 await self._notify_channel(channel, topics, unsettled)
 
+    def report_plan_error(self, source: str, error: StackdError | None) -> None:
+        """Set or clear the failure to post plans on a source's pull requests. The next pass stores it as the source's delivery
+        error, unless there is another.
+        """
+        text = f"{_PLAN_ERROR}{_error_text(error)}" if error is not None else ""
+        if self._plan_errors.get(source) != text:
+            self._plan_errors[source] = text
+            self.controller.wake()
+
     @property
     def _view(self) -> View:
         return self._writer.view
 
     def _channels(self) -> list[str]:
-        forges = [status.name for status in self._view.source_statuses.values() if status.outlets.forge is not None]
+        forges = [
+            status.name
+            for status in self._view.source_statuses.values()
+            if status.outlets.forge is not None or status.outlets.pull_requests or status.untold.startswith(_PLAN_ERROR)
+        ]
         return list(dict.fromkeys((*channels_of(self._view), *forges)))
 
     async def _notify_channel(self, channel: str, topics: Iterable[Topic], unsettled: Container[str]) -> None:
@@ -184,6 +199,9 @@ class NotificationSender:
         delivery_error = next(map(_error_text, errors.values()), "") if found.news or statuses else former_error
         if errors:
             log.warning("notification failed: source=%s reason=%s", label_of(channel), delivery_error)
+        if not delivery_error or delivery_error.startswith(_PLAN_ERROR):
+            has_plans = status is not None and status.outlets.pull_requests
+            delivery_error = self._plan_errors.get(channel, delivery_error) if has_plans else ""
         attempts.unsaved = {}
         if (set(sent), delivery_error) != (set(stored), former_error):
             try:

@@ -1,21 +1,35 @@
 """Loopback server with the pull request, comment and status APIs of GitHub, GitLab or Gitea, for the repository acme/ops.
 
-It serves one item per page. The repository was renamed, so requests for acme/old are redirected.
+It serves one item per page. The repository was renamed from acme/old. It keeps these differences between the forges:
+
+- GitHub redirects to the repository's ID. GitLab does so for GET, and refuses other methods. Gitea uses the new name.
+- GitLab lists the newest comments first by default, and refuses a status for the commit of a fork, or a second pending one.
+- Gitea lists all comments on one page.
 """
 
 from __future__ import annotations
 
 import json
 import re
+import ssl
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import ThreadingHTTPServer
+from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
+
+from tests.support.servers.git import GitOverHttp
 
 TOKEN = "forge-token"
 
-_ROOTS = {"github": "/api/v3/repos/acme/ops", "gitlab": "/api/v4/projects/acme%2Fops", "gitea": "/api/v1/repos/acme/ops"}
+_OLD_ROOTS = {"github": "/api/v3/repos/acme/old", "gitlab": "/api/v4/projects/acme%2Fold", "gitea": "/api/v1/repos/acme/old"}
+_ROOTS = {"github": "/api/v3/repositories/1", "gitlab": "/api/v4/projects/1", "gitea": "/api/v1/repos/acme/ops"}
+_STATES = {
+    "github": ("pending", "success", "failure", "error"),
+    "gitlab": ("pending", "running", "success", "failed", "canceled", "skipped"),
+    "gitea": ("pending", "success", "failure", "error", "warning"),
+}
 _LOGINS = {
     "github": ("Authorization", f"Bearer {TOKEN}"),
     "gitlab": ("PRIVATE-TOKEN", TOKEN),
@@ -24,15 +38,15 @@ _LOGINS = {
 
 
 class FakeForge:
-    """`failures` queues (status, headers) to answer with before any other response. `writes` counts changes of comments."""
+    """`failures` queues (status, headers, message) to answer with first. `writes` counts changes of comments."""
 
     def __init__(self, kind: str) -> None:
         self.kind = kind
         self.address = ""
-        self.pulls: dict[int, dict] = {}
+        self.pulls: dict[int, dict | None] = {}
         self.comments: dict[int, list[dict]] = {}
         self.statuses: dict[str, dict] = {}
-        self.failures: list[tuple[int, dict[str, str]]] = []
+        self.failures: list[tuple[int, dict[str, str], str]] = []
         self.writes = 0
 
     def open(self, number: int, branch: str, commit: str, *, target: str = "main", fork: bool = False) -> None:
@@ -46,12 +60,23 @@ class FakeForge:
 
     def answer(self, method: str, url: str, headers, body):
         if self.failures:
-            return *self.failures.pop(0), {"message": "try later"}
-        if "old" in urlsplit(url).path:
-            return 301 if method == "GET" else 307, {"Location": url.replace("old", "ops")}, {}
+            code, sent, message = self.failures.pop(0)
+            return code, sent, {"message": message}
         name, value = _LOGINS[self.kind]
         if headers.get(name) != value:
             return 401, {}, {"message": "Bad credentials"}
+        if url.startswith(_OLD_ROOTS[self.kind]):
+            return self._redirect(method, _ROOTS[self.kind] + url.removeprefix(_OLD_ROOTS[self.kind]))
+        return self._route(method, url, body)
+
+    def _redirect(self, method: str, path: str):
+        if self.kind == "gitea":
+            return 301, {"Location": path}, {}
+        if self.kind == "gitlab" and method != "GET":
+            return 405, {}, {"message": "Non GET methods are not allowed for moved projects"}
+        return 301 if method == "GET" else 307, {"Location": self.address + path}, {}
+
+    def _route(self, method: str, url: str, body):
         route, query = f"{method} {urlsplit(url).path.removeprefix(_ROOTS[self.kind])}", parse_qs(urlsplit(url).query)
         is_gitlab = self.kind == "gitlab"
         comments = r"/merge_requests/(\d+)/notes" if is_gitlab else r"/issues/(\d+)/comments"
@@ -60,10 +85,10 @@ class FakeForge:
         if (route, query.get("state")) == (("GET /merge_requests", ["opened"]) if is_gitlab else ("GET /pulls", ["open"])):
             return self._page(list(self.pulls.values()), query)
         if found := re.fullmatch(f"GET {comments}", route):
-            return self._page(self.comments[int(found[1])], query)
+            listed = self.comments[int(found[1])][:: -1 if is_gitlab and query.get("sort") != ["asc"] else 1]
+            return (200, {}, listed) if self.kind == "gitea" else self._page(listed, query)
         if found := re.fullmatch("POST /statuses/([0-9a-f]+)", route):
-            self.statuses[found[1]] = body
-            return 201, {}, body
+            return self._set_status(found[1], body)
         self.writes += 1
         if found := re.fullmatch(f"POST {comments}", route):
             self.comments[int(found[1])].append({"id": self.writes, **body})
@@ -73,18 +98,40 @@ class FakeForge:
             return 200, {}, body
         return 404, {}, {"message": "Not Found"}
 
+    def _set_status(self, commit: str, body):
+        if body["state"] not in _STATES[self.kind]:
+            return 400 if self.kind == "gitlab" else 422, {}, {"message": "invalid state"}
+        if self.kind == "gitlab":
+            if any(one["sha"] == commit and one["source_project_id"] != 1 for one in self.pulls.values()):
+                return 404, {}, {"message": "404 References for commit Not Found"}
+            if body["state"] == self.statuses.get(commit, {}).get("state") == "pending":
+                return 400, {}, {"message": "Cannot transition status via :enqueue from :pending"}
+        self.statuses[commit] = body
+        return 201, {}, body
+
     def _page(self, items, query):
         page = int(query["page"][0])
-        more = {"X-Next-Page": str(page + 1)} if self.kind == "gitlab" else {"Link": f'<?page={page + 1}>; rel="next"'}
-        return 200, more if page < len(items) else {}, items[page - 1 : page]
+        has_next = page < len(items)
+        headers = {"Link": f'<{self.address}/?page={page + 1}>; rel="next"'} if has_next else {}
+        if self.kind == "gitlab":
+            headers["X-Next-Page"] = str(page + 1) if has_next else ""
+        return 200, headers, items[page - 1 : page]
 
 
 @contextmanager
-def forge_server(kind: str) -> Iterator[FakeForge]:
+def forge_server(kind: str, repositories: Path | None = None, pair: tuple[Path, Path] | None = None) -> Iterator[FakeForge]:
+    """Run a forge. It serves the git `repositories` of a folder to the user `deploy`, and uses HTTPS if `pair` has a
+    certificate and its key.
+    """
     forge = FakeForge(kind)
 
-    class Handler(BaseHTTPRequestHandler):
+    class Handler(GitOverHttp):
+        folder, token = str(repositories), TOKEN
+
         def respond(self) -> None:
+            if repositories is not None and not self.path.startswith("/api/"):
+                super().do_GET()
+                return
             sent = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             code, headers, document = forge.answer(self.command, self.path, self.headers, json.loads(sent or "null"))
             text = json.dumps(document).encode()
@@ -94,15 +141,16 @@ def forge_server(kind: str) -> Iterator[FakeForge]:
             self.end_headers()
             self.wfile.write(text)
 
-        def log_message(self, *_) -> None:
-            pass
-
     for method in ("GET", "POST", "PUT", "PATCH"):
         setattr(Handler, f"do_{method}", Handler.respond)
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    if pair is not None:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(*pair)
+        server.socket = context.wrap_socket(server.socket, server_side=True)
     thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
     thread.start()
-    forge.address = f"http://127.0.0.1:{server.server_port}"
+    forge.address = f"{'https' if pair else 'http'}://127.0.0.1:{server.server_port}"
     try:
         yield forge
     finally:

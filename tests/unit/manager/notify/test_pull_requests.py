@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
-from stackd.base.errors import StackdError
+from stackd.api.control.service import STATUS
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import Retry, StackdError
 from stackd.gitops.credentials import Credentials
 from stackd.manager.notify.plan_report import PlanReport, comment_text, error_report
 from stackd.manager.notify.pull_requests import PullRequestPlans
+from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.sources.handlers import seal_credentials
-from stackd.notify.commit_status import Forge, Outcome, repository_api
+from stackd.notify.commit_status import CommitStatus, Forge, Outcome, repository_api
 from stackd.notify.http_post import RateLimited
 from stackd.notify.pull_requests import ForgeClient
 from stackd.simulation.loop import VirtualClock
-from tests.support.builders.live_manager import at_once, play
+from tests.support.builders.live_manager import ANN, at_once, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.servers.forge import TOKEN, forge_server
 
@@ -29,7 +34,7 @@ def test_a_pull_request_gets_one_comment_and_a_status(kind: str) -> None:
         await source.push({".stackd.yaml": settings, "shop.yaml": app()})
 
         async def update() -> None:  # as a new leader, which remembers nothing
-            plans = PullRequestPlans(manager.writer, manager.key, VirtualClock(), source.planner, at_once)
+            plans = PullRequestPlans(manager.writer, manager.key, VirtualClock(), source.planner, lambda *_: None, at_once)
             await plans.update(manager.view.sources["main"], manager.view.source_statuses["main"].outlets)
 
         async def push(stack: str) -> dict:
@@ -42,7 +47,7 @@ def test_a_pull_request_gets_one_comment_and_a_status(kind: str) -> None:
         forge.open(2, "main", "2" * 40, fork=True)
         assert (await push(app(more="# nothing\n   ")))["description"] == "No changes"
         assert ("1" * 40 in forge.statuses, forge.writes) == (False, 0)
-        assert "fork" in forge.statuses["2" * 40]["description"]
+        assert "2" * 40 not in forge.statuses if kind == "gitlab" else "fork" in forge.statuses["2" * 40]["description"]
 
         status = await push(app("app:2", "environment: {PASSWORD: hunter2}"))
         assert (status["state"], status.get("context") or status["name"]) == ("success", "stackd/main/plan")
@@ -58,14 +63,85 @@ def test_a_pull_request_gets_one_comment_and_a_status(kind: str) -> None:
         play(story)
 
 
-def test_forge_errors_and_rate_limits_are_told_apart() -> None:
+def test_a_failure_to_post_plans_is_in_the_status_until_it_ends_or_plans_are_turned_off() -> None:
+    async def story(manager) -> None:
+        credentials = seal_credentials(Credentials(token=TOKEN), "main", manager.key)
+        source = await PlannedSource(manager).add(f"{forge.address}/acme/old.git", credentials=credentials)
+        await source.push({".stackd.yaml": "{pull_requests: {plan: status}, commit_status: {forge: github}}", "a.yaml": app()})
+
+        def new_sender() -> NotificationSender:
+            return NotificationSender(manager.writer, manager.key, VirtualClock(), send=lambda *_: None, off_loop=at_once)
+
+        sender = new_sender()
+        plans = PullRequestPlans(manager.writer, manager.key, VirtualClock(), source.planner, sender.report_plan_error, at_once)
+
+        async def update() -> None:
+            await plans.update(manager.view.sources["main"], manager.view.source_statuses["main"].outlets)
+
+        async def shown(sender: NotificationSender) -> list[str]:
+            await sender.reconcile()
+            return [one.why for one in (await manager.calls.call(STATUS, Empty(), ANN)).problems if one.kind == "news"]
+
+        async def fail() -> None:
+            forge.failures = [(403, {}, "Resource not accessible")]
+            with pytest.raises(StackdError):
+                await update()
+            expected = ["cannot post plans on pull requests: 127.0.0.1 returned HTTP 403: Resource not accessible"]
+            assert await shown(sender) == await shown(new_sender()) == expected
+
+        await fail()
+        await update()
+        assert await shown(sender) == []
+        await fail()
+        await source.push({".stackd.yaml": None})
+        assert await shown(sender) == []
+
     with forge_server("github") as forge:
-        client = ForgeClient(repository_api(Forge.GITHUB, f"{forge.address}/acme/ops", TOKEN))
-        forge.failures = [(429, {"Retry-After": "120"}), (403, {"X-RateLimit-Remaining": "0"}), (500, {}), (200, {})]
-        for seconds in (120, 60):
-            with pytest.raises(RateLimited) as limited:
-                client.open_pull_requests()
-            assert limited.value.seconds == seconds
+        play(story)
+
+
+def client_of(forge) -> ForgeClient:
+    return ForgeClient(repository_api(Forge(forge.kind), f"{forge.address}/acme/old", TOKEN))
+
+
+def test_gitea_pull_requests_without_a_branch_count_as_forks_and_null_entries_are_skipped() -> None:
+    with forge_server("gitea") as forge:
+        forge.open(1, "refs/pull/1/head", "1" * 40)
+        forge.pulls[2] = None
+        forge.open(3, "change", "3" * 40)
+        assert [(one.number, one.is_fork) for one in client_of(forge).open_pull_requests()] == [(1, True), (3, False)]
+
+
+def test_a_repeated_pending_status_is_no_error_on_gitlab() -> None:
+    with forge_server("gitlab") as forge:
+        forge.open(1, "change", "1" * 40)
+        client = client_of(forge)
+        (pull,) = client.open_pull_requests()
+        for description in ("first", "second"):
+            client.post_status("main/plan", CommitStatus(pull.commit, Outcome.WAITING, description))
+        assert forge.statuses[pull.commit]["description"] == "first"
+
+
+@pytest.mark.parametrize(
+    ("code", "headers", "message", "seconds"),
+    [
+        (429, {"Retry-After": "120"}, "Retry later", 120),
+        (403, {"X-RateLimit-Remaining": "0"}, "API rate limit exceeded", 3600),
+        (403, {"X-RateLimit-Remaining": "4000"}, "You have exceeded a secondary rate limit.", 60),
+    ],
+)
+def test_a_rate_limit_says_how_long_to_wait(code, headers, message, seconds) -> None:
+    with forge_server("github") as forge:
+        forge.failures = [(code, {**headers, "X-RateLimit-Reset": str(int(time.time()) + 86400)}, message)]
+        with pytest.raises(RateLimited) as limited:
+            client_of(forge).open_pull_requests()
+        assert (limited.value.seconds, limited.value.retry) == (seconds, Retry.LATER)
+
+
+def test_server_errors_and_unreadable_responses_are_errors() -> None:
+    with forge_server("github") as forge:
+        client = client_of(forge)
+        forge.failures = [(500, {}, "Server Error"), (200, {}, "not a list")]
         for message in ("HTTP 500", "cannot read the forge's response"):
             with pytest.raises(StackdError, match=message):
                 client.open_pull_requests()
