@@ -87,7 +87,7 @@ def test_cluster_lifecycle_init_join_remote_access_ca_rotation_and_leave(cluster
     token = run(one, "cluster", "ca", "user", "ci", "--role", "viewer", "--token").strip()
     assert run_remote(two, token, "service", "ls", "-o", "name").stdout == "talk_speaker\n"
     refused = run_remote(two, viewer, "node", "update", "--availability", "drain", "node2")
-    assert (refused.returncode, refused.stderr.splitlines()[0]) == (
+    assert (refused.returncode, next(line for line in refused.stderr.splitlines() if line.startswith("error"))) == (
         3,
         "error[api.access.denied]: ann has the role viewer, and UpdateNode needs admin",
     )
