@@ -144,7 +144,7 @@ def network_node_table(nodes: Sequence[NetworkNodeView]) -> str:
     """Format a network's status on each node, with one row per fault."""
     rows: list[tuple[str, str, str]] = []
     for one in nodes:
-        first, *others = one.faults or ("as it is to be",)
+        first, *others = one.faults or ("in sync",)
         rows += [(one.node, str(one.tasks), first), *(("", "", text) for text in others)]
     return table(("NODE", "TASKS", "STATE"), rows)
 
