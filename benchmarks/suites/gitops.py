@@ -1,6 +1,7 @@
 """Benchmark of git sync and rollback on one manager with a local repository of 500 stacks: `make bench NAME=gitops`.
 
 The services have no replicas, so only the sync is measured. Pushes are announced by a webhook with GitHub's signature.
+For plans, two workers join and one service runs. Each node has its own network namespace, which needs root.
 """
 
 from __future__ import annotations
@@ -11,8 +12,6 @@ import hmac
 import http.client
 import os
 import statistics
-import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -25,17 +24,17 @@ from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.service import HISTORY, STATUS, SYNC, HistoryRequest, SyncRequest
 from stackd.api.control.sources import PUT_SOURCE, SUSPEND_SOURCE, PutSourceRequest, SuspendSourceRequest
-from stackd.api.node import INIT_CLUSTER, InitRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.transport.client import Client
 from stackd.api.views import SourceView
 from stackd.base.time import SECOND
+from stackd.engine.state.values import Role
 from stackd.gitops.credentials import Credentials
 from tests.support.builders.sources import Repository
+from tests.support.hosts.cluster import Cluster, cluster_of
 from tests.support.hosts.dockerd import wait_until
-from tests.support.hosts.node import free_port
 
-STACKD = (sys.executable, "-m", "stackd.cli")
+HOOKS_PORT = 8000
 STACKS = 500
 PUSHES = 9
 POLLS = 20
@@ -45,17 +44,15 @@ SECRET = "a secret of the benchmark alone"
 class Manager:
     """A running manager and the git repository that it syncs from."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.repository = Repository(directory / "ops")
         self.repository.commit({f"stack{number}.yaml": _stack(0) for number in range(STACKS)})
-        self.hooks, base = free_port(), free_port()
-        self.data_dir = directory / "data"
-        arguments = ("daemon", "--data-dir", self.data_dir, "--executor", "process", "--hooks-addr", f"127.0.0.1:{self.hooks}")
-        self.process = subprocess.Popen([*STACKD, *arguments], stderr=subprocess.DEVNULL, start_new_session=True)
-        wait_until((self.data_dir / "stackd.sock").exists, 30, "stackd did not start")
-        self.client = Client(f"unix://{self.data_dir}/stackd.sock", timeout_seconds=180)
-        address = f"127.0.0.1:{base}"
-        self.client.call(INIT_CLUSTER, InitRequest(listen=address, advertise=address))
+        self.cluster = cluster
+        self.node = cluster[0]
+        self.node.options = ("--hooks-addr", f"127.0.0.1:{HOOKS_PORT}")
+        self.node.start()
+        self.node.init()
+        self.client = Client(self.node.host, timeout_seconds=180)
         url, credentials = str(self.repository.path), Credentials(hook=SECRET)
         self.client.call(
             PUT_SOURCE, PutSourceRequest(name="main", new=True, git=url, interval_ns=3600 * SECOND, credentials=credentials)
@@ -63,10 +60,12 @@ class Manager:
         self.client.call(SYNC, SyncRequest(source="main"))
         wait_until(lambda: self.source().standing == "converged", 60, "the stacks did not converge")
 
-    def close(self) -> None:
-        self.client.close()
-        self.process.terminate()
-        self.process.wait(60)
+    def add_workers(self) -> None:
+        """Start the other nodes of the cluster, and wait until they have joined."""
+        for worker in self.cluster.nodes[1:]:
+            worker.start()
+            worker.join(self.cluster.token(Role.WORKER), self.node.join_address)
+        self.cluster.until_ready(1)
 
     def push(self, number: int) -> str:
         """Commit a change to one stack, and return the commit ID."""
@@ -75,7 +74,8 @@ class Manager:
     def send_webhook(self) -> None:
         """Send the push webhook as a git host would, and wait for the response."""
         signature = hmac.new(SECRET.encode(), b"{}", hashlib.sha256).hexdigest()
-        connection = http.client.HTTPConnection("127.0.0.1", self.hooks, timeout=60)
+        connection = http.client.HTTPConnection("127.0.0.1", HOOKS_PORT, timeout=60)
+        self.node.host_of.call(connection.connect)
         connection.request("POST", "/hooks/main?wait", b"{}", {"X-Hub-Signature-256": f"sha256={signature}"})
         response = connection.getresponse()
         assert response.status == 200, response.read()
@@ -87,7 +87,7 @@ class Manager:
 
     def cpu_seconds(self) -> float:
         """Return the CPU seconds used by the daemon and its finished child processes."""
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
+        fields = Path(f"/proc/{self.node.pid}/stat").read_text().rpartition(")")[2].split()
         return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
@@ -97,12 +97,10 @@ def _stack(number: int) -> str:
 
 @contextmanager
 def manager() -> Iterator[Manager]:
-    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as directory:
-        running = Manager(Path(directory))
-        try:
+    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as directory, cluster_of(3, started=False) as cluster:
+        running = Manager(cluster, Path(directory))
+        with running.client:
             yield running
-        finally:
-            running.close()
 
 
 def _milliseconds(action: Callable[[], object]) -> float:
@@ -149,22 +147,36 @@ def measure_rollbacks(node: Manager) -> None:
 def measure_plans(node: Manager) -> None:
     """Measure the plan of a branch that updates one running service, with a warm mirror, and a push during such a plan.
 
-    The plan includes the crash forecast. With one node, it has no loss of a node to simulate.
+    The plan includes both forecasts. The service has a task on each of three nodes, and the branch allows only one per node.
+    So the loss of every node is simulated twice: with the change, and without it.
     """
-    running = "services: {web: {image: none, command: [sleep, '%d'], x-stackd: {executor: process}}}"
+    running = "services: {web: {image: none, command: [sleep, '%d'], x-stackd: {executor: process}, deploy: {replicas: 3, %s}}}"
+    node.add_workers()
     node.client.call(PUT_SOURCE, PutSourceRequest(name="main", ref="main", allowed=("host",)))
-    node.repository.commit({"stack8.yaml": running % 1000})
+    node.repository.commit({"stack8.yaml": running % (1000, "")})
     node.client.call(SYNC, SyncRequest(source="main"))
     wait_until(lambda: node.source().standing == "converged", 60, "the service did not start")
     plan = lambda: node.client.call(PLAN_SOURCE, PlanSourceRequest(source="main", ref="change"))  # noqa: E731
-    times, pushes = [], []
+    times, pushes, cpu_began = [], [], 0.0
     for number in range(2000, 2001 + PUSHES):
         node.repository.git("checkout", "-qB", "change")
-        node.repository.commit({"stack8.yaml": running % number})
+        node.repository.commit({"stack8.yaml": running % (number, "placement: {max_replicas_per_node: 1}")})
         node.repository.git("checkout", "-q", "main")
         times.append(_milliseconds(plan))
-    assert [one.name for one in plan().services if one.if_crashes] == ["stack8_web"]
-    figure("plan_one_of_500_stacks_ms", statistics.median(times[1:]), "ms", worst=max(times[1:]), first=times[0], stacks=STACKS)
+        cpu_began = cpu_began or node.cpu_seconds()
+    cpu_ms = 1000 * (node.cpu_seconds() - cpu_began) / PUSHES
+    last = plan()
+    assert [one.name for one in last.services if one.if_crashes] == ["stack8_web"]
+    assert any("if any node is lost, stack8_web runs 2 of 3" in one.message for one in last.warnings), last.warnings
+    figure(
+        "plan_one_of_500_stacks_ms",
+        statistics.median(times[1:]),
+        "ms",
+        worst=max(times[1:]),
+        first=times[0],
+        cpu=cpu_ms,
+        stacks=STACKS,
+    )
     with ThreadPoolExecutor(1) as pool:
         for number in range(200, 200 + PUSHES):
             node.push(number)
