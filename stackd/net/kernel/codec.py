@@ -9,6 +9,7 @@ from __future__ import annotations
 import _socket
 import socket
 import struct
+import threading
 from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any
@@ -20,6 +21,9 @@ CREATE, CREATE_NEW, CREATE_OR_REPLACE, APPEND = 0x405, 0x605, 0x505, 0xC05
 HEADER_BYTES = 16
 NESTED = 0x8000
 _TYPE_MASK = 0x3FFF
+
+_import_lock = threading.Lock()
+"""Serializes the import of pyroute2. Its modules import each other, so a second thread could get a half-initialized one."""
 
 
 def encode(kind: str, flags: int, fields: Mapping[str, object], **attributes: object) -> bytes:
@@ -80,10 +84,11 @@ def split_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
 @cache
 def _message_types() -> dict[str, tuple[int, Any]]:
     """Return the number and class of each message type. pyroute2 is imported on first use, because it is slow to load."""
-    socket.inet_ntop = _socket.inet_ntop  # pysyncobj installs a Windows-only version, which pyroute2 would bind on import
-    from pyroute2.netlink import diag, rtnl
-    from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_CTNETLINK, NFNL_SUBSYS_NFTABLES, nfctsocket, nfgen_msg, nftsocket
-    from pyroute2.netlink.rtnl.marshal import MarshalRtnl
+    with _import_lock:
+        socket.inet_ntop = _socket.inet_ntop  # pysyncobj installs a Windows-only version, which pyroute2 would bind
+        from pyroute2.netlink import diag, rtnl
+        from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_CTNETLINK, NFNL_SUBSYS_NFTABLES, nfctsocket, nfgen_msg, nftsocket
+        from pyroute2.netlink.rtnl.marshal import MarshalRtnl
 
     routing = {name: number for name, number in vars(rtnl).items() if name.startswith(("RTM_NEW", "RTM_DEL", "RTM_GET"))}
     conntrack, nftables = NFNL_SUBSYS_CTNETLINK << 8, NFNL_SUBSYS_NFTABLES << 8
