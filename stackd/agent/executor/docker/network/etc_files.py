@@ -30,12 +30,12 @@ def rewrite_etc_files(context: TaskContext, container: ContainerInfo) -> tuple[s
     if container.hosts_file and address:
         path = Path(container.hosts_file)
         docker_address = container.addresses[0][0].partition("/")[0] if container.addresses else ""
-        path.write_text(rewrite_hosts(path.read_text(), container.hostname, docker_address, address))
+        _overwrite(path, rewrite_hosts(path.read_text(), container.hostname, docker_address, address))
     if not container.resolver_file:
         return ()
     path = Path(container.resolver_file)
     before = path.read_text()
-    path.write_text(stackd_resolv_conf(ADDRESS, (), (), before))
+    _overwrite(path, stackd_resolv_conf(ADDRESS, (), (), before))
     return upstream_servers(before, host_resolv_conf(reachable=False), context.spec.container.dns_servers)
 
 
@@ -52,7 +52,7 @@ def override_resolv_conf(container: ContainerInfo, backup: Path) -> tuple[str, .
     before = backup.read_text()
     if ADDRESS in nameservers(before):
         return (ADDRESS,)  # Docker's embedded DNS server listens there, and resolves its own networks
-    path.write_text(stackd_resolv_conf(ADDRESS, (), (), before))
+    _overwrite(path, stackd_resolv_conf(ADDRESS, (), (), before))
     return upstream_servers(before, host_resolv_conf(reachable=False), ())
 
 
@@ -61,7 +61,7 @@ def restore_resolv_conf(resolver_file: str, backup: Path) -> None:
     if backup.exists():
         with suppress(OSError):
             if resolver_file:
-                Path(resolver_file).write_text(backup.read_text())
+                _overwrite(Path(resolver_file), backup.read_text())
         backup.unlink()
 
 
@@ -78,3 +78,10 @@ def upstream_servers(text: str, host: str, service: tuple[str, ...]) -> tuple[st
     """
     named = tuple(server for server in nameservers(text) if server != ADDRESS)
     return service or (() if set(named) <= {*nameservers(host), *_DOCKER_FALLBACK_SERVERS} else named)
+
+
+def _overwrite(path: Path, text: str) -> None:
+    """Replace the content of one of Docker's files, but never create it: that would make a concurrent `docker rm` fail."""
+    with path.open("r+") as file:
+        file.write(text)
+        file.truncate()
