@@ -91,9 +91,7 @@ def test_standalone_container_attaches_to_and_detaches_from_an_overlay_network(c
         cluster.eventually(lambda one=one: fetch_from_task(one, "http://shop/") == "hello", f"a task on {one.name} reaches it")
     inspect = ("network", "inspect", "--verbose", "common")
     assert f"shop {address} on node1" in manager.cli(*inspect).out
-    cluster.eventually(
-        lambda: manager.cli(*inspect).out.count("in sync") == 3, "all nodes report the network as up to date"
-    )
+    cluster.eventually(lambda: manager.cli(*inspect).out.count("in sync") == 3, "all nodes report the network as up to date")
 
     # Connectivity survives a daemon kill and a container restart.
     node.kill()

@@ -112,9 +112,7 @@ def test_service_is_reachable_from_every_node_by_overlay_and_routing_mesh(cluste
 
     # Every node reports that the network is up to date.
     inspect = ("network", "inspect", "--verbose", "my-network")
-    cluster.eventually(
-        lambda: first.cli(*inspect).out.count("in sync") == 3, "all nodes report the network as up to date"
-    )
+    cluster.eventually(lambda: first.cli(*inspect).out.count("in sync") == 3, "all nodes report the network as up to date")
 
     # The published port on any node reaches the tasks on all nodes. Remote tasks also see the client's address.
     client = cluster[2].host_of.address
