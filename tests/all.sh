@@ -4,7 +4,7 @@
 # when all groups of a phase have finished. On Ctrl-C, all groups clean up.
 set -uo pipefail -m # job control: Ctrl-C reaches only the foreground group, and the background groups don't ignore SIGINT
 pytest=$1
-first=(tests/integration/{cluster,docker,docker_api,process,web})
+first=(tests/integration/{cluster,docker,docker_api,web})
 second=(tests/released tests/integration/{api,cli,daemon,first_hour,ingress,manager,parity,raft,takeover})
 others=(tests/unit tests/property tests/simulation "${first[@]}" "${second[@]}")
 reports=$(mktemp -d)

@@ -360,11 +360,12 @@ class RunningNode:
         return [link["ifname"] for link in json.loads(output) if str(self.data) in link.get("ifalias", "")]
 
     def _tables(self) -> list[str]:
-        """Return the nftables tables of this node's bridges."""
+        """Return the nftables tables of this node's deleted bridges. A parallel test's node may have reused a bridge's name."""
         if not self._bridges:
             return []
         output = subprocess.run(["nft", "list", "tables"], capture_output=True, text=True, check=True).stdout
-        return [line for line in output.splitlines() if line.split()[-1] in self._bridges]
+        deleted = self._bridges - {name for _, name in socket.if_nameindex()}
+        return [line for line in output.splitlines() if line.split()[-1] in deleted]
 
     def containers(self) -> list[str]:
         """Return the IDs of all Docker containers of this node."""
