@@ -67,6 +67,7 @@ NEWER = (
     "Additional property pull_policy is not allowed",
     "Additional property pids_limit is not allowed",
     "Configuration contains forbidden properties",
+    "mem_limit: Set resource limits using deploy.resources",
     "extends: Support for `extends` is not implemented yet",
     "unsupported Compose file version: 2",
     "deploy.replicas must be a integer",
