@@ -31,8 +31,10 @@ MAX_CONNECTIONS = 8_000
 RETRIES = 3
 """Maximum number of further attempts for a request whose task can't be reached, or closes the connection without an answer."""
 
-HTTP2_WINDOW_BYTES = 8 * 1024 * 1024
-"""Flow-control window of an HTTP/2 stream. An upload advances by at most this much per round trip."""
+HTTP2_WINDOW_BYTES = 32 * 1024 * 1024
+"""Flow-control window of an HTTP/2 stream. An upload advances by at most this much per round trip. It costs no memory: HAProxy
+reads only what it can forward, so TCP limits the data in flight.
+"""
 
 REWRITE_BYTES = 8 * 1024
 """The part of HAProxy's buffer that is kept free for headers that the proxy adds."""
