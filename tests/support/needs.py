@@ -99,6 +99,8 @@ _CHECKS = {
     "ufw": partial(_program, "ufw"),
     "firewalld": partial(_program, "firewalld"),
     "docker-compose": partial(_program, "docker-compose"),
+    "ansible": partial(_program, "ansible-playbook"),
+    "prometheus": partial(_program, "prometheus"),
     "traefik": partial(_program, "traefik"),
 }
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from contextlib import ExitStack
 
 import pytest
@@ -101,7 +100,7 @@ def test_container_is_reconnected_after_restarts_and_renamed(cluster):
 
 
 @pytest.mark.long
-@pytest.mark.skipif(shutil.which("docker-compose") is None, reason="needs docker-compose")
+@pytest.mark.needs("docker-compose")
 @pytest.mark.parametrize("node", [0, 1], ids=["manager", "worker"])
 @pytest.mark.parametrize("networks", ["[shared]", "[default, shared]", "{default: {}, shared: {priority: 1}}"])
 def test_compose_project_joins_an_external_overlay(cluster, node, networks, tmp_path):

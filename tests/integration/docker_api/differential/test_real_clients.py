@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 import urllib.request
@@ -45,7 +44,7 @@ PLAYBOOK = """
 """
 
 
-@pytest.mark.skipif(shutil.which("ansible-playbook") is None, reason="needs Ansible with the collection community.docker")
+@pytest.mark.needs("ansible")
 def test_second_run_of_a_playbook_changes_no_more_than_on_swarm(servers, tmp_path):
     (tmp_path / "play.yml").write_text(PLAYBOOK)
 
@@ -68,7 +67,7 @@ def test_second_run_of_a_playbook_changes_no_more_than_on_swarm(servers, tmp_pat
     assert ours <= theirs
 
 
-@pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs prometheus")
+@pytest.mark.needs("prometheus")
 def test_prometheus_discovers_the_same_targets(servers, tmp_path):
     """The tasks have no overlay and no ingress port, because Swarm needs IPVS to run those."""
     program = {"Container.Args": ["sleep", "1000"], "Container.StopGracePeriod": 0}
