@@ -28,7 +28,7 @@ COMMAND = ("/bin/sh", "-c", "trap 'exit 0' TERM; sleep 1000000 & wait")
 GRACE_SECONDS = 2
 KILLS = 5
 POLL_SECONDS = 0.05
-TIMEOUT_SECONDS = 180.0
+TIMEOUT_SECONDS = 600.0
 CALL_TIMEOUT_SECONDS = 120
 
 Figures = dict[str, float]
@@ -85,8 +85,9 @@ def measure_swarm(url: str, image: str, *, briefly: bool = False) -> Figures:
 class SwarmService:
     """A replicated Swarm service. Each operation returns its duration in seconds."""
 
-    def __init__(self, client: APIClient, image: str) -> None:
+    def __init__(self, client: APIClient, image: str, tasks: int = TASKS) -> None:
         self._client = client
+        self._tasks = tasks
         self._image = image
         self._id = ""
         self._round = 0
@@ -103,7 +104,7 @@ class SwarmService:
         began = time.monotonic()
         self._client.update_service(self._id, version, name="bench", **self._spec(parallelism, order))
         elapsed = _wait_until(self._all_running, began)
-        _wait_until(lambda: len(self._containers()) == TASKS, began)
+        _wait_until(lambda: len(self._containers()) == self._tasks, began)
         return elapsed
 
     def kill_one(self) -> float:
@@ -112,7 +113,7 @@ class SwarmService:
         began = time.monotonic()
         self._client.kill(victim)
         elapsed = _wait_until(
-            lambda: victim not in (now := self._containers()) and len(now) == TASKS and self._all_running(), began
+            lambda: victim not in (now := self._containers()) and len(now) == self._tasks and self._all_running(), began
         )
         time.sleep(0.5)  # let the swarm settle, so that cleanup doesn't affect the next measurement
         return elapsed
@@ -128,14 +129,14 @@ class SwarmService:
             "task_template": TaskTemplate(
                 container, restart_policy=RestartPolicy(condition="any", delay=0), force_update=self._round
             ),
-            "mode": ServiceMode("replicated", TASKS),
+            "mode": ServiceMode("replicated", self._tasks),
             "update_config": UpdateConfig(parallelism=parallelism, delay=0, monitor=1, order=order),
         }
 
     def _all_running(self) -> bool:
         tasks = self._client.tasks(filters={"service": self._id, "desired-state": "running"})
         current = [task for task in tasks if task["Spec"].get("ForceUpdate", 0) == self._round]
-        return [task["Status"]["State"] for task in current].count("running") == TASKS
+        return [task["Status"]["State"] for task in current].count("running") == self._tasks
 
     def _containers(self) -> list[str]:
         running = self._client.containers(filters={"label": f"com.docker.swarm.service.id={self._id}"})

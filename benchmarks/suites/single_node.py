@@ -30,7 +30,7 @@ from stackd.spec.load import load_stack
 from stackd.spec.load_context import LoadContext
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd, wait_until
 
-WAIT_SECONDS = 180.0
+WAIT_SECONDS = 600.0
 IDLE_SECONDS = 20.0
 KILLS = 5
 STARTS = 9
@@ -154,19 +154,19 @@ def seconds(action: Callable[[], None]) -> float:
     return time.monotonic() - start
 
 
-def create(node: BenchNode, networks: str = BRIDGE_NETWORK) -> float:
+def create(node: BenchNode, networks: str = BRIDGE_NETWORK, tasks: int = TASKS) -> float:
     def action() -> None:
-        node.apply(stack_text(node.image, executor=node.executor, networks=networks))
-        node.until(lambda service: service.running == TASKS)
+        node.apply(stack_text(node.image, replicas=tasks, executor=node.executor, networks=networks))
+        node.until(lambda service: service.running == tasks)
 
     return seconds(action)
 
 
-def roll(node: BenchNode, parallelism: int, order: str) -> float:
+def roll(node: BenchNode, parallelism: int, order: str, tasks: int = TASKS) -> float:
     def action() -> None:
         request = UpdateRequest(name=SERVICE, force=True, parallelism=parallelism, order=order)
         version = node.client.call(UPDATE, request).spec_version
-        node.until(lambda service: service.spec_version >= version and service.updated == service.running == TASKS)
+        node.until(lambda service: service.spec_version >= version and service.updated == service.running == tasks)
 
     return seconds(action)
 
