@@ -31,6 +31,7 @@ from stackd.engine.state.status import (
     VolumeBackup,
 )
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
     SYSTEM,
@@ -560,6 +561,8 @@ class User(Record, tag="user"):
     """A number that differs from that of every earlier user with this name. A client certificate is bound to it, so recreating
     a removed user does not make old certificates valid again.
     """
+    limit: Annotated[StackLimit | None, since(6)] = None
+    oidc: Annotated[OidcBinding | None, since(6)] = None
 
     @property
     def key(self) -> str:

@@ -506,7 +506,7 @@ class PushedImage(Record):
     """An image that a user pushed directly to the cluster's managers instead of a registry.
 
     `content` identifies the stored image archive, and `ids` are its image IDs per platform. `renamed` is True if the archive
-    does not contain this name.
+    does not contain this name. `stacks` is set if a limited user pushed it, and has the patterns of the stacks that may run it.
     """
 
     needs_level: ClassVar[int] = 4
@@ -517,6 +517,7 @@ class PushedImage(Record):
     pushed_at: Instant
     ids: tuple[str, ...] = ()
     renamed: bool = False
+    stacks: Annotated[tuple[str, ...], since(6)] = ()
 
 
 class UserRole(enum.StrEnum):

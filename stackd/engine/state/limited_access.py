@@ -1,0 +1,109 @@
+"""Ownership of networks, configs, secrets and volumes, for a user who is limited to some stacks. It is derived from the state.
+
+An object of a stack belongs to that stack. A volume, or an object that was created manually, belongs to the user if its name
+starts with that of one of the user's stacks (`shop_data`) and no other stack uses it. Everything else belongs to others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cached_property
+
+from stackd.engine.state.model import Config, Network, Secret, Service
+from stackd.engine.state.ownership import Claims, versions_of
+from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.values import Principal, PrincipalKind, PushedImage
+from stackd.engine.state.view import View
+
+NamedObject = Network | Config | Secret
+
+
+def limit_of(view: View, principal: Principal) -> StackLimit | None:
+    """Return the stacks that a caller is limited to, or None if there is no such limit."""
+    user = view.users.get(principal.name) if principal.kind is PrincipalKind.CERTIFICATE else None
+    return user.limit if user is not None else None
+
+
+class LimitedAccess:
+    """Answers what belongs to a limited user, for one state of the cluster."""
+
+    def __init__(self, view: View, limit: StackLimit) -> None:
+        self.view = view
+        self.limit = limit
+
+    def owns_name(self, name: str) -> bool:
+        """Return True if a name has the form `STACK_...` for one of the user's stacks. If it fits several existing stacks,
+        such as `shop` and `shop_admin`, the longest one decides.
+        """
+        prefixes = [name[:at] for at in reversed(range(len(name))) if name[at] == "_"]
+        existing = next((prefix for prefix in prefixes if prefix in self.view.stacks), None)
+        return any(map(self.limit.covers, prefixes if existing is None else [existing]))
+
+    def owns_object(self, row: NamedObject) -> bool:
+        """Return True if the user may use, change and remove a network, config or secret."""
+        if row.stack:
+            return self.limit.covers(row.stack)
+        return self.owns_name(row.name) and (type(row), row.name) not in self._objects_of_others
+
+    def sees_object(self, row: NamedObject) -> bool:
+        """Return True if a network, config or secret belongs to the user, or is used by one of the user's stacks."""
+        return self.owns_object(row) or (type(row), row.name) in self._own_objects
+
+    def owns_volume(self, name: str) -> bool:
+        """Return True if the user may mount, restore and remove a volume. `name` may be a template."""
+        if any(self.claims_of_others.on_volume(name)):
+            return False
+        is_mounted = any(claim.name == name for claim in self._own_claims.on_volume(name))
+        return is_mounted or self.owns_name(name.partition("{{")[0])
+
+    def owns_service(self, name: str) -> bool:
+        """Return True if the service with this name is in one of the user's stacks."""
+        service = self.view.service_named(name)
+        return service is not None and self.limit.covers(service.stack)
+
+    def owns_source(self, name: str) -> bool:
+        """Return True if a git source has stacks, and all of them are the user's."""
+        stacks = [stack.name for stack in self.view.stacks.values() if stack.owner.source == name]
+        return bool(name and stacks) and all(map(self.limit.covers, stacks))
+
+    def has_pushed(self, image: PushedImage) -> bool:
+        """Return True if an image was pushed for all of the user's stacks, by this user or one with a wider limit."""
+        return set(self.limit.stacks) <= set(image.stacks)
+
+    @cached_property
+    def own_services(self) -> list[Service]:
+        """Return the services in the user's stacks."""
+        return [service for service in self.view.services.values() if self.limit.covers(service.stack)]
+
+    @cached_property
+    def other_services(self) -> list[Service]:
+        """Return all versions of the services outside the user's stacks that run or may run without a new command."""
+        others = (service for service in self.view.services.values() if not self.limit.covers(service.stack))
+        return [version for service in others for version in versions_of(self.view, service)]
+
+    @cached_property
+    def claims_of_others(self) -> Claims:
+        """Return the volumes and host names that the services outside the user's stacks use."""
+        return Claims(self.view, self.other_services)
+
+    @cached_property
+    def _own_claims(self) -> Claims:
+        return Claims(self.view, self.own_services)
+
+    @cached_property
+    def _own_objects(self) -> set[tuple[type, str]]:
+        return self._objects_used_by(service.submitted for service in self.own_services)
+
+    @cached_property
+    def _objects_of_others(self) -> set[tuple[type, str]]:
+        return self._objects_used_by(self.other_services)
+
+    def _objects_used_by(self, services: Iterable[Service]) -> set[tuple[type, str]]:
+        used: set[tuple[type, str]] = set()
+        for service in services:
+            used.update((Secret, name) for route in service.settings.routes for name in (route.tls, route.users))
+            if (row := self.view.specs.get(service.spec)) is not None:
+                used.update((Network, one.network) for one in row.spec.networks)
+                used.update((Config, one.source) for one in row.spec.container.configs)
+                used.update((Secret, one.source) for one in row.spec.container.secrets)
+        return used
