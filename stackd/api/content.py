@@ -7,6 +7,7 @@ any manager; users upload to the leader.
 from __future__ import annotations
 
 from stackd.api.rpc.method import Message, Streaming, Unary, methods_in
+from stackd.api.rpc.scope import PUBLIC
 from stackd.engine.state.values import Role, UserRole
 
 PIECE_BYTES = 2 * 1024 * 1024
@@ -70,7 +71,7 @@ class ContentsHeld(Message, frozen=True, kw_only=True):
 
 
 FETCH_CONTENT = Streaming("Content.Fetch", FetchContentRequest, ContentPiece, nodes=Role.WORKER, local=True)
-SEND_CONTENT = Unary("Content.Send", SendContentRequest, ContentArrived, needs=UserRole.DEPLOYER)
+SEND_CONTENT = Unary("Content.Send", SendContentRequest, ContentArrived, needs=UserRole.DEPLOYER, scope=PUBLIC)
 HOLD_CONTENTS = Unary("Content.Hold", HoldContentsRequest, ContentsHeld, nodes=Role.MANAGER, local=True)
 
 CONTENT_METHODS = methods_in(globals())

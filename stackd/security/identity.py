@@ -28,6 +28,8 @@ from stackd.engine.state.values import Role, UserRole
 
 _UNITS = {Role.MANAGER: "stackd-manager", Role.WORKER: "stackd-worker"}
 _USER_UNITS = {role: f"stackd-{role}" for role in UserRole}
+_LIMITED = "-limited"
+"""Suffix of the OU of a user who is limited to some stacks. Releases that can't enforce the limit reject the unknown OU."""
 _ROLES = {unit: role for role, unit in _UNITS.items()}
 _USER_ROLES = {unit: role for role, unit in _USER_UNITS.items()}
 
@@ -57,12 +59,14 @@ class UserIdentity:
     """The user name, role and cluster ID in a user's TLS client certificate.
 
     `generation` distinguishes this user from earlier users of the same name. It is 0 if the certificate doesn't include one.
+    `is_limited` means that the user was limited to some stacks when the certificate was issued.
     """
 
     name: str
     role: UserRole
     cluster: str
     generation: int = 0
+    is_limited: bool = False
 
     @property
     def server_names(self) -> tuple[str, ...]:
@@ -151,7 +155,8 @@ def subject_of(identity: Identity) -> x509.Name:
         case NodeIdentity():
             unit, name, generation = _UNITS[identity.role], str(identity.node_id), 0
         case UserIdentity():
-            unit, name, generation = _USER_UNITS[identity.role], identity.name, identity.generation
+            unit = _USER_UNITS[identity.role] + (_LIMITED if identity.is_limited else "")
+            name, generation = identity.name, identity.generation
         case other:
             assert_never(other)
     return x509.Name(
@@ -302,9 +307,9 @@ def identity_of(
         unit, name, cluster = units[0], names[0], clusters[0]
         if unit in _ROLES:
             return NodeIdentity(NodeId(name), _ROLES[unit], cluster)
-        if unit in _USER_ROLES:
+        if (role := _USER_ROLES.get(unit.removesuffix(_LIMITED))) is not None:
             generation = next((int(text) for text in generations if text.isdecimal()), 0)
-            return UserIdentity(name, _USER_ROLES[unit], cluster, generation)
+            return UserIdentity(name, role, cluster, generation, is_limited=unit.endswith(_LIMITED))
     raise StackdError(
         "security.certificate.bad", "the certificate's subject must contain a node ID or user name, a role and a cluster"
     )

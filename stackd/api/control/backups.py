@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stackd.api.control.scopes import VOLUME_BACKUPS
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.api.views import BackupView, View
 from stackd.backup.repository import Repository
@@ -154,10 +155,12 @@ class MoveProgress(Message, frozen=True, kw_only=True):
 BACKUP_TARGETS = Unary("Control.BackupTargets", Empty, BackupTargets, needs=UserRole.VIEWER)
 ADD_BACKUP_TARGET = Unary("Control.AddBackupTarget", AddTargetRequest, BackupTargetView)
 REMOVE_BACKUP_TARGET = Unary("Control.RemoveBackupTarget", TargetRequest, Empty)
-BACK_UP_VOLUME = Streaming("Control.BackUpVolume", BackupRequest, BackupProgress, needs=UserRole.DEPLOYER)
-SNAPSHOTS = Unary("Control.Snapshots", SnapshotsRequest, Snapshots, needs=UserRole.VIEWER)
-RESTORE_VOLUME = Streaming("Control.RestoreVolume", RestoreRequest, RestoreProgress, needs=UserRole.DEPLOYER)
-RESUME_BACKUPS = Unary("Control.ResumeBackups", ResumeBackupsRequest, Empty, needs=UserRole.DEPLOYER)
-MOVE_VOLUME = Streaming("Control.MoveVolume", MoveRequest, MoveProgress, needs=UserRole.DEPLOYER)
+BACK_UP_VOLUME = Streaming("Control.BackUpVolume", BackupRequest, BackupProgress, needs=UserRole.DEPLOYER, scope=VOLUME_BACKUPS)
+SNAPSHOTS = Unary("Control.Snapshots", SnapshotsRequest, Snapshots, needs=UserRole.VIEWER, scope=VOLUME_BACKUPS)
+RESTORE_VOLUME = Streaming(
+    "Control.RestoreVolume", RestoreRequest, RestoreProgress, needs=UserRole.DEPLOYER, scope=VOLUME_BACKUPS
+)
+RESUME_BACKUPS = Unary("Control.ResumeBackups", ResumeBackupsRequest, Empty, needs=UserRole.DEPLOYER, scope=VOLUME_BACKUPS)
+MOVE_VOLUME = Streaming("Control.MoveVolume", MoveRequest, MoveProgress, needs=UserRole.DEPLOYER, scope=VOLUME_BACKUPS)
 
 BACKUP_METHODS = methods_in(globals())

@@ -5,6 +5,7 @@ transferred by `api.content`.
 from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
+from stackd.api.rpc.scope import CHECKED_ON_ADMISSION, FILTERED
 from stackd.api.views import View
 from stackd.engine.state.values import UserRole
 
@@ -36,8 +37,15 @@ class UnpushImageRequest(Message, frozen=True, kw_only=True):
     name: str
 
 
-PUSHED_IMAGES = Unary("Control.PushedImages", Empty, PushedImages, needs=UserRole.VIEWER)
-PUSH_IMAGES = Unary("Control.PushImages", PushImagesRequest, PushedImages, needs=UserRole.DEPLOYER, timeout_seconds=3600.0)
-UNPUSH_IMAGE = Unary("Control.UnpushImage", UnpushImageRequest, Empty, needs=UserRole.DEPLOYER)
+PUSHED_IMAGES = Unary("Control.PushedImages", Empty, PushedImages, needs=UserRole.VIEWER, scope=FILTERED)
+PUSH_IMAGES = Unary(
+    "Control.PushImages",
+    PushImagesRequest,
+    PushedImages,
+    needs=UserRole.DEPLOYER,
+    timeout_seconds=3600.0,
+    scope=CHECKED_ON_ADMISSION,
+)
+UNPUSH_IMAGE = Unary("Control.UnpushImage", UnpushImageRequest, Empty, needs=UserRole.DEPLOYER, scope=CHECKED_ON_ADMISSION)
 
 PUSHED_IMAGE_METHODS = methods_in(globals())

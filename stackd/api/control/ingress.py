@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
+from stackd.api.rpc.scope import PUBLIC
 from stackd.engine.state.values import UserRole
 
 
@@ -13,6 +14,6 @@ class IngressRootCa(Message, frozen=True, kw_only=True):
     cluster: str
 
 
-INGRESS_ROOT_CA = Unary("Control.NamesRoot", Empty, IngressRootCa, needs=UserRole.VIEWER)
+INGRESS_ROOT_CA = Unary("Control.NamesRoot", Empty, IngressRootCa, needs=UserRole.VIEWER, scope=PUBLIC)
 
 INGRESS_METHODS = methods_in(globals())

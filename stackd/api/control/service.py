@@ -15,10 +15,21 @@ from stackd.api.control.ingress import INGRESS_METHODS
 from stackd.api.control.plans import PLAN_METHODS
 from stackd.api.control.registries import REGISTRY_METHODS
 from stackd.api.control.revisions import REVISION_METHODS, RevisionView
+from stackd.api.control.scopes import (
+    DEPLOYMENT,
+    LISTING,
+    NAMED_CONFIG,
+    NAMED_OBJECT,
+    NAMED_VOLUME,
+    OBJECT_USERS,
+    SOURCE_SYNC,
+    STACK_EVENTS,
+)
 from stackd.api.control.sources import SOURCE_METHODS
 from stackd.api.control.swarm_migration import SWARM_METHODS
 from stackd.api.control.why import WHY_METHODS
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
+from stackd.api.rpc.scope import CHECKED_ON_ADMISSION, FILTERED, NAMED_SERVICE, NAMED_STACK, PUBLIC
 from stackd.api.views import (
     CallerView,
     ClusterView,
@@ -420,46 +431,48 @@ class VersionResponse(Message, frozen=True, kw_only=True):
 
 VIEWER, DEPLOYER = UserRole.VIEWER, UserRole.DEPLOYER
 
-VERSION = Unary("Control.Version", Empty, VersionResponse, local=True, needs=VIEWER)
-WHO = Unary("Control.Who", Empty, CallerView, needs=VIEWER)
-STATUS = Unary("Control.Status", Empty, StatusView, needs=VIEWER)
-APPLY = Unary("Control.Apply", ApplyRequest, ApplyResponse, needs=DEPLOYER)
-PLAN = Unary("Control.Plan", PlanRequest, PlanView, needs=VIEWER)
-SYNC = Unary("Control.Sync", SyncRequest, StatusView, needs=DEPLOYER)
-EVENTS = Streaming("Control.Events", EventsRequest, EventView, needs=VIEWER)
-HISTORY = Unary("Control.History", HistoryRequest, Revisions, needs=VIEWER)
-STACKS = Unary("Control.Stacks", Empty, Stacks, needs=VIEWER)
-SERVICES = Unary("Control.Services", ListRequest, Services, needs=VIEWER)
-WATCH = Streaming("Control.Watch", ListRequest, Services, needs=VIEWER)
-TASKS = Unary("Control.Tasks", ListRequest, Tasks, needs=VIEWER)
-INSPECT = Unary("Control.Inspect", NameRequest, ServiceDetail, needs=VIEWER)
-SCALE = Unary("Control.Scale", ScaleRequest, ServiceView, needs=DEPLOYER)
-UPDATE = Unary("Control.Update", UpdateRequest, ServiceView, needs=DEPLOYER)
-PAUSE = Unary("Control.Pause", PauseRequest, ServiceView, needs=DEPLOYER)
-ROLLBACK = Unary("Control.Rollback", NameRequest, ServiceView, needs=DEPLOYER)
-REMOVE_SERVICE = Unary("Control.RemoveService", NameRequest, Empty, needs=DEPLOYER)
-REMOVE_STACK = Unary("Control.RemoveStack", NameRequest, Empty, needs=DEPLOYER)
+VERSION = Unary("Control.Version", Empty, VersionResponse, local=True, needs=VIEWER, scope=PUBLIC)
+WHO = Unary("Control.Who", Empty, CallerView, needs=VIEWER, scope=PUBLIC)
+STATUS = Unary("Control.Status", Empty, StatusView, needs=VIEWER, scope=FILTERED)
+APPLY = Unary("Control.Apply", ApplyRequest, ApplyResponse, needs=DEPLOYER, scope=DEPLOYMENT)
+PLAN = Unary("Control.Plan", PlanRequest, PlanView, needs=VIEWER, scope=DEPLOYMENT)
+SYNC = Unary("Control.Sync", SyncRequest, StatusView, needs=DEPLOYER, scope=SOURCE_SYNC)
+EVENTS = Streaming("Control.Events", EventsRequest, EventView, needs=VIEWER, scope=STACK_EVENTS)
+HISTORY = Unary("Control.History", HistoryRequest, Revisions, needs=VIEWER, scope=FILTERED)
+STACKS = Unary("Control.Stacks", Empty, Stacks, needs=VIEWER, scope=FILTERED)
+SERVICES = Unary("Control.Services", ListRequest, Services, needs=VIEWER, scope=LISTING)
+WATCH = Streaming("Control.Watch", ListRequest, Services, needs=VIEWER, scope=LISTING)
+TASKS = Unary("Control.Tasks", ListRequest, Tasks, needs=VIEWER, scope=LISTING)
+INSPECT = Unary("Control.Inspect", NameRequest, ServiceDetail, needs=VIEWER, scope=NAMED_SERVICE)
+SCALE = Unary("Control.Scale", ScaleRequest, ServiceView, needs=DEPLOYER, scope=NAMED_SERVICE)
+UPDATE = Unary("Control.Update", UpdateRequest, ServiceView, needs=DEPLOYER, scope=NAMED_SERVICE)
+PAUSE = Unary("Control.Pause", PauseRequest, ServiceView, needs=DEPLOYER, scope=NAMED_SERVICE)
+ROLLBACK = Unary("Control.Rollback", NameRequest, ServiceView, needs=DEPLOYER, scope=NAMED_SERVICE)
+REMOVE_SERVICE = Unary("Control.RemoveService", NameRequest, Empty, needs=DEPLOYER, scope=NAMED_SERVICE)
+REMOVE_STACK = Unary("Control.RemoveStack", NameRequest, Empty, needs=DEPLOYER, scope=NAMED_STACK)
 NODES = Unary("Control.Nodes", Empty, Nodes, needs=VIEWER)
 UPDATE_CLUSTER = Unary("Control.UpdateCluster", ClusterRequest, ClusterView)
-NETWORKS = Unary("Control.Networks", Empty, Networks, needs=VIEWER)
+NETWORKS = Unary("Control.Networks", Empty, Networks, needs=VIEWER, scope=FILTERED)
 NETWORK_NODES = Unary("Control.NetworkNodes", NameRequest, NetworkNodes, needs=VIEWER)
 NETWORK_KEYS = Unary("Control.NetworkKeys", Empty, NetworkKeysView, needs=VIEWER)
 RENEW_NETWORK_KEYS = Unary("Control.RenewNetworkKeys", Empty, NetworkKeysView)
-VOLUMES = Unary("Control.Volumes", Empty, Volumes, needs=VIEWER)
-RELEASE_VOLUME = Unary("Control.ReleaseVolume", ReleaseVolumeRequest, Empty, needs=DEPLOYER)
-REMOVE_VOLUME = Unary("Control.RemoveVolume", RemoveVolumeRequest, Empty, needs=DEPLOYER)
-CONFIGS = Unary("Control.Configs", Empty, Configs, needs=VIEWER)
-SECRETS = Unary("Control.Secrets", Empty, Secrets, needs=VIEWER)
-INSPECT_CONFIG = Unary("Control.InspectConfig", NameRequest, ConfigDetail, needs=VIEWER)
-CREATE_NETWORK = Unary("Control.CreateNetwork", NetworkRequest, NetworkView, needs=DEPLOYER)
-CREATE_CONFIG = Unary("Control.CreateConfig", FileRequest, ConfigView, needs=DEPLOYER)
-CREATE_SECRET = Unary("Control.CreateSecret", FileRequest, SecretView, needs=DEPLOYER)
-UPDATE_CONTENT = Unary("Control.UpdateContent", ContentRequest, Services, needs=DEPLOYER)
-FILE_KEYS = Unary("Control.FileKeys", Empty, FileKeys, needs=VIEWER)
+VOLUMES = Unary("Control.Volumes", Empty, Volumes, needs=VIEWER, scope=FILTERED)
+RELEASE_VOLUME = Unary("Control.ReleaseVolume", ReleaseVolumeRequest, Empty, needs=DEPLOYER, scope=NAMED_VOLUME)
+REMOVE_VOLUME = Unary("Control.RemoveVolume", RemoveVolumeRequest, Empty, needs=DEPLOYER, scope=NAMED_VOLUME)
+CONFIGS = Unary("Control.Configs", Empty, Configs, needs=VIEWER, scope=FILTERED)
+SECRETS = Unary("Control.Secrets", Empty, Secrets, needs=VIEWER, scope=FILTERED)
+INSPECT_CONFIG = Unary("Control.InspectConfig", NameRequest, ConfigDetail, needs=VIEWER, scope=NAMED_CONFIG)
+CREATE_NETWORK = Unary("Control.CreateNetwork", NetworkRequest, NetworkView, needs=DEPLOYER, scope=CHECKED_ON_ADMISSION)
+CREATE_CONFIG = Unary("Control.CreateConfig", FileRequest, ConfigView, needs=DEPLOYER, scope=CHECKED_ON_ADMISSION)
+CREATE_SECRET = Unary("Control.CreateSecret", FileRequest, SecretView, needs=DEPLOYER, scope=CHECKED_ON_ADMISSION)
+UPDATE_CONTENT = Unary("Control.UpdateContent", ContentRequest, Services, needs=DEPLOYER, scope=OBJECT_USERS)
+FILE_KEYS = Unary("Control.FileKeys", Empty, FileKeys, needs=VIEWER, scope=PUBLIC)
 ADD_FILE_KEY = Unary("Control.AddFileKey", AddFileKeyRequest, FileKeys)
 OPEN_FILE_KEY = Unary("Control.OpenFileKey", OpenFileKeyRequest, OpenedFileKey)
-REMOVE_OBJECT = Unary("Control.RemoveObject", RemoveRequest, Empty, needs=DEPLOYER)
-LOGS: Streaming[LogsRequest, LogLines] = Streaming("Control.Logs", LogsRequest, cast(Any, LogLines), needs=VIEWER)
+REMOVE_OBJECT = Unary("Control.RemoveObject", RemoveRequest, Empty, needs=DEPLOYER, scope=NAMED_OBJECT)
+LOGS: Streaming[LogsRequest, LogLines] = Streaming(
+    "Control.Logs", LogsRequest, cast(Any, LogLines), needs=VIEWER, scope=NAMED_SERVICE
+)
 DOWN = Streaming("Control.Down", DownRequest, DownProgress, local=True)
 
 METHODS = (

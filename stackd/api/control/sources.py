@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
+from stackd.api.rpc.scope import FILTERED
 from stackd.api.views import SourceView, View
 from stackd.engine.state.values import UserRole
 from stackd.gitops.credentials import Credentials
@@ -96,7 +97,7 @@ class ResumeSourceRequest(Message, frozen=True, kw_only=True):
     name: str
 
 
-SOURCES = Unary("Control.Sources", Empty, SourcesView, needs=UserRole.VIEWER)
+SOURCES = Unary("Control.Sources", Empty, SourcesView, needs=UserRole.VIEWER, scope=FILTERED)
 PUT_SOURCE = Unary("Control.PutSource", PutSourceRequest, SourceView)
 REMOVE_SOURCE = Unary("Control.RemoveSource", RemoveSourceRequest, Empty)
 SUSPEND_SOURCE = Unary("Control.SuspendSource", SuspendSourceRequest, SourceView, needs=UserRole.DEPLOYER)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.rpc.method import Message, Unary, methods_in
+from stackd.api.rpc.scope import NAMED_SERVICE
 from stackd.api.views import ProblemView, View
 from stackd.engine.state.values import UserRole
 
@@ -75,6 +76,6 @@ class WhyView(View, frozen=True, kw_only=True):
     steps: tuple[StepView, ...] = ()
 
 
-WHY = Unary("Control.Why", WhyRequest, WhyView, needs=UserRole.VIEWER)
+WHY = Unary("Control.Why", WhyRequest, WhyView, needs=UserRole.VIEWER, scope=NAMED_SERVICE)
 
 WHY_METHODS = methods_in(globals())

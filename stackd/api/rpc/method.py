@@ -13,7 +13,10 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 import msgspec
 
+from stackd.api.rpc.scope import Scope
 from stackd.base.records import Record
+from stackd.base.time import Instant
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, Role, UserRole
 
 CALL_SECONDS = 60.0
@@ -48,6 +51,10 @@ class Caller(Record):
     """The generation of the user's account that the credential was issued for, which tells it apart from an earlier account
     with the same name. It is 0 if an older manager forwarded the call.
     """
+    limit: StackLimit | None = None
+    """The stacks that the user is limited to, if any."""
+    expires_at: Instant = Instant(0)
+    """The end of the user certificate's validity, or 0 if this manager has not seen the certificate."""
 
     @property
     def sees_values(self) -> bool:
@@ -68,7 +75,7 @@ class Method(Generic[Q, A]):
 
     `needs` is the minimum role of a remote user. `nodes` is the minimum role of a node calling on its own behalf; if it is set,
     users can't call the method, and if it is None, nodes can't. Any process that can open the daemon's Unix socket may call
-    every method.
+    every method. A user who is limited to some stacks may call the method only if it has a `scope`.
     """
 
     full_name: str
@@ -78,6 +85,7 @@ class Method(Generic[Q, A]):
     nodes: Role | None = None
     local: bool = False
     timeout_seconds: float = CALL_SECONDS
+    scope: Scope | None = None
     stream: ClassVar[bool] = False
 
     @property

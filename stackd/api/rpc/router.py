@@ -67,6 +67,14 @@ class Access(Protocol):
         """Return a context manager that ends a streaming RPC when the caller loses permission to call it."""
         ...
 
+    def check_request(self, caller: Caller, method: AnyMethod, request: Any) -> None:
+        """Raise StackdError if the request names something that the caller may not access."""
+        ...
+
+    def filter_response(self, caller: Caller, method: AnyMethod, request: Any, response: Any) -> Any:
+        """Return the part of a response that the caller may see, or None for a message of a stream that must be left out."""
+        ...
+
 
 class AllowAll:
     """An authorization policy that allows every call, for transports that only admit administrators."""
@@ -76,6 +84,12 @@ class AllowAll:
 
     def scope(self, caller: Caller, method: AnyMethod) -> AbstractAsyncContextManager[None]:
         return nullcontext()
+
+    def check_request(self, caller: Caller, method: AnyMethod, request: Any) -> None:
+        pass
+
+    def filter_response(self, caller: Caller, method: AnyMethod, request: Any, response: Any) -> Any:
+        return response
 
 
 class Leader(Protocol):
@@ -134,7 +148,8 @@ class RpcRouter:
             if (leader := self._forward_target(method, caller)) is not None:
                 call.answered = LEADER
                 return await leader.call(method, payload, caller)
-            return codec.encode(await self._handler(method)(codec.decode(payload, method.request), caller))
+            handler, request = self._handler(method), self._checked_request(method, payload, caller)
+            return codec.encode(self._access.filter_response(caller, method, request, await handler(request, caller)))
 
     async def answer_stream(self, method: AnyMethod, payload: bytes, caller_of: Callable[[], Caller]) -> AsyncGenerator[bytes]:
         with CallTimer(method, self._on_call) as call:
@@ -148,9 +163,16 @@ class RpcRouter:
                         async for item in forwarded:
                             yield item
                     return
-                async with aclosing(self._handler(method)(codec.decode(payload, method.request), caller)) as items:
+                handler, request = self._handler(method), self._checked_request(method, payload, caller)
+                async with aclosing(handler(request, caller)) as items:
                     async for item in items:
-                        yield codec.encode(item)
+                        if (visible := self._access.filter_response(caller, method, request, item)) is not None:
+                            yield codec.encode(visible)
+
+    def _checked_request(self, method: AnyMethod, payload: bytes, caller: Caller) -> Any:
+        request = codec.decode(payload, method.request)
+        self._access.check_request(caller, method, request)
+        return request
 
     def _handler(self, method: AnyMethod) -> Callable[[Any, Caller], Any]:
         if (handler := self._handlers.get(method)) is None:

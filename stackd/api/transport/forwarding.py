@@ -29,6 +29,11 @@ log = logging.getLogger(__name__)
 CALLER_KEY = "stackd-caller-bin"
 """Metadata key for the original caller of a forwarded call."""
 
+_LIMITED = b"\xc1"
+"""Prefix of an encoded caller who is limited to some stacks. It is invalid MessagePack, so an older leader refuses the call
+instead of ignoring the limit.
+"""
+
 FORWARD_SECONDS = 60.0
 """Timeout of a forwarded unary call. Streams have no timeout."""
 
@@ -65,7 +70,7 @@ def forwarded_caller(context: Any, peer: Peer) -> Caller | None:
     if not peer.is_manager:
         raise Refused("api.caller.forged", f"{name} is not a manager and cannot forward calls for another caller")
     try:
-        caller: Caller = _decode_caller(named[-1])
+        caller: Caller = _decode_caller(named[-1].removeprefix(_LIMITED))
     except msgspec.DecodeError as exc:
         raise Refused("api.caller.forged", f"{name} forwarded a call with a malformed caller") from exc
     return caller
@@ -105,7 +110,7 @@ class LeaderForwarder:
 
 
 def _metadata(caller: Caller) -> tuple[tuple[str, bytes], ...]:
-    return ((CALLER_KEY, encode(caller)),)
+    return ((CALLER_KEY, (b"" if caller.limit is None else _LIMITED) + encode(caller)),)
 
 
 def _error(exc: grpc.aio.AioRpcError) -> StackdError:

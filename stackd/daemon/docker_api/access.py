@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager, aclosing, nullcontext, suppr
 from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER
 from stackd.api.control.exec import EXEC
 from stackd.api.rpc.method import AnyMethod, Caller
-from stackd.base.errors import Refused, StackdError
+from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.http.messages import Hijack
 from stackd.http.stream import Stream
 from stackd.manager.auth.authorization import Authorizer
@@ -61,7 +61,7 @@ class DockerAccess:
         async def run(client: Stream) -> None:
             watching = asyncio.create_task(close_after_demotion(client), name="manager check")
             try:
-                with suppress(Refused):
+                with suppress(Refused, Unavailable):
                     async with first.guard(caller, EXEC):
                         await connection.run(client)
             finally:

@@ -70,6 +70,7 @@ class UserClient:
         self._node = node
         self._name = user.name
         self._generation = generation_of(user)
+        self._limit = user.limit
 
     @property
     def _caller(self) -> Caller:
@@ -79,7 +80,8 @@ class UserClient:
         user = self._node.view().users.get(self._name)
         principal = Principal(kind=PrincipalKind.CERTIFICATE, name=self._name)
         role = user.role if user is not None else UserRole.VIEWER
-        return Caller(principal=principal, role=role, address="page", generation=self._generation)
+        limit = (user.limit if user is not None else None) or self._limit
+        return Caller(principal=principal, role=role, address="page", generation=self._generation, limit=limit)
 
     async def call(self, method: Unary[Q, A], request: Q) -> A:
         return await self._node.calls().call(method, request, self._caller)

@@ -3,7 +3,9 @@
 A certificate identifies the caller and can only narrow its permissions. A node must be a cluster member, and both its stored
 role and its certificate's role must match the method. A user must have a user record, and both the record's role and the
 certificate's role must be sufficient. When a manager forwards a call, the original caller is checked. Removing a user or
-lowering a user's role ends all of that user's open streams immediately.
+lowering a user's role ends all of that user's open streams immediately, and so does the expiry of the certificate.
+
+A user who is limited to some stacks may call only the methods that declare a scope (`api.rpc.scope`).
 """
 
 from __future__ import annotations
@@ -12,19 +14,25 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from typing import assert_never
+from typing import Any, assert_never
 
 import msgspec
 
 from stackd.api.rpc.method import AnyMethod, Caller
+from stackd.api.rpc.scope import Targets
 from stackd.api.transport.mtls import USER_STREAMS_LIMIT, Peer
 from stackd.base.errors import Refused, Unavailable
 from stackd.base.ids import NodeId
+from stackd.base.time import SECOND, Instant
+from stackd.engine.state.limited_access import LimitedAccess, limit_of
 from stackd.engine.state.model import Node, User
 from stackd.engine.state.store import Changes
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.auth.revocation import certificate_generation, generation_of
+from stackd.manager.auth.scope_check import check_services_exist, check_targets, outside_limit
+from stackd.manager.auth.scope_filter import filter_response
 from stackd.security.identity import NodeIdentity, UserIdentity
 
 log = logging.getLogger(__name__)
@@ -35,11 +43,12 @@ MAX_STREAMS_PER_USER = 64
 
 class Authorizer:
     """Authorizes the RPCs of remote users and nodes. Call `notice` with each applied Raft log entry, so that open streams end
-    when their caller loses access.
+    when their caller loses access. Without a clock (`now`), the time is that of the last log entry.
     """
 
-    def __init__(self, view: Callable[[], View]) -> None:
+    def __init__(self, view: Callable[[], View], now: Callable[[], Instant] | None = None) -> None:
         self._view = view
+        self._now = now or (lambda: view().now)
         self._streams: list[Principal] = []
         """The caller of each open RPC stream."""
         self._guarded: dict[asyncio.Timeout, tuple[Caller, AnyMethod]] = {}
@@ -54,7 +63,8 @@ class Authorizer:
         if claimed is not None:
             self._check_manager(peer)
             role, address = self._effective_role(claimed.principal, claimed.role), claimed.address or peer.address
-            return msgspec.structs.replace(claimed, role=role, address=address, carried=True)
+            limit = self._current_limit(claimed.principal, was_limited=claimed.limit is not None)
+            return msgspec.structs.replace(claimed, role=role, address=address, carried=True, limit=limit, expires_at=0)
         match identity:
             case NodeIdentity():
                 node = Principal(kind=PrincipalKind.NODE, name=identity.node_id)
@@ -63,14 +73,46 @@ class Authorizer:
                 user = Principal(kind=PrincipalKind.CERTIFICATE, name=identity.name)
                 role = self._effective_role(user, identity.role)
                 generation = certificate_generation(peer.presented, self._view().users.get(identity.name))
-                return Caller(principal=user, role=role, address=peer.address, generation=generation)
+                return Caller(
+                    principal=user,
+                    role=role,
+                    address=peer.address,
+                    generation=generation,
+                    limit=self._current_limit(user, was_limited=identity.is_limited),
+                    expires_at=peer.presented.not_after,
+                )
             case other:
                 assert_never(other)
 
     def check(self, caller: Caller, method: AnyMethod) -> None:
-        """Raise Refused("api.access.denied") if the caller may not call the method."""
+        """Raise Refused("api.access.denied") if the caller may not call the method, or Unavailable once the caller's
+        certificate has expired.
+        """
         with _log_refusals(caller, method):
             self._check(caller, method)
+        if caller.expires_at and caller.expires_at <= self._now():  # a connection outlives the certificate that opened it
+            raise _expired(caller)
+
+    def check_request(self, caller: Caller, method: AnyMethod, request: Any) -> None:
+        """Raise Refused("api.access.denied") or NotFound if a limited user's request names something outside the limit."""
+        if caller.limit is None or method.scope is None:
+            return
+        access, targets = LimitedAccess(self._view(), caller.limit), method.scope.targets(request)
+        with _log_refusals(caller, method):
+            check_targets(access, caller.principal.name, targets)
+        check_services_exist(access, targets)
+
+    def filter_response(self, caller: Caller, method: AnyMethod, request: Any, response: Any) -> Any:
+        """Return the part of a response that the caller may see, or None if there is none.
+
+        The services that a stream names are checked again, because a name can pass to another stack while it is open.
+        """
+        if caller.limit is None or method.scope is None:
+            return response
+        access = LimitedAccess(self._view(), caller.limit)
+        if method.stream:
+            check_targets(access, caller.principal.name, Targets(services=method.scope.targets(request).services))
+        return filter_response(access, response) if method.scope.filtered else response
 
     def authorize_agent(self, peer: Peer) -> NodeId:
         """Return the ID of the node whose agent is opening a stream. Raises Refused("api.access.denied")."""
@@ -101,12 +143,12 @@ class Authorizer:
         """Run the `async with` block for as long as the caller keeps its user role and may call the RPC method. Unlike `scope`,
         this does not count against the limits on open streams.
 
-        Raises Refused("api.access.denied"), on entry or by interrupting the block.
+        Raises Refused("api.access.denied"), or Unavailable("api.certificate.expired"), on entry or by interrupting the block.
         """
         self.check(caller, method)
         caller = msgspec.structs.replace(caller, role=self._effective_role(caller.principal, caller.role))
         try:
-            async with asyncio.timeout(None) as limit:
+            async with asyncio.timeout((caller.expires_at - self._now()) / SECOND if caller.expires_at else None) as limit:
                 self._guarded[limit] = (caller, method)
                 try:
                     yield
@@ -115,6 +157,8 @@ class Authorizer:
         except TimeoutError:
             if not limit.expired():
                 raise
+            if self._has_kept_access(caller, method):
+                raise _expired(caller) from None
             raise _denied(
                 f"{method.name} was ended, because the access of {caller.principal.name} was revoked or reduced"
             ) from None
@@ -146,6 +190,12 @@ class Authorizer:
         user = self._view().users.get(principal.name) if principal.kind is PrincipalKind.CERTIFICATE else None
         return role.within(user.role) if user is not None else role
 
+    def _current_limit(self, principal: Principal, *, was_limited: bool) -> StackLimit | None:
+        """Return the stacks that a user is limited to now. A credential that was issued with a limit never becomes unlimited,
+        even if the user's record has lost the limit, for example in the snapshot of an older manager.
+        """
+        return limit_of(self._view(), principal) or (StackLimit(stacks=()) if was_limited else None)
+
     def _check(self, caller: Caller, method: AnyMethod) -> None:
         """Raise Refused unless both the caller's certificate and its user or node record in the cluster state allow this RPC
         method.
@@ -165,6 +215,11 @@ class Authorizer:
                 if not (role := self._effective_role(principal, caller.role)).allows(method.needs):
                     message = f"{principal.name} has the role {role}, and {method.name} needs {method.needs}"
                     raise _denied(message, "ask a cluster admin for access")
+                if caller.limit != user.limit:
+                    message = f"the stacks that {principal.name} is limited to have changed since this credential was checked"
+                    raise _denied(message, "try again, or ask a cluster admin for a new token")
+                if user.limit is not None and method.scope is None:
+                    raise outside_limit(principal.name, user.limit, f"call {method.name}, which is not specific to a stack")
             case PrincipalKind.NODE:
                 node = self._view().nodes.get(principal.name)
                 if node is None:
@@ -223,6 +278,12 @@ def _too_many_streams(message: str) -> Refused:
     return Refused(
         "api.streams.too_many", message, hint="stop some commands that follow logs or events, or that wait for a rollout"
     )
+
+
+def _expired(caller: Caller) -> Unavailable:
+    """Return the error for an expired certificate. It is temporary for a client that logs in again."""
+    message = f"the certificate of {caller.principal.name} has expired"
+    return Unavailable("api.certificate.expired", message, hint="ask a cluster admin for a new one")
 
 
 def _denied(why: str, hint: str | None = None) -> Refused:

@@ -22,7 +22,7 @@ from stackd.api.control.service import (
     VersionResponse,
 )
 from stackd.api.rpc.method import AnyMethod, Caller, Empty
-from stackd.api.rpc.router import RpcRouter, handlers_of, handles
+from stackd.api.rpc.router import AllowAll, RpcRouter, handlers_of, handles
 from stackd.api.views import EventView
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.engine.state.values import Principal, PrincipalKind
@@ -31,7 +31,7 @@ ANN = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ann"))
 BOB = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="bob"))
 
 
-class OnlyAnn:
+class OnlyAnn(AllowAll):
     """An authorization policy that allows only the user ann."""
 
     def check(self, caller: Caller, method: AnyMethod) -> None:

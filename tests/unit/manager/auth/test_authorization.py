@@ -15,9 +15,10 @@ from stackd.api.transport.mtls import Peer
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
-from stackd.base.time import Instant
+from stackd.base.time import DAY, Instant
 from stackd.engine.state.model import CertificateAuthority, Node, Row, User
 from stackd.engine.state.store import Store, Transaction
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
 from stackd.engine.state.view import TABLE_OF
 from stackd.manager.auth.authorization import MAX_STREAMS_PER_USER, Authorizer
@@ -61,7 +62,7 @@ class State:
 
 
 def a_peer(identity: Identity) -> Peer:
-    return Peer(CertificateInfo(identity, serial=1, not_before=Instant(0), not_after=Instant(9), issuer_key="k"), "10.0.0.1")
+    return Peer(CertificateInfo(identity, serial=1, not_before=Instant(0), not_after=Instant(DAY), issuer_key="k"), "10.0.0.1")
 
 
 def node(name: str, role: Role, cluster: str = "c1") -> Peer:
@@ -99,6 +100,15 @@ DEPLOYER = f"""{VIEWER}
     Control: ResumeBackups
     Content: Send
 """
+LIMITED = """
+    Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
+    Control: Events Services Watch Tasks Inspect InspectConfig Logs Why Plan Snapshots
+    Control: Apply Sync Scale Update Pause Rollback RemoveService RemoveStack
+    Control: CreateNetwork CreateConfig CreateSecret UpdateContent RemoveObject PushImages UnpushImage
+    Control: ReleaseVolume RemoveVolume BackUpVolume RestoreVolume ResumeBackups MoveVolume
+    Content: Send
+"""
+"""The calls of a deployer who is limited to some stacks. `test_stack_limits` checks that each stays within them."""
 ADMIN = f"""{DEPLOYER}
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest
@@ -116,6 +126,7 @@ A_MANAGER = f"""{A_WORKER}
 CALLERS = {
     "viewer": (user("vic", UserRole.VIEWER), VIEWER),
     "deployer": (user("ann", UserRole.DEPLOYER), DEPLOYER),
+    "limited deployer": (user("ci", UserRole.DEPLOYER), LIMITED),
     "admin": (user("ada", UserRole.ADMIN), ADMIN),
     "worker": (node("w1", Role.WORKER), A_WORKER),
     "manager": (node("m1", Role.MANAGER), A_MANAGER),
@@ -136,6 +147,7 @@ def test_each_role_may_call_only_its_rpcs_and_refusals_are_logged(
 ) -> None:
     state, (peer, allowed) = State(), CALLERS[who]
     state.write(*(User(name=name, role=role, created_at=Instant(0)) for name, role in USERS))
+    state.write(User(name="ci", role=UserRole.DEPLOYER, created_at=Instant(0), limit=StackLimit(stacks=("shop",))))
     named = None
     if door == "another manager":
         peer, named = node("m1", Role.MANAGER), named_by(peer)

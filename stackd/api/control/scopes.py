@@ -1,0 +1,40 @@
+"""Scopes that are specific to methods of the Control service. `api.rpc.scope` explains them, and has the general ones."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from stackd.api.rpc.scope import Scope, Targets, present
+from stackd.spec.stack import ExternalKind
+
+
+def _deployment(request: Any) -> Targets:
+    """Return the targets of an `ApplyRequest` or `PlanRequest`. What the stacks use is checked on admission."""
+    return Targets(
+        stacks=tuple(stack.name for stack in request.stacks),
+        decrypts=any(secret.encrypted for stack in request.stacks for secret in stack.secrets),
+        refused="take over the volumes of running containers" if getattr(request, "homes", ()) else "",
+    )
+
+
+def _sync(request: Any) -> Targets:
+    """Return the targets of a `SyncRequest`. Its approvals could concern stacks that the source doesn't have yet."""
+    if not request.source:
+        return Targets(refused="sync all sources at once")
+    approves = request.approve_prune or request.adopt or request.abandon_volumes
+    return Targets(sources=(request.source,), refused="approve removals or adoptions of a source" if approves else "")
+
+
+def _object(request: Any) -> Targets:
+    return Targets(objects=((request.kind, request.name),))
+
+
+DEPLOYMENT = Scope(_deployment)
+SOURCE_SYNC = Scope(_sync, filtered=True)
+LISTING = Scope(lambda request: Targets(stacks=present(request.stack), services=present(request.service)), filtered=True)
+STACK_EVENTS = Scope(lambda request: Targets(stacks=present(request.stack)), filtered=True)
+NAMED_OBJECT = Scope(_object)
+OBJECT_USERS = Scope(_object, filtered=True)
+NAMED_CONFIG = Scope(lambda request: Targets(objects=((ExternalKind.CONFIG, request.name),)))
+NAMED_VOLUME = Scope(lambda request: Targets(volumes=(request.name,)))
+VOLUME_BACKUPS = Scope(lambda request: Targets(volumes=(request.volume, *present(getattr(request, "name", "")))))

@@ -1,0 +1,76 @@
+"""Check that a request of a user who is limited to some stacks names only things of those stacks (`api.rpc.scope`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from stackd.api.rpc.scope import Targets
+from stackd.base.errors import NotFound, Refused
+from stackd.engine.state.limited_access import LimitedAccess, NamedObject
+from stackd.engine.state.model import Service
+from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.view import View
+from stackd.spec.stack import ExternalKind
+
+
+def outside_limit(user: str, limit: StackLimit, action: str, hint: str = "") -> Refused:
+    """Return the error for an action that a user's limit doesn't cover."""
+    message = f"{user} may not {action}: the user is limited to the stacks {limit}"
+    return Refused("api.access.denied", message, hint=hint or "use another token, or ask a cluster admin for access")
+
+
+def check_targets(access: LimitedAccess, user: str, targets: Targets) -> None:
+    """Raise Refused("api.access.denied") unless everything that a request names belongs to the limited user."""
+    if targets.decrypts and not access.limit.decrypts:
+        hint = "ask a cluster admin to add `--decrypt` to the user, which lets it read the encrypted files of all stacks"
+        raise outside_limit(user, access.limit, "use files that are encrypted for the cluster", hint)
+    for action in _refused_actions(access, targets):
+        raise outside_limit(user, access.limit, action)
+
+
+def check_services_exist(access: LimitedAccess, targets: Targets) -> None:
+    """Raise NotFound("service.unknown") if a request names an unknown service. The handler's own error could suggest the
+    services of other stacks.
+    """
+    for name in targets.services:
+        if not _services_meant_by(access.view, name):
+            meant = next((one.name for one in access.own_services if one.name == f"{one.stack}_{name}"), "")
+            hint = f'did you mean "{meant}"?' if meant else "run `stackd service ls` to list the services"
+            raise NotFound("service.unknown", f'no service named "{name}"', hint=hint)
+
+
+def _refused_actions(access: LimitedAccess, targets: Targets) -> Iterator[str]:
+    view, covers = access.view, access.limit.covers
+    if targets.refused:
+        yield targets.refused
+    yield from (f'access the stack "{name}"' for name in targets.stacks if not covers(name))
+    yield from (f'access the volume "{name}"' for name in targets.volumes if not access.owns_volume(name))
+    yield from (f'access the source "{name}"' for name in targets.sources if not access.owns_source(name))
+    for name in targets.services:
+        if not all(covers(service.stack) for service in _services_meant_by(view, name)):
+            yield f'access the service "{name}"'
+    for kind, name in targets.objects:
+        if not all(map(access.owns_object, _objects_meant_by(view, kind, name))):
+            yield f'access the {kind} "{name}"'
+
+
+def _services_meant_by(view: View, name: str) -> list[Service]:
+    """Return every service that any handler could take `name` for: by its name or ID, by a prefix of its ID, or by the name or
+    ID prefix of one of its tasks.
+    """
+    if exact := [service for service in (view.service_named(name), view.services.get(name)) if service is not None]:
+        return exact
+    ids = {task.service_id for task in view.tasks.values() if task.id.startswith(name)}
+    return [
+        service
+        for service in (view.services.values() if name else ())
+        if service.id in ids or service.id.startswith(name) or f"{name.lower()}.".startswith(f"{service.name.lower()}.")
+    ]
+
+
+def _objects_meant_by(view: View, kind: ExternalKind, name: str) -> list[NamedObject]:
+    """Return every network, config or secret that any handler could take `name` for."""
+    files = view.configs if kind is ExternalKind.CONFIG else view.secrets
+    rows: list[NamedObject] = [*view.networks.values()] if kind is ExternalKind.NETWORK else [*files.values()]
+    exact = [row for row in rows if name.lower() in (row.name.lower(), row.id)]
+    return exact or [row for row in rows if row.id.startswith(name)]

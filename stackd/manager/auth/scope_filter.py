@@ -1,0 +1,85 @@
+"""Reduction of RPC responses to what a user who is limited to some stacks may see. Anything of an unknown type is left out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from stackd.api.control.images import PushedImageView
+from stackd.api.control.revisions import RevisionView
+from stackd.api.views import ConfigView, NetworkView, SecretView, SourceView, StatusView, VolumeView
+from stackd.engine.slots.health import DEGRADED, FAILED, HEALTHY, PROGRESSING
+from stackd.engine.state.limited_access import LimitedAccess, NamedObject
+
+T = TypeVar("T")
+
+
+def filter_response(access: LimitedAccess, response: Any) -> Any:
+    """Return the part of a response that the limited user may see, or None if there is none."""
+    if isinstance(response, StatusView):
+        return _filter_status(access, response)
+    if isinstance(getattr(response, "items", None), tuple):
+        return replace(response, items=_visible(access, response.items))
+    return response if is_visible(access, response) else None
+
+
+def is_visible(access: LimitedAccess, item: object) -> bool:
+    """Return True if the limited user may see one item of a response."""
+    view, covers = access.view, access.limit.covers
+    row: NamedObject | None
+    match item:
+        case NetworkView():
+            row = view.networks.get(item.name)
+        case ConfigView():
+            row = view.configs.get(item.name)
+        case SecretView():
+            row = view.secrets.get(item.name)
+        case VolumeView():
+            return access.owns_volume(item.name)
+        case SourceView():
+            return access.owns_source(item.name)
+        case RevisionView():
+            return all(map(covers, item.stacks)) and (access.owns_source(item.source) if item.source else bool(item.stacks))
+        case PushedImageView():
+            images = view.cluster.images if view.cluster is not None else ()
+            return any(image.name == item.name and access.has_pushed(image) for image in images)
+        case _:
+            return covers(getattr(item, "stack", ""))
+    return row is not None and access.sees_object(row)
+
+
+def _visible(access: LimitedAccess, items: Iterable[T]) -> tuple[T, ...]:
+    return tuple(item for item in items if is_visible(access, item))
+
+
+def _filter_status(access: LimitedAccess, status: StatusView) -> StatusView:
+    """Return the status of the user's stacks alone. It is built field by field, so that a new field is left out."""
+    stacks, sources = _visible(access, status.stacks), _visible(access, status.sources)
+    source_names = {source.name for source in sources}
+    problems = tuple(
+        one for one in status.problems or () if is_visible(access, one) or (not one.stack and one.source in source_names)
+    )
+    held_back = tuple(filter(access.limit.covers, status.held_back))
+    healths = {stack.health for stack in stacks}
+    is_waiting = any(one.held_prune or one.awaits or one.hold or one.waits for one in sources)
+    is_synced = not is_waiting and all(stack.sync == "synced" for stack in stacks)
+    return StatusView(
+        cluster_id=status.cluster_id,
+        version=status.version,
+        leader=status.leader,
+        sync="error" if any(source.error for source in sources) else "synced" if is_synced else "out-of-sync",
+        health=next((health for health in (FAILED, DEGRADED, PROGRESSING) if health in healths), HEALTHY),
+        converged=all(stack.converged for stack in stacks)
+        and not held_back
+        and all(source.state != "rolled_back" for source in sources),
+        sources=sources,
+        stacks=stacks,
+        nodes=status.nodes,
+        nodes_ready=status.nodes_ready,
+        held_back=held_back,
+        problems=problems,
+        backups=tuple(backup for backup in status.backups if access.owns_volume(backup.volume)),
+        names=tuple(name for name in status.names if access.owns_service(name.service)),
+    )
