@@ -101,6 +101,9 @@ class DirectoryTree:
     def files(self, folder: str) -> DirectoryFiles:
         return DirectoryFiles(self._root, folder, confined=self._confined)
 
+    def names_in(self, folder: str) -> list[str]:
+        return [entry.name for entry in self._list(folder) if _is_file(entry)]
+
     def paths(self) -> list[str]:
         """Scan the directory tree for YAML files that may be stack files, and return their paths relative to its root.
 

@@ -29,7 +29,7 @@ class StackFile:
     `name:`.
 
     The source's settings decide the rest: `is_renamed` means that `name` wins over the file's, `is_listed` that `include` has
-    exactly this path, and `overrides` are the paths of the files to merge into it.
+    exactly this path, and `overrides` are the paths of the files to merge into it. The environment's `overlay` is merged last.
     """
 
     path: str
@@ -37,6 +37,7 @@ class StackFile:
     is_renamed: bool = False
     is_listed: bool = False
     overrides: tuple[str, ...] = ()
+    overlay: str = ""
 
     @property
     def folder(self) -> str:

@@ -26,6 +26,7 @@ from stackd.gitops.remote import validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import UNSIGNED
 from stackd.gitops.snapshot import Preview, ReadResult, SourceSnapshot
 from stackd.spec.mounts import contents_of
+from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 
 FAILURES_PER_MIRROR = 3
 """Number of consecutive failures to fetch or read an existing commit before the mirror is recreated. A power failure may have
@@ -75,6 +76,7 @@ class GitSource:
         credentials: Credentials = NO_CREDENTIALS,
         mount_store: MountStore | None = None,
         new_names: bool = True,
+        named_environment: NamedEnvironment = NO_ENVIRONMENT,
     ) -> None:
         remote = validate_remote(location.url, allow_local=location.allow_local)
         self._ref = validate_ref(location.ref)
@@ -84,7 +86,7 @@ class GitSource:
         self._root_name = posixpath.basename(self._path) or remote.name
         self._environment = environment
         self._git = MergingMirror(home, remote, credentials)
-        self._reader = StackReader(environment, new_names=new_names)
+        self._reader = StackReader(environment, new_names=new_names, named_environment=named_environment)
         self._mount_store = mount_store
         self._packing = MountPacker(mount_store) if mount_store is not None else None
         self._allowed_variables = allowed_variables

@@ -99,6 +99,10 @@ class GitTree:
         packer = FolderPacker(self, base, self._packing) if self._packing is not None else None
         return GitTreeFiles(self.entries, self._blobs, base, packer)
 
+    def names_in(self, folder: str) -> list[str]:
+        top = self._try_locate(posixpath.join(self._root, folder))
+        return [] if top is None else [posixpath.basename(path) for path in self.below(top) if posixpath.dirname(path) == top]
+
     def below(self, folder: str) -> Sequence[str]:
         """Return the paths of all files under a directory of the commit, recursively. Empty if the directory does not exist."""
         if not folder:

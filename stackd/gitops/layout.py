@@ -23,6 +23,7 @@ from stackd.gitops.discovery import (
     override_path,
     project_name,
 )
+from stackd.gitops.environments import OTHER_ENVIRONMENT, sort_out_overlays
 from stackd.gitops.patterns import matches, pattern_for
 from stackd.gitops.settings import SETTINGS_FILE, SourceSettings
 
@@ -87,6 +88,15 @@ def find_candidates(
             files[path] = StackFile(path, derived_name(path, root_name))
         elif path not in files and _has_stack_name(path) and not _is_override(path):
             skipped[path] = NEEDS_INCLUDE
+    overlays, whole = sort_out_overlays(kept, files, settings)
+    for path in (*overlays, *whole):
+        files.pop(path, None)
+        skipped.pop(path, None)
+    for path, (base, environment) in whole.items():
+        if environment == settings.environment.name:
+            files[path] = StackFile(path, derived_name(base + SUFFIXES[0], root_name))
+        else:
+            skipped[path] = f"{OTHER_ENVIRONMENT} {environment}"
     exists = set(kept).__contains__
     chosen = [with_settings(file, settings, exists) for _, file in sorted(files.items())]
     merged = {path for file in chosen for path in file.overrides}
@@ -135,7 +145,8 @@ def _is_included(path: str, settings: SourceSettings) -> bool:
 
 
 def with_settings(file: StackFile, settings: SourceSettings, exists: Callable[[str], bool]) -> StackFile:
-    """Return `file` with its name from `names` and, if it `exists` and is to be merged, its override file."""
+    """Return `file` with its name from `names` and, if they exist and are to be merged, its override file and overlay."""
+    overlays = [settings.environment.overlay_of(file.path, suffix) for suffix in SUFFIXES if settings.environment.name]
     overrides = [
         override_path(file.path, suffix) for suffix in SUFFIXES if settings.merges_overrides and is_conventional(file.path)
     ]
@@ -145,6 +156,7 @@ def with_settings(file: StackFile, settings: SourceSettings, exists: Callable[[s
         is_renamed=file.path in settings.names,
         is_listed=file.path in settings.include or pattern_for(file.path) in settings.include,
         overrides=tuple(path for path in overrides if exists(path))[:1],
+        overlay=next(filter(exists, overlays), ""),
     )
 
 

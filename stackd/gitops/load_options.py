@@ -8,6 +8,7 @@ import posixpath
 from collections.abc import Callable
 
 from stackd.gitops.discovery import StackFile
+from stackd.gitops.environments import exclusion_reason
 from stackd.gitops.not_stacks import declared_name
 from stackd.gitops.settings import SETTINGS_FILE, SourceSettings
 from stackd.spec.load_context import FileText
@@ -17,12 +18,24 @@ def env_file_format(settings: SourceSettings, file: StackFile, text: bytes) -> s
     """Return the syntax of env files that `settings` choose for the stack in `file`, whose content is `text`."""
     depends_on_name = not file.is_renamed and any(rules.env_file_format for rules in settings.stacks.values())
     name = (declared_name(text) if depends_on_name else "") or file.name
-    return settings.rules_for(name, file.path).env_file_format
+    return settings.rules_for(name + settings.environment.suffix, file.path).env_file_format
 
 
-def override_texts(file: StackFile, read: Callable[[str], bytes]) -> tuple[FileText, ...]:
-    """Return the files to merge into a stack file: its override file, and its name from the settings. `read` takes a
-    file name.
+def excluded_stack(settings: SourceSettings, file: StackFile, loaded_name: str | None, text: bytes) -> tuple[str, str]:
+    """Return the name of the stack in `file`, and why `only` keeps it out of the selected environment ("" if it doesn't).
+    `loaded_name` is None if the file, whose content is `text`, has errors.
     """
-    texts = [FileText(read(posixpath.basename(path)), path) for path in file.overrides]
+    if not any(rules.only for rules in settings.stacks.values()):
+        return "", ""
+    name = (loaded_name or "").removesuffix(settings.environment.suffix)
+    name = name or ("" if file.is_renamed else declared_name(text)) or file.name
+    return name + settings.environment.suffix, exclusion_reason(settings, name)
+
+
+def override_texts(file: StackFile, read: Callable[[str], bytes], folder: str | None = None) -> tuple[FileText, ...]:
+    """Return the files to merge into a stack file: its override file, its overlay, and its name from the settings. `read` takes
+    a file name, and `folder` is the directory to show in errors.
+    """
+    names = [posixpath.basename(path) for path in (*file.overrides, file.overlay) if path]
+    texts = [FileText(read(name), posixpath.join(file.folder if folder is None else folder, name)) for name in names]
     return (*texts, FileText(f'name: "{file.name}"'.encode(), SETTINGS_FILE)) if file.is_renamed else tuple(texts)

@@ -17,8 +17,9 @@ from stackd.gitops.discovery import (
     filter_load_problems,
     is_conventional,
 )
+from stackd.gitops.environments import OTHER_ENVIRONMENT, environment_problems
 from stackd.gitops.layout import find_candidates
-from stackd.gitops.load_options import env_file_format, override_texts
+from stackd.gitops.load_options import env_file_format, excluded_stack, override_texts
 from stackd.gitops.not_stacks import LoadOutcome, declared_name, files_to_skip
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.gitops.shared_objects import share_networks
@@ -26,6 +27,7 @@ from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, 
 from stackd.spec.files import Packed, PathKind
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import LoadContext
+from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 
 
 class StackReader:
@@ -34,7 +36,7 @@ class StackReader:
 
     `environment` supplies the values for `${VAR}`. `key` keys the hash of all files read. That hash is shown to users and the
     files may hold secrets, which an unkeyed hash would allow guessing. `new_names` is False for a source that was added by an
-    earlier release (see `layout`). `settings` replace those in `.stackd.yaml`.
+    earlier release (see `layout`). `settings` replace those in `.stackd.yaml`. `named_environment` selects the overlays.
     """
 
     def __init__(
@@ -44,7 +46,9 @@ class StackReader:
         key: bytes = b"",
         new_names: bool = True,
         settings: SourceSettings | None = None,
+        named_environment: NamedEnvironment = NO_ENVIRONMENT,
     ) -> None:
+        self._named_environment = named_environment
         self._given_settings = settings
         self._environment = environment
         self._new_names = new_names
@@ -65,24 +69,38 @@ class StackReader:
         outcomes = {file: parsed.outcome(file) for file, parsed in self._cache.items()}
         skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: self._cache[file].text, new_names=self._new_names)}
         parsed = {file: each for file, each in self._cache.items() if file.path not in skipped}
+        misnamed = self._environment_problems(tree, parsed, skipped)
+        excluded: dict[str, str] = {}
+        for file, each in list(parsed.items()):
+            name, reason = excluded_stack(settings, file, each.stack.spec.name if each.stack else None, each.text)
+            if reason:
+                excluded[name], skipped[file.path] = file.path, reason
+                del parsed[file]
         stacks = tuple(each.stack for each in parsed.values() if each.stack is not None)
         duplicates = _duplicate_names(stacks)
         problems = (
             *self._settings.problems,
             *found.problems,
+            *misnamed,
             *(problem for each in parsed.values() for problem in each.problems),
             *duplicates.values(),
         )
         if not _errors(problems):
-            problems = (*problems, *warn_unknown_names(settings, {stack.spec.name: stack.file for stack in stacks}))
-        if paths and not any(each.stack or each.problems for each in parsed.values()):
+            problems = (*problems, *warn_unknown_names(settings, excluded | {stack.spec.name: stack.file for stack in stacks}))
+        if settings.environments and not settings.environment.name:
+            problems = (*problems, _NO_ENVIRONMENT)
+        if paths and not excluded and not any(each.stack or each.problems for each in parsed.values()):
             problems = (*problems, _NO_STACKS)
         # Stacks that share a file report the same problems, so remove duplicates.
         problems = drop_used_override_warnings(dict.fromkeys(problems), self.paths_read)
-        broken = tuple(_broken_stacks(parsed, duplicates, _errors(found.problems))) if settings.skips_errors else ()
+        broken = (
+            tuple(_broken_stacks(parsed, duplicates, _errors(found.problems), settings.environment.suffix))
+            if settings.skips_errors
+            else ()
+        )
         return ReadResult(
             stacks=share_networks([stack for stack in stacks if all(one.file != stack.file for one in broken)]),
-            problems=() if settings.skips_errors else _errors(problems),
+            problems=misnamed if settings.skips_errors else _errors(problems),
             warnings=tuple(problem for problem in problems if problem.severity != "error"),
             unseen=tree.unseen,
             digest=self._digest(),
@@ -107,9 +125,18 @@ class StackReader:
         read = {path for file, parsed in self._cache.items() for path in parsed.outcome(file).reads if path != file.path}
         return read if with_stack_files else read - {file.path for file in self._cache}
 
+    def _environment_problems(
+        self, tree: SourceTree, parsed: Mapping[StackFile, _Parsed], skipped: Mapping[str, str]
+    ) -> tuple[Problem, ...]:
+        settings = self._settings.value
+        if self._settings.problems or not settings.known_environments:
+            return ()
+        files = {file.path for file in parsed} | {path for path, why in skipped.items() if why.startswith(OTHER_ENVIRONMENT)}
+        return tuple(environment_problems(settings, dict.fromkeys(sorted(files)), tree.names_in, self.paths_read()))
+
     def _settings_of(self, files: TreeFiles) -> _ReadSettings:
         if self._given_settings is not None:
-            return _ReadSettings(self._given_settings)
+            return _ReadSettings(self._given_settings.for_environment(self._named_environment))
         known = self._settings
         if known.fingerprint and known.fingerprint == files.fingerprint(SETTINGS_FILE):
             return known
@@ -117,6 +144,7 @@ class StackReader:
         settings, problems = load_settings(recorder)
         seen = recorder.seen[SETTINGS_FILE]
         exists = problems or settings is not NO_SETTINGS  # a missing file must not affect the label
+        settings = settings.for_environment(self._named_environment)
         return _ReadSettings(settings, problems, seen.fingerprint, seen.digest if exists else "")
 
     def _parsed(self, file: StackFile, files: TreeFiles) -> _Parsed:
@@ -129,7 +157,14 @@ class StackReader:
             text = recorder.text(posixpath.basename(file.path))
             syntax = env_file_format(self._settings.value, file, text)
             context = LoadContext(
-                file.path, file.name, recorder, environment, pack=pack, kind_of=recorder.kind_of, env_file_format=syntax
+                file.path,
+                file.name,
+                recorder,
+                environment,
+                pack=pack,
+                kind_of=recorder.kind_of,
+                env_file_format=syntax,
+                named_environment=self._named_environment,
             )
             stack = load_stack(text, context, override_texts(file, recorder.text))
         except SpecErrors as exc:
@@ -283,20 +318,27 @@ _NO_STACKS = Problem(
     severity="warning",
 )
 
+_NO_ENVIRONMENT = Problem(
+    "environment.none",
+    f"{SETTINGS_FILE} lists environments, but none is selected, so no overlay is used",
+    hint="run `stackd source update NAME --environment ENVIRONMENT`",
+    severity="warning",
+)
+
 
 def _errors(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     return tuple(problem for problem in problems if problem.severity == "error")
 
 
 def _broken_stacks(
-    parsed: Mapping[StackFile, _Parsed], duplicates: Mapping[str, Problem], path_errors: Iterable[Problem]
+    parsed: Mapping[StackFile, _Parsed], duplicates: Mapping[str, Problem], path_errors: Iterable[Problem], suffix: str
 ) -> Iterator[BrokenStack]:
     """Yield each stack file with its first error: one of its own, a duplicate stack name, or a second file in its directory."""
     ambiguous = {posixpath.dirname(one.position.file): one for one in path_errors if one.position is not None}
     yield from (BrokenStack("", "?", one, is_guess=True) for one in path_errors if one.position is None)
     for file, each in parsed.items():
         declared = each.stack.spec.name if each.stack else file.name if file.is_renamed else declared_name(each.text)
-        name = declared or file.name
+        name = (declared or file.name) + ("" if each.stack else suffix)
         problems = (
             *_errors(each.problems),
             duplicates.get(name),

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields, replace
 from datetime import time
 from functools import cache
 from typing import Any
@@ -23,6 +23,7 @@ from stackd.spec import nodes
 from stackd.spec.files import Files
 from stackd.spec.load import parse
 from stackd.spec.load_context import DOCKER_FORMAT
+from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.nodes import Node, describe, nearest, plain
 from stackd.spec.problems import Problems, in_file_order
 from stackd.spec.schema import schema_text
@@ -36,7 +37,8 @@ MANUAL = "manual"
 @dataclass(frozen=True, slots=True)
 class DeployRules:
     """The rules that `.stackd.yaml` sets for the whole repository, one directory or one stack: manual approval, allowed deploy
-    times, notifications, automatic pruning and the syntax of env files. None inherits from the enclosing scope.
+    times, notifications, automatic pruning and the syntax of env files. None inherits from the enclosing scope. `only` lists
+    the environments in which a stack exists.
     """
 
     needs_approval: bool | None = None
@@ -44,6 +46,7 @@ class DeployRules:
     notify: tuple[str, ...] | None = None
     prunes: bool | None = None
     env_file_format: str | None = None
+    only: tuple[str, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +70,8 @@ class SourceSettings:
 
     `include` and `exclude` are path patterns, and `names` gives stack names by path. With `skips_errors`, a stack with an error
     doesn't stop the others. With `merges_overrides`, `compose.override.yaml` is merged into the stack file next to it.
+
+    `environment` is not in the file: it is the one that `for_environment` has selected.
     """
 
     top: DeployRules = DeployRules()
@@ -84,6 +89,21 @@ class SourceSettings:
     skips_errors: bool = False
     merges_overrides: bool = False
     pull_requests: str = ""
+    environments: Mapping[str, DeployRules] = field(default_factory=dict)
+    environment: NamedEnvironment = NO_ENVIRONMENT
+
+    @property
+    def known_environments(self) -> tuple[str, ...]:
+        """Return the listed environments or, without a list, the selected one."""
+        return tuple(self.environments or filter(None, [self.environment.name]))
+
+    def for_environment(self, environment: NamedEnvironment) -> SourceSettings:
+        """Return the settings for one environment, whose rules override the top-level ones."""
+        if environment == self.environment:
+            return self
+        rules = self.environments.get(environment.name, DeployRules())
+        own = {one.name: value for one in fields(rules) if (value := getattr(rules, one.name)) is not None}
+        return replace(self, environment=environment, top=replace(self.top, **own))
 
     def notification_targets(self, stacks: Mapping[str, str]) -> NotificationSettings:
         """Return the notification recipients that `.stackd.yaml` sets for the repository and for individual stacks, along with
@@ -108,9 +128,9 @@ class SourceSettings:
 
     def rules_for(self, stack: str, file: str) -> StackRules:
         """Return the effective deploy rules for a stack. A stack's own setting overrides its directory's, which overrides the
-        top-level one.
+        top-level one. `stack` includes the environment's suffix.
         """
-        folder, levels = posixpath.dirname(file), [self.stacks.get(stack)]
+        folder, levels = posixpath.dirname(file), [self.stacks.get(stack.removesuffix(self.environment.suffix))]
         while folder:
             levels.append(self.folders.get(folder))
             folder = posixpath.dirname(folder)
@@ -144,6 +164,7 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
         _problem(error, root)
         for error in sorted(_validator().iter_errors(plain(root)), key=lambda one: list(map(str, one.path)))
     ]
+    found += () if found else _unlisted_environments(root)
     found += _unknown_zones(root)
     if found:
         raise SpecErrors(in_file_order(found))
@@ -164,6 +185,7 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
         names={posixpath.normpath(path).lstrip("/"): name for path, name in configured.get("names", {}).items()},
         skips_errors=configured.get("on_error") == "skip-stack",
         merges_overrides=configured.get("overrides") == "merge",
+        environments={name: _rules(rules) for name, rules in configured.get("environments", {}).items()},
         positions={
             f"{kind}.{name}": _key_of(root, kind, name) for kind in ("folders", "stacks") for name in configured.get(kind, {})
         },
@@ -185,9 +207,10 @@ def warn_unknown_names(settings: SourceSettings, stacks: Mapping[str, str], file
     """Return a warning for each stack or directory that `.stackd.yaml` has rules for but that does not exist, since a typo
     would disable a rule.
 
-    `stacks` maps stack names to files.
+    `stacks` maps stack names, with the environment's suffix, to files.
     """
     folders = {folder for path in stacks.values() for folder in _parents(path)}
+    names = {name.removesuffix(settings.environment.suffix) for name in stacks}
     return tuple(
         Problem(
             "source.settings.unused",
@@ -196,7 +219,7 @@ def warn_unknown_names(settings: SourceSettings, stacks: Mapping[str, str], file
             f'did you mean "{near}"?' if (near := nearest(name, known)) else f"remove these settings if the {kind} was deleted",
             severity="warning",
         )
-        for kind, configured, known in (("folder", settings.folders, folders), ("stack", settings.stacks, stacks.keys()))
+        for kind, configured, known in (("folder", settings.folders, folders), ("stack", settings.stacks, names))
         for name in configured
         if name not in known
     )
@@ -215,6 +238,7 @@ def _rules(configured: Mapping[str, Any]) -> DeployRules:
         notify=None if notify is None else tuple(notify),
         prunes=configured["prune"] != MANUAL if "prune" in configured else None,
         env_file_format=configured.get("env_file"),
+        only=tuple(configured["only"]) if "only" in configured else None,
     )
 
 
@@ -235,6 +259,9 @@ def _problem(error: Any, root: Node) -> Problem:
     path = [str(part) for part in error.absolute_path]
     node, where = _node_at(root, error.absolute_path), ".".join(path)
     under = f" under {where}" if where else ""
+    if "propertyNames" in error.schema_path:
+        message = f'invalid name "{error.instance}"{under}'
+        return Problem("source.settings.key", message, _key_of(node, error.instance), _schema_description(error))
     match error.validator:
         case "additionalProperties":
             known = list(error.schema.get("properties", ()))
@@ -308,6 +335,18 @@ def _unknown_zones(node: Node) -> Iterator[Problem]:
         case nodes.Sequence():
             for item in node.items:
                 yield from _unknown_zones(item)
+
+
+def _unlisted_environments(root: Node) -> Iterator[Problem]:
+    """Yield an error for each name under `only` that `environments` doesn't list. The file must match the JSON Schema."""
+    configured: dict[str, Any] = plain(root)
+    listed = configured.get("environments", {})
+    for stack, rules in configured.get("stacks", {}).items():
+        for index, name in enumerate(rules.get("only", ())):
+            if name not in listed:
+                hint = f'did you mean "{near}"?' if (near := nearest(name, listed)) else "list it under environments"
+                position = _node_at(root, ("stacks", stack, "only", index)).position()
+                yield Problem("environment.unknown", f'unknown environment "{name}" under stacks.{stack}.only', position, hint)
 
 
 def _is_zone(name: object) -> bool:

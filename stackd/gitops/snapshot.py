@@ -131,6 +131,10 @@ class SourceTree(Protocol):
 
     def files(self, folder: str) -> TreeFiles: ...
 
+    def names_in(self, folder: str) -> Iterable[str]:
+        """Return the names of the files directly in a directory, including hidden ones."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class ReadResult:

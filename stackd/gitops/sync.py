@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stackd.base.errors import Position, Problem
+from stackd.gitops.environments import OTHER_ENVIRONMENT
 from stackd.gitops.layout import NEEDS_INCLUDE, derived_name
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot
@@ -58,6 +59,8 @@ _OR_REMOVE = "or remove the stack with `stackd sync --approve-prune`"
 
 def _unrecognized_file(name: str, file: str, snapshot: SourceSnapshot) -> str:
     """Return the stack's `file` if it still exists, or the unrecognized name that it seems to have got, or ""."""
+    if snapshot.skipped.get(file, "").startswith(OTHER_ENVIRONMENT):
+        return ""
     if file in snapshot.paths or file in snapshot.skipped:
         return file
     unlisted = (path for path, reason in snapshot.skipped.items() if reason == NEEDS_INCLUDE)

@@ -132,7 +132,9 @@ class _Assembler:
         for root in roots:
             self.env_file_format = compose_dialect.written_text(root, "x-stackd", "env_file") or self.env_file_format
         if self._as_compose:
-            name = {compose_dialect.PROJECT_NAME: self._project_name(roots, place)}
+            name = {
+                compose_dialect.PROJECT_NAME: self._project_name(roots, place) + self._load_context.named_environment.suffix
+            }
             place = replace(place, environment=layered(place.environment, name))
         stack = self._stack_of(*first, place)
         for root, display_path in others:

@@ -20,6 +20,7 @@ from stackd.spec.encrypted import is_encrypted
 from stackd.spec.environment import warn_of_lookalike
 from stackd.spec.interpolate import Interpolation
 from stackd.spec.load_context import COMPOSE_FORMAT, FileText, LoadContext, layered
+from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
 from stackd.spec.nodes import Scalar, SourceText, shortened
 from stackd.spec.problems import Problems
 
@@ -47,13 +48,14 @@ def with_variable_files(
     Errors in the files are added to `problems`. With `skip_encrypted`, an encrypted `.env` is none: it is meant for `env_file`.
     """
     found: dict[str, str] = {}
-    texts, looked_for = _texts(around, problems)
-    for text in texts:
-        if not (skip_encrypted and looked_for and is_encrypted(text.text)):
-            found |= parse(
-                text, layered(around.environment, found), problems, as_compose=around.env_file_format == COMPOSE_FORMAT
-            )
-    return layered(around.environment, found), looked_for
+    name = around.named_environment.name
+    outer = layered({ENVIRONMENT_VARIABLE: name}, around.environment) if name else around.environment
+    paths = [VARIABLES_FILE] if around.variable_files is None else []
+    paths += [f"{VARIABLES_FILE}.{name}"] if name else []
+    own = [text for text in _texts(around, paths, problems) if not (skip_encrypted and is_encrypted(text.text))]
+    for text in (*own, *(around.variable_files or ())):
+        found |= parse(text, layered(outer, found), problems, as_compose=around.env_file_format == COMPOSE_FORMAT)
+    return layered(outer, found), frozenset(paths)
 
 
 def parse(text: FileText, environment: Mapping[str, str], problems: Problems, *, as_compose: bool = False) -> dict[str, str]:
@@ -80,17 +82,15 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems, *,
     return _Reader(source, environment, problems, as_compose).read()
 
 
-def _texts(around: LoadContext, problems: Problems) -> tuple[list[FileText], frozenset[str]]:
-    if around.variable_files is not None:
-        return list(around.variable_files), frozenset()
-    display_path = around.shown(VARIABLES_FILE)
-    try:
-        found = [FileText(around.files.read(VARIABLES_FILE), display_path)]
-    except StackdError as error:
-        found = []
-        if error.code != "spec.file.missing":
-            problems.error(error.code, error.message, Position(display_path), error.hint)
-    return found, frozenset({VARIABLES_FILE})
+def _texts(around: LoadContext, paths: list[str], problems: Problems) -> list[FileText]:
+    found = []
+    for path in paths:
+        try:
+            found.append(FileText(around.files.read(path), around.shown(path)))
+        except StackdError as error:
+            if error.code != "spec.file.missing":
+                problems.error(error.code, error.message, Position(around.shown(path)), error.hint)
+    return found
 
 
 class _Reader:

@@ -28,6 +28,7 @@ from ruamel.yaml.events import (
 )
 
 from stackd.base.errors import Position, Problem, StackdError
+from stackd.spec import shorthand
 from stackd.spec.assemble import assemble
 from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
@@ -132,12 +133,19 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
     Raises SpecErrors only for invalid YAML. Other errors are returned in the result.
     """
     problems = Problems()
-    environment, looked_for = with_variable_files(around, problems, skip_encrypted=b"env_file" in text)
+    layers = (text, *(one.text for one in overrides if around.named_environment.name))
+    environment, looked_for = with_variable_files(around, problems, skip_encrypted=any(b"env_file" in one for one in layers))
     around = replace(around, environment=environment, variable_files=())
     assembled = assemble((FileText(text, around.file), *overrides), parse, around, problems)
     around = replace(around, env_file_format=assembled.env_file_format)
     active = {*around.profiles, *filter(None, environment.get("COMPOSE_PROFILES", "").split(","))}
     document = with_profiles(assembled.document, active)
+    if (suffix := around.named_environment.suffix) and (name := stack_name(document, around, Problems())):
+        document = msgspec.structs.replace(document, name=name + suffix)
+        try:
+            shorthand.stack_name(document.name)
+        except StackdError as error:
+            problems.caught(error, Position(around.file))
     return LoadedDocument(document, around, assembled.sources, problems, looked_for | assembled.side_files)
 
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass
 
 from stackd.spec.files import Files, Packed, PathKind
+from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 
 DOCKER_FORMAT, COMPOSE_FORMAT = "docker", "compose"
 """The two syntaxes of `env_file`: literal values as in `docker stack deploy`, or with quotes, comments and variables."""
@@ -42,6 +43,7 @@ class LoadContext:
       what that project has at a path.
     - `env_file_format`: the syntax of env files, unless the stack file sets it.
     - `builds`: the caller builds the images of the services with a `build` section, so these need no `image`.
+    - `named_environment`: adds `.env.NAME`, ${STACKD_ENVIRONMENT} and a suffix to the stack's name.
     """
 
     file: str
@@ -55,6 +57,7 @@ class LoadContext:
     kind_of: Callable[[str], PathKind] = lambda _path: PathKind.FOLDER
     env_file_format: str = DOCKER_FORMAT
     builds: bool = False
+    named_environment: NamedEnvironment = NO_ENVIRONMENT
 
     def shown(self, path: str) -> str:
         """Return the path to show in errors for `path`, which is relative to the project directory."""
