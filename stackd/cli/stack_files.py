@@ -17,6 +17,7 @@ import click
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.cli.core.options import StackSelection
+from stackd.cli.enclosing_source import enclosing_source
 from stackd.gitops import discovery
 from stackd.gitops.directory import DirectoryFiles, DirectoryTree
 from stackd.gitops.discovery import (
@@ -25,14 +26,16 @@ from stackd.gitops.discovery import (
     is_conventional,
     is_override,
 )
+from stackd.gitops.environments import OTHER_ENVIRONMENT, environment_problems
 from stackd.gitops.layout import derived_name, find_candidates, is_variant, with_settings
-from stackd.gitops.load_options import env_file_format, override_texts
+from stackd.gitops.load_options import env_file_format, excluded_stack, override_texts
 from stackd.gitops.not_stacks import LoadOutcome, files_to_skip
-from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
+from stackd.gitops.settings import NO_SETTINGS, SourceSettings, load_settings, warn_unknown_names
 from stackd.gitops.shared_objects import share_networks
 from stackd.gitops.snapshot import Packer
 from stackd.spec.load import LoadedDocument, LoadedStack, load_document, load_stack
 from stackd.spec.load_context import FileText, LoadContext
+from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.problems import in_file_order
 from stackd.spec.report import format_summarized
 from stackd.spec.stack import StackSpec
@@ -76,13 +79,14 @@ class StackFile:
 @dataclass(frozen=True, slots=True)
 class StackLoadResult:
     """The result of loading stack files: the stacks that loaded, all errors and warnings, and the reason for each
-    skipped file.
+    skipped file. `excluded` has the paths of the stacks that `only` keeps out of the environment, by stack name.
     """
 
     files: int
     stacks: tuple[StackFile, ...]
     problems: tuple[Problem, ...]
     skipped: Mapping[str, str] = field(default_factory=dict)
+    excluded: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def errors(self) -> tuple[Problem, ...]:
@@ -101,9 +105,10 @@ def read_merged_document(selection: StackSelection, environment: Mapping[str, st
 
     Raises SpecErrors if a file is malformed, and the same errors as `check_stacks`.
     """
-    candidates, problems, _ = _candidates(selection, environment, new_names=False)
+    candidates, problems, skipped, _ = _candidates(selection, environment, new_names=False)
     if any(problem.severity == "error" for problem in problems):
         raise SpecErrors(problems)
+    _check_environment_has_stacks(bool(candidates), skipped)
     loaded = load_document(*_inputs(_merged(selection, candidates), selection, environment))
     loaded.problems.raise_form_errors()
     unused = _unused_name(selection, loaded.document.name, loaded.sources.position("name"))
@@ -120,6 +125,7 @@ def read_stacks(selection: StackSelection, environment: Mapping[str, str], *, bu
     findings = check_stacks(selection, environment, builds=builds)
     if findings.errors:
         raise SpecErrors(findings.problems)
+    _check_environment_has_stacks(bool(findings.stacks), findings.skipped)
     if warnings := [
         one for one in findings.warnings if not (builds and one.code == "spec.key.ignored" and ".build " in one.message)
     ]:
@@ -127,6 +133,13 @@ def read_stacks(selection: StackSelection, environment: Mapping[str, str], *, bu
     for line in findings.skipped_lines():
         click.echo(line, err=True)
     return findings.stacks
+
+
+def _check_environment_has_stacks(has_stacks: bool, skipped: Mapping[str, str]) -> None:
+    for path, reason in () if has_stacks else skipped.items():
+        if reason.startswith(OTHER_ENVIRONMENT):
+            hint = "select one of its environments with --environment"
+            raise StackdError("cli.files.none", f"no stack is selected: {path} {reason}", hint=hint)
 
 
 def check_stacks(
@@ -147,8 +160,10 @@ def check_stacks(
     Raises click.UsageError if no path is given, and StackdError (`source.unreadable` or `spec.file.missing`) if a path or an
     env file can't be read.
     """
-    candidates, problems, skipped = _candidates(selection, environment, new_names=as_new_source, is_strict=checks_settings)
-    if is_merged := selection.name is not None or selection.project_name is not None:
+    candidates, problems, skipped, excluded = _candidates(
+        selection, environment, new_names=as_new_source, is_strict=checks_settings
+    )
+    if is_merged := bool(candidates) and (selection.name is not None or selection.project_name is not None):
         candidates = [_merged(selection, candidates)]
     stacks: list[StackFile] = []
     for candidate in candidates:
@@ -167,7 +182,7 @@ def check_stacks(
     ]
     read = {posixpath.join(posixpath.dirname(stack.path), path) for stack in stacks for path in stack.loaded.side_files}
     return StackLoadResult(
-        len(candidates), tuple(stacks), _deduplicate(drop_used_override_warnings(problems, lambda: read)), skipped
+        len(candidates), tuple(stacks), _deduplicate(drop_used_override_warnings(problems, lambda: read)), skipped, excluded
     )
 
 
@@ -175,15 +190,24 @@ def settings_problems(selection: StackSelection, findings: StackLoadResult) -> I
     """Yield a warning for each stack or folder that the `.stackd.yaml` of a selected directory names but that doesn't exist."""
     for root in (path for path in map(Path, selection.paths) if path.is_dir() and not findings.errors):
         files = {stack.spec.name: os.path.relpath(stack.path, root) for stack in findings.stacks}
-        yield from (relative_to_root(root, one) for one in warn_unknown_names(load_settings(DirectoryFiles(root))[0], files))
+        settings = load_settings(DirectoryFiles(root))[0].for_environment(named_environment(selection))
+        files |= {name: os.path.relpath(path, root) for name, path in findings.excluded.items()}
+        yield from (relative_to_root(root, one) for one in warn_unknown_names(settings, files))
+
+
+def named_environment(selection: StackSelection) -> NamedEnvironment:
+    """Return the environment that `--environment` and `--suffix` select. Raises StackdError if either is invalid."""
+    selected = NamedEnvironment(selection.environment, selection.suffix)
+    selected.check()
+    return selected
 
 
 @dataclass(frozen=True, slots=True)
 class _Candidate:
     """A stack file to load, with its directory, file name, display path, default stack name and override files.
 
-    `was_named` is True if the user specified the file itself rather than its directory. `in_source` is the file as its source's
-    `settings` see it. `result` is set if it has been loaded already, to find out whether it is a stack.
+    `was_named` is True if the user specified the file itself rather than its directory. `in_source` is the file as the
+    `settings` of its source in `root` see it. `result` is set if it has been loaded already, to find out whether it is a stack.
     """
 
     files: DirectoryFiles
@@ -193,6 +217,7 @@ class _Candidate:
     overrides: tuple[_Candidate, ...] = ()
     was_named: bool = False
     settings: SourceSettings = NO_SETTINGS
+    root: Path = Path()
     in_source: discovery.StackFile = discovery.StackFile("", "")
     result: tuple[StackFile | None, tuple[Problem, ...]] | None = None
 
@@ -201,6 +226,7 @@ class _Found(NamedTuple):
     candidates: list[_Candidate]
     problems: list[Problem]
     skipped: dict[str, str]
+    excluded: dict[str, str]
 
 
 def _candidates(
@@ -216,7 +242,7 @@ def _candidates(
     skipped: dict[str, str] = {}
     for path in map(Path, selection.paths):
         if not path.is_dir():
-            candidates.append(_explicit_file(path, selection.project_directory))
+            candidates.append(_explicit_file(path, selection))
             continue
         found = _in_directory(path, selection, environment, new_names, is_strict)
         if not found.candidates and found.skipped and not new_names:
@@ -224,10 +250,35 @@ def _candidates(
         candidates += found.candidates
         problems += found.problems
         skipped |= found.skipped
-    if not candidates and not problems:
+    if not candidates and not problems and not any(why.startswith(OTHER_ENVIRONMENT) for why in skipped.values()):
         message = f"no stack file in {', '.join(selection.paths)}"
         raise StackdError("cli.files.none", message, hint="name the file stack.yaml, or pass its path with -f")
-    return _Found(candidates, problems, skipped)
+    return _in_environment(_Found(candidates, problems, skipped, {}), selection, environment)
+
+
+def _in_environment(found: _Found, selection: StackSelection, environment: Mapping[str, str]) -> _Found:
+    """Check the names of the environment and of the overlays, and drop the stacks that exist only in other environments."""
+    by_root: dict[Path, list[tuple[_Candidate, StackFile | None]]] = {}
+    for one in found.candidates:
+        if one.settings.known_environments:
+            by_root.setdefault(one.root, []).append((one, (one.result or _load(one, selection, environment))[0]))
+    checked = []
+    for root, group in by_root.items():
+        settings, files = group[0][0].settings, dict.fromkeys(one.in_source.path for one, _ in group)
+        read = {
+            posixpath.normpath(posixpath.join(one.in_source.folder, path))
+            for one, stack in group
+            for path in (stack.loaded.side_files if stack else ())
+        }
+        problems = environment_problems(settings, files, DirectoryTree(root).names_in, read)
+        checked.append([relative_to_root(Path(os.path.relpath(root)), one) for one in problems])
+        for one, stack in group:
+            name, reason = excluded_stack(settings, one.in_source, stack.spec.name if stack else None, _text(one))
+            if reason:
+                found.excluded[name], found.skipped[one.display_path] = one.display_path, reason
+    is_known = any(all(one.position for one in problems) for problems in checked)  # one directory with an overlay is enough
+    found.problems.extend(one for problems in checked for one in problems if one.position or not is_known)
+    return found._replace(candidates=[one for one in found.candidates if one.display_path not in found.excluded.values()])
 
 
 def _inputs(candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str]) -> _Inputs:
@@ -237,8 +288,13 @@ def _inputs(candidate: _Candidate, selection: StackSelection, environment: Mappi
     text = candidate.files.text(candidate.file)
     syntax = env_file_format(candidate.settings, candidate.in_source, text)
     context = replace(_load_context(candidate, selection, environment), env_file_format=syntax)
-    own = () if candidate.overrides else override_texts(candidate.in_source, candidate.files.text)
+    own = _own_overrides(candidate, only_overlay=bool(candidate.overrides))
     return _Inputs(text, context, (*own, *_overrides(candidate, selection)))
+
+
+def _own_overrides(candidate: _Candidate, *, only_overlay: bool) -> tuple[FileText, ...]:
+    file = replace(candidate.in_source, overrides=(), is_renamed=False) if only_overlay else candidate.in_source
+    return override_texts(file, candidate.files.text, posixpath.dirname(candidate.display_path))
 
 
 def _load_context(candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str]) -> LoadContext:
@@ -254,6 +310,7 @@ def _load_context(candidate: _Candidate, selection: StackSelection, environment:
         variable_files=_variable_files(selection.env_files) if selection.env_files else None,
         profiles=frozenset(selection.profiles),
         folder=folder,
+        named_environment=named_environment(selection),
     )
 
 
@@ -285,7 +342,11 @@ def _overrides(candidate: _Candidate, selection: StackSelection) -> tuple[FileTe
     """Return the contents of the Compose override files to merge over a stack file. A stack name given with `--project-name` is
     added as a last override that sets only the name, so it is validated like any file.
     """
-    texts = [FileText(other.files.text(other.file), other.display_path) for other in candidate.overrides]
+    texts = [
+        text
+        for other in candidate.overrides
+        for text in (FileText(other.files.text(other.file), other.display_path), *_own_overrides(other, only_overlay=True))
+    ]
     if selection.project_name is not None:
         from stackd.spec.yaml_writer import yaml_text
 
@@ -298,7 +359,7 @@ def _unused_name(selection: StackSelection, name: str, position: Position | None
     `name`.
     """
     wanted = selection.name
-    if wanted is None or selection.project_name is not None or name in ("", wanted):
+    if wanted is None or selection.project_name is not None or name in ("", wanted + selection.suffix):
         return ()
     message = f'the stack is named "{name}" in the file, so "{wanted}" is ignored'
     hint = f"-n only applies if the files set no name; use -p {wanted} to override it"
@@ -310,14 +371,17 @@ def _in_directory(
 ) -> _Found:
     """Find the stack files in a directory, by the same rules as in a git repository that the cluster deploys from."""
     tree, (settings, errors) = DirectoryTree(root, confined=False), load_settings(DirectoryFiles(root))
+    if is_inside := settings is NO_SETTINGS and not errors:
+        settings = replace(settings, environments=enclosing_source(root)[1].environments)
+    settings = settings.for_environment(named_environment(selection))
     found = find_candidates(tree.paths(), tree.links, root.resolve().name, settings, new_names=new_names)
     candidates, outcomes = {}, {}
     for file in found.files:
         files, path = _RecordingFiles(root, file.folder), _display_path(root / file.path)
         candidate = _Candidate(
-            files, posixpath.basename(file.path), path, _display_path(file.name), settings=settings, in_source=file
+            files, posixpath.basename(file.path), path, _display_path(file.name), settings=settings, root=root, in_source=file
         )
-        candidate = _in_enclosing_source(candidate) if settings is NO_SETTINGS and not errors else candidate
+        candidate = _in_enclosing_source(candidate, selection) if is_inside else candidate
         stack, problems = _load(candidate, selection, environment)
         candidates[file] = replace(candidate, result=(stack, problems))
         reads = {posixpath.normpath(posixpath.join(file.folder, path)) for path in files.paths}
@@ -331,6 +395,7 @@ def _in_directory(
             for problem in (*(replace(one, severity=severity) for one in errors), *found.problems)
         ],
         {_display_path(root / path): reason for path, reason in sorted(skipped.items())},
+        {},
     )
 
 
@@ -357,20 +422,18 @@ def _text(candidate: _Candidate) -> bytes:
         return b""
 
 
-def _in_enclosing_source(candidate: _Candidate) -> _Candidate:
+def _in_enclosing_source(candidate: _Candidate, selection: StackSelection) -> _Candidate:
     """Apply the nearest `.stackd.yaml` at or above a stack file within its checkout, so that the file means the same as
     there.
     """
     folder = Path(candidate.files.directory)
-    for root in (folder, *folder.parents):
-        if os.path.isfile(root / SETTINGS_FILE):
-            settings, _ = load_settings(DirectoryFiles(root))
-            path = (folder / candidate.file).relative_to(root).as_posix()
-            file = with_settings(discovery.StackFile(path, candidate.name), settings, partial(_is_file_in, root))
-            return replace(candidate, settings=settings, in_source=file)
-        if os.path.exists(root / ".git"):
-            break
-    return candidate
+    root, settings = enclosing_source(folder)
+    if settings is NO_SETTINGS and not candidate.was_named:
+        return candidate
+    settings = settings.for_environment(named_environment(selection))
+    path = (folder / candidate.file).relative_to(root).as_posix()
+    file = with_settings(discovery.StackFile(path, candidate.name), settings, partial(_is_file_in, root))
+    return replace(candidate, settings=settings, root=root, in_source=file)
 
 
 def relative_to_root(root: Path, problem: Problem) -> Problem:
@@ -384,17 +447,19 @@ def _display_path(path: str | Path) -> str:
     return os.fsencode(path).decode(errors="replace")
 
 
-def _explicit_file(path: Path, project_directory: str | None) -> _Candidate:
+def _explicit_file(path: Path, selection: StackSelection) -> _Candidate:
     """Prepare a file that the user named with `-f` for loading as a stack file, whatever it is called.
 
     A file with a standard name, such as stack.yaml, takes its default stack name from the project directory.
     """
     folder = path.resolve().parent
-    project = folder if project_directory is None else Path(project_directory).resolve()
+    project = folder if selection.project_directory is None else Path(selection.project_directory).resolve()
     is_derived = is_conventional(path.name) or ("." in path.stem and is_variant(path.name) and ".override." not in path.name)
     name = derived_name(path.name, project.name) if is_derived else path.stem
     files = DirectoryFiles(folder, confined=False)
-    return _in_enclosing_source(_Candidate(files, path.name, _display_path(path), _display_path(name), was_named=True))
+    return _in_enclosing_source(
+        _Candidate(files, path.name, _display_path(path), _display_path(name), was_named=True), selection
+    )
 
 
 def _load(

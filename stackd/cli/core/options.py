@@ -160,6 +160,15 @@ class StackSelection:
     project_directory: str | None = None
     env_files: tuple[str, ...] = ()
     profiles: tuple[str, ...] = ()
+    environment: str = ""
+    suffix: str = ""
+
+
+def reject_empty(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    """Refuse an empty value, which usually comes from an unset shell variable. This is a click callback."""
+    if value == "" and ctx.get_parameter_source(param.name or "") is click.core.ParameterSource.COMMANDLINE:
+        raise click.BadParameter("the value is empty")
+    return value
 
 
 _FILE_OPTIONS = (
@@ -199,6 +208,16 @@ _FILE_OPTIONS = (
         multiple=True,
         metavar="NAME",
         help="Profile to enable, in addition to $COMPOSE_PROFILES (repeatable; * for all).",
+    ),
+    click.option(
+        "--environment",
+        default="",
+        metavar="NAME",
+        callback=reject_empty,
+        help="Environment whose overlays, stack.NAME.yaml and .env.NAME, are merged into each stack.",
+    ),
+    click.option(
+        "--suffix", default="", metavar="TEXT", callback=reject_empty, help="Text to append to stack names, such as -staging."
     ),
 )
 

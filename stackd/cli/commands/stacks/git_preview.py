@@ -17,6 +17,7 @@ from stackd.cli.stack_files import StackFile, relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS
 from stackd.gitops.shared_objects import conflicts_between
 from stackd.spec.load import LoadedStack
+from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import MountType, StackSpec
 
 
@@ -47,7 +48,9 @@ def as_committed(files: Sequence[StackFile], names: frozenset[str]) -> tuple[Sta
     return tuple(specs)
 
 
-def git_source_problems(root: Path, known: Sequence[Problem], *, strict: bool) -> Iterator[Problem]:
+def git_source_problems(
+    root: Path, known: Sequence[Problem], environment: NamedEnvironment, *, strict: bool
+) -> Iterator[Problem]:
     """Yield what a git source would refuse in the checkout `root`, beyond the `known` problems. These are errors if `strict`,
     and otherwise warnings, because the files may be deployed in another way. Without `strict`, a directory outside git has
     none.
@@ -59,13 +62,13 @@ def git_source_problems(root: Path, known: Sequence[Problem], *, strict: bool) -
         return
     try:
         tree = checkout_tree(root)
-        found = StackReader({}).read(tree, root.resolve().name)
+        found = StackReader({}, named_environment=environment).read(tree, root.resolve().name)
     except StackdError as error:
         if strict:
             yield Problem(error.code, f"from git: {error.message}", Position(str(root)), error.hint)
         return  # the directory is ignored by git, so it isn't deployed from there
     errors = (
-        *found.problems,
+        *(one for one in found.problems if not one.code.startswith("environment.")),  # they depend on enclosing settings
         *(one.problem for one in found.broken),
         *(problem for _, problem in conflicts_between(found.stacks)),
     )

@@ -10,9 +10,11 @@ import click
 from stackd.base.errors import Position, Problem
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
+from stackd.cli.enclosing_source import enclosing_source
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
-from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
+from stackd.cli.stack_files import StackLoadResult, check_stacks, named_environment, settings_problems
+from stackd.gitops.environments import OTHER_ENVIRONMENT
 from stackd.spec.report import format_problems, format_summarized, problem_record
 
 
@@ -31,20 +33,15 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
     """Validate stack files.
 
     Reports all problems. For a directory, also checks its source settings (.stackd.yaml), and in a git checkout what a git
-    source would refuse. No daemon is needed. Exits with 1 if there are errors.
+    source would refuse. Without --environment, every environment that .stackd.yaml lists is checked. No daemon is needed. Exits
+    with 1 if there are errors.
     """
     roots = [path for path in map(Path, selection.paths) if path.is_dir()]
     if from_git and len(roots) != len(selection.paths):
         raise click.UsageError("--git needs the directory that the source deploys from, not a file")
-    findings = check_stacks(selection, invocation.environment, as_new_source=from_git, checks_settings=True)
-    unsupported = (problem for stack in findings.stacks for problem in stack.loaded.unsupported_keys())
-    findings = replace(findings, problems=(*findings.problems, *unsupported, *settings_problems(selection, findings)))
-    for root in roots:
-        from stackd.cli.commands.stacks.git_preview import git_source_problems  # lazy import: single files don't need it
-
-        findings = replace(
-            findings, problems=(*findings.problems, *git_source_problems(root, findings.problems, strict=from_git))
-        )
+    findings = _combined(
+        {name: _check(invocation, replace(selection, environment=name), roots, from_git) for name in _environments(selection)}
+    )
     match invocation.output:
         case "json":
             click.echo(document("ValidationReport", _report(findings)))
@@ -61,6 +58,42 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
             _print_text(findings, show_all)
     if findings.errors:
         ctx.exit(1)
+
+
+def _environments(selection: StackSelection) -> list[str]:
+    """Return the environments to check: the selected one, or else those that the sources of the selected paths list."""
+    if selection.environment:
+        return [selection.environment]
+    folders = (path if path.is_dir() else path.parent for path in map(Path, selection.paths))
+    return list(dict.fromkeys(name for folder in folders for name in enclosing_source(folder)[1].environments)) or [""]
+
+
+def _check(invocation: Invocation, selection: StackSelection, roots: list[Path], from_git: bool) -> StackLoadResult:
+    findings = check_stacks(selection, invocation.environment, as_new_source=from_git, checks_settings=True)
+    unsupported = (problem for stack in findings.stacks for problem in stack.loaded.unsupported_keys())
+    problems = (*findings.problems, *unsupported, *settings_problems(selection, findings))
+    for root in roots:
+        from stackd.cli.commands.stacks.git_preview import git_source_problems  # lazy import: single files don't need it
+
+        problems = (*problems, *git_source_problems(root, problems, named_environment(selection), strict=from_git))
+    return replace(findings, problems=problems)
+
+
+def _combined(results: dict[str, StackLoadResult]) -> StackLoadResult:
+    """Combine the results of several environments. A problem that only some of them have names those."""
+    first, *others = results.values()
+    if not others:
+        return first
+    found_in: dict[Problem, list[str]] = {}
+    for name, result in results.items():
+        for problem in dict.fromkeys(result.problems):
+            found_in.setdefault(problem, []).append(name)
+    problems = tuple(
+        one if len(names) == len(results) else replace(one, message=f"in {', '.join(names)}: {one.message}")
+        for one, names in found_in.items()
+    )
+    skipped = {path: why for path, why in first.skipped.items() if not why.startswith(OTHER_ENVIRONMENT)}
+    return StackLoadResult(max(result.files for result in results.values()), first.stacks, problems, skipped)
 
 
 def _print_text(findings: StackLoadResult, show_all: bool) -> None:
