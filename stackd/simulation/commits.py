@@ -128,6 +128,9 @@ class _CommitTree:
     def paths(self) -> list[str]:
         return self._paths
 
+    def names_in(self, folder: str) -> list[str]:
+        return [name for above, _, name in (path.rpartition("/") for path in self.paths()) if above == folder]
+
     def files(self, _folder: str) -> _CommitFiles:
         return self._files
 
