@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -67,16 +68,19 @@ class Handler:
 
     @handles(WATCH)
     async def watch(self, request: ListRequest, caller: Caller) -> AsyncIterator[Services]:
-        yield Services(items=(self.pushed,))
-        await self._silence()
+        async with self._kept_open():
+            yield Services(items=(self.pushed,))
 
     @handles(EVENTS)
     async def events(self, request: EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
-        yield EventView(seq=1, at=None, kind="k", subject="shop_web", stack="", message="m", principal="p")
-        await self._silence()
+        async with self._kept_open():
+            yield EventView(seq=1, at=None, kind="k", subject="shop_web", stack="", message="m", principal="p")
 
-    async def _silence(self) -> None:
+    @asynccontextmanager
+    async def _kept_open(self) -> AsyncIterator[None]:
+        """Keep a stream open after the block until the client leaves. It may leave while the message is still being sent."""
         try:
+            yield
             await asyncio.Event().wait()
         finally:
             self.left.release()
