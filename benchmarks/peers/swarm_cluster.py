@@ -127,7 +127,8 @@ class Swarm:
         for client in reversed(self._engines.clients):
             with contextlib.suppress(APIError, RequestException):
                 client.leave_swarm(force=True)
-        wait(lambda: self._engines.running().total == 0)
+        with contextlib.suppress(TimeoutError):  # a Swarm that has failed may leave its containers running
+            wait(lambda: self._engines.running().total == 0)
         self._engines.remove_containers()
 
     def _nodes(self, via: int) -> list[Any]:

@@ -76,13 +76,21 @@ class Scenarios:
         self._release = ""
         self.figures: Figures = {}
 
-    def run(self, names: Collection[str]) -> Figures:
-        """Measure the named scenarios. Cluster formation and service creation always run, because the others depend on them."""
+    def run(self, names: Collection[str], *, is_peer: bool = False) -> Figures:
+        """Measure the named scenarios. Cluster formation and service creation always run, because the others depend on them.
+
+        If the peer fails a scenario, that is printed as a result, and the next scenario is tried.
+        """
         self._form()
         self._create()
         for name, measure in self._scenarios.items():
-            if name in names:
-                measure(self)
+            try:
+                if name in names:
+                    measure(self)
+            except Exception as error:
+                if not is_peer:
+                    raise
+                figure(f"{self._orchestrator.name}_{name}_failed", 1, "", error=repr(error))
         return self.figures
 
     def _record(self, name: str, value: float, unit: str = "s") -> None:
@@ -301,7 +309,7 @@ def main(arguments: Sequence[str] = ()) -> int:
     with docker_hosts() as engines:
         if not options.ours_only:
             with swarm_cluster(engines) as swarm:
-                peer = Scenarios(swarm, engines).run(options.rows)
+                peer = Scenarios(swarm, engines).run(options.rows, is_peer=True)
         with stackd_cluster(engines) as orchestrator:
             ours = Scenarios(orchestrator, engines).run(options.rows)
     for name in ours:
