@@ -286,7 +286,7 @@ class Dispatcher:
             self._grace_seconds,
             address,
             self._now,
-            self.drainer.release_drained,
+            lambda: self.drainer.acknowledged(hello.node_id),
             lambda: is_down(self._view.node_statuses.get(hello.node_id)),
         )
         if former := self._sessions.get(hello.node_id):

@@ -72,6 +72,8 @@ class AckTracker:
     def __init__(self) -> None:
         self._disconnected: set[NodeId] = set()
         self._late: set[NodeId] = set()
+        self._slowest: NodeId | None = None
+        """A connected node that was furthest behind at the last call of `settled`."""
 
     def disconnected(self, node_id: NodeId) -> None:
         """Record that a node's agent is disconnected. The node is still waited for, because its kernel keeps routing
@@ -98,10 +100,20 @@ class AckTracker:
         """Return the highest Raft log index whose network updates all nodes have acknowledged, ignoring nodes that have timed
         out. Return -1 while any other node is disconnected.
         """
-        self._late -= {node for node, one in acks.items() if one.settled == math.inf}
+        behind = {node: index for node, one in acks.items() if (index := one.settled) != math.inf}
+        self._late -= {node for node in self._late if node in acks and node not in behind}
+        self._slowest = None
         if self._disconnected - self._late:
             return -1
-        return min((one.settled for node, one in acks.items() if node not in self._late), default=math.inf)
+        awaited = [node for node in behind if node not in self._late]
+        self._slowest = min(reversed(awaited), key=behind.__getitem__, default=None)  # nodes tend to answer in this order
+        return math.inf if self._slowest is None else behind[self._slowest]
+
+    def may_advance(self, node_id: NodeId) -> bool:
+        """Return False if an acknowledgement from this node can't raise `settled`, because another node is still as far behind.
+        Otherwise each of the N acknowledgements of a change would cost a pass over all N nodes.
+        """
+        return self._slowest in (None, node_id) or node_id in self._late
 
     def give_up(self, acks: ConnectedAcks, index: int) -> set[NodeId]:
         """Stop waiting for nodes that have not acknowledged the network updates of the Raft log entry `index`, until they catch

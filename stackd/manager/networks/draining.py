@@ -79,6 +79,7 @@ class ConnectionDrainer:
         status = self._view.node_statuses.get(node_id)
         if status is not None and status.state is not NodeState.DOWN:
             self._tracker.disconnected(node_id)
+        self.release_drained()
 
     def remove_node(self, node_id: NodeId) -> None:
         """Stop waiting for routing acknowledgements from a node that is down or was removed."""
@@ -111,10 +112,13 @@ class ConnectionDrainer:
         """
         return self._latencies.percentile(share)
 
+    def acknowledged(self, node_id: NodeId) -> None:
+        """Release the tasks that waited only for the acknowledgement that a node has just sent."""
+        if self._tracker.may_advance(node_id):
+            self.release_drained()
+
     def release_drained(self) -> None:
-        """Allow each draining task to stop once no node routes new connections to it. Call this after a node acknowledges a
-        routing update or goes away.
-        """
+        """Allow each draining task to stop once no node routes new connections to it."""
         if self._held or self._sent_at:
             settled, now = self.settled(), asyncio.get_running_loop().time()
             for index in [index for index in self._sent_at if index <= settled]:

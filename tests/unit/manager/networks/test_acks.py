@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import random
 
 import msgspec
 import pytest
@@ -108,3 +109,17 @@ def test_stopping_task_is_drained_only_if_another_task_can_take_its_clients(
     rows = (a_service(), a_spec_row(spec), stopping, a_task("t2", spec=spec), *statuses)
     store.apply(1, encode(Transaction(now=NOW, puts=rows, deletes=())))
     assert served_by_others(store.view, [stopping]) == (["t1"] if waits else [])
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_skipping_the_acknowledgements_that_cannot_advance_gives_the_same_result_in_few_passes(seed: int) -> None:
+    rng, tracker = random.Random(seed), AckTracker()
+    nodes = {NodeId(f"n{number}"): a_node(noted=5, confirmed=False) for number in range(200)}
+    settled, passes = tracker.settled(nodes), 0
+    for node_id in rng.sample(sorted(nodes), len(nodes)):
+        nodes[node_id].confirm(2)
+        if tracker.may_advance(node_id):
+            settled, passes = tracker.settled(nodes), passes + 1
+        assert settled == AckTracker().settled(nodes)
+    assert settled == math.inf
+    assert passes < 20
