@@ -28,6 +28,8 @@ from tests.support.builders.spec import load
 from tests.support.hosts.cluster import ClusterNode, cluster_of
 
 FEW, MANY = 500, 5000
+ADDED_AT_ONCE = 500
+"""Number of stacks that one commit adds. A commit's changes must fit one Raft entry."""
 COMMITS = 9
 WARM_UP, DEPLOYS = 500, 5000
 TIMEOUT_SECONDS = 600.0
@@ -54,8 +56,9 @@ def _stack(version: int, replicas: int, services: tuple[str, ...] = ("web", "api
 
 def _wait_converged(client: Client) -> None:
     deadline = time.monotonic() + TIMEOUT_SECONDS
-    while (state := client.call(HISTORY, HistoryRequest(limit=1)).items[0].state) != "converged":
-        assert state == "rolling" and time.monotonic() < deadline, state
+    while (state := client.call(HISTORY, HistoryRequest(limit=1)).items[0].result) != "converged":
+        if state != "rolling" or time.monotonic() > deadline:
+            raise AssertionError(f"the revision has not converged: {state}")
         time.sleep(POLL_SECONDS)
 
 
@@ -64,14 +67,16 @@ def _commit_cost(stacks: int) -> tuple[float, float]:
     with tempfile.TemporaryDirectory(prefix="stackd-bench-") as directory, cluster_of(1) as cluster:
         cluster.form(managers=1)
         repository = Repository(Path(directory) / "ops")
-        repository.commit({f"stack{number}/stack.yaml": _stack(number, replicas=0) for number in range(stacks)})
+        repository.commit({})
         with Client(cluster[0].host, timeout_seconds=TIMEOUT_SECONDS) as client:
             url = str(repository.path)
             client.call(
                 PUT_SOURCE, PutSourceRequest(name="main", new=True, git=url, interval_ns=Duration(DAY), allowed=("host",))
             )
-            client.call(SYNC, SyncRequest(source="main"))
-            _wait_converged(client)
+            for numbers in (range(stacks)[begin : begin + ADDED_AT_ONCE] for begin in range(0, stacks, ADDED_AT_ONCE)):
+                repository.commit({f"stack{number}/stack.yaml": _stack(number, replicas=0) for number in numbers})
+                client.call(SYNC, SyncRequest(source="main"))
+                _wait_converged(client)
             costs = []
             for version in range(COMMITS + 1):
                 repository.commit({"stack0/stack.yaml": _stack(version, replicas=1)})
