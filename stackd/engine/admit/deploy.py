@@ -60,6 +60,7 @@ def stage_content(draft: Draft, given: StageContent) -> Applied:
         if blob.digest not in draft.blobs:
             draft.put(msgspec.structs.replace(blob, staged_at=draft.now))
             changed = True
+    changed = bool(keep_manifests(draft, given.stacks)) or changed
     if changed:
         draft.wake(after(draft.now, STAGED_CONTENT_TTL), CONTENT)
     return Applied(changed=changed)

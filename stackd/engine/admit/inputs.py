@@ -45,11 +45,12 @@ from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, ExternalKind, Networ
 
 class StageContent(Record):
     """Command to upload task specs and config or secret data, by digest, before the deployment that needs them. Known ones are
-    skipped.
+    skipped. `stacks` are definitions for the history, if the deployment's own log entry has no room for them.
     """
 
     specs: tuple[SpecRow, ...] = ()
     blobs: tuple[Blob, ...] = ()
+    stacks: tuple[StackManifest, ...] = ()
 
 
 class DeployRevision(Record):

@@ -109,7 +109,7 @@ def keep_manifests(draft: Draft, stacks: Iterable[StackManifest]) -> tuple[Manif
     """
     manifests = [manifest_of(stack) for stack in stacks]
     new = [manifest for manifest in manifests if manifest.digest not in draft.manifests]
-    if not draft.grow(sum(len(encode(manifest)) for manifest in new)):
+    if new and not draft.grow(sum(len(encode(manifest)) for manifest in new)):
         return ()
     for manifest in new:
         draft.put(manifest)

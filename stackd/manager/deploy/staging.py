@@ -17,7 +17,7 @@ from stackd.base.errors import Refused
 from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import DeployRevision, Input, Rejected, Reply, StageContent
-from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
+from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.store import View
 from stackd.engine.state.values import Owner
@@ -30,6 +30,9 @@ STAGE_BYTES = 256 * 1024
 its own entry. If the last piece and the deploy command together fit this limit they share an entry, which leaves room for the
 resulting state changes.
 """
+
+HISTORY_BYTES = 64 * 1024
+"""Maximum total size of the new stack definitions that one Raft log entry stores for the history."""
 
 STAGE_ATTEMPTS = 3
 """Number of attempts to store a deployment's task specs, configs and secrets. They can be garbage-collected before the deploy
@@ -198,6 +201,23 @@ def staging_inputs(prepared: PreparedStacks, view: View) -> Iterator[StageConten
         yield StageContent(specs=tuple(specs), blobs=tuple(blobs))
 
 
+def history_inputs(stacks: Iterable[StackManifest], view: View) -> list[StageContent]:
+    """Return commands that store the new stack definitions of a large deployment ahead of it, or none for a small one.
+
+    A deployment whose definitions aren't stored can't be rolled back to, and each later one would lack the same definitions.
+    """
+    pieces: list[list[StackManifest]] = [[]]
+    size = 0
+    for row in map(manifest_of, stacks):
+        if row.digest not in view.manifests:
+            size += (row_size := len(encode(row)))
+            if size > HISTORY_BYTES:
+                pieces.append([])
+                size = row_size
+            pieces[-1].append(row.stack)
+    return [StageContent(stacks=tuple(piece)) for piece in pieces if piece] if len(pieces) > 1 else []
+
+
 async def deploy(writer: Submitter, prepared: PreparedStacks, command: DeployRevision) -> Reply:
     """Store the task specs, configs and secrets that the cluster lacks, then submit the deploy `command` and return its reply.
     A small stack needs only one Raft log entry. Errors of `writer` propagate.
@@ -212,7 +232,7 @@ async def deploy(writer: Submitter, prepared: PreparedStacks, command: DeployRev
 async def _deploy_once(writer: Submitter, prepared: PreparedStacks, command: DeployRevision) -> Reply:
     pieces = list(staging_inputs(prepared, writer.view))
     along = pieces[-1:] if pieces and len(encode(pieces[-1])) + len(encode(command)) <= STAGE_BYTES else []
-    for piece in pieces[: len(pieces) - len(along)]:
+    for piece in (*pieces[: len(pieces) - len(along)], *history_inputs(command.stacks, writer.view)):
         (staged,) = await writer.submit_all((piece,))
         if isinstance(staged, Rejected):
             return staged

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 
 import msgspec
 import pytest
 
 from stackd.base.errors import Refused
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
-from stackd.engine.admit.inputs import Applied, DeployRevision, Input, Rejected, Reply, StageContent
+from stackd.engine.admit.inputs import Applied, DeployRevision, Input, RaiseLevel, Rejected, Reply, StageContent
 from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import SYSTEM, Owner
@@ -225,3 +227,20 @@ def test_staging_recognizes_a_stored_spec_by_its_digest() -> None:
     rows: tuple[SpecRow, ...] = content.specs
     store.apply(1, encode(Transaction(now=store.view.now, puts=rows)))
     assert list(staging_inputs(content, store.view)) == []
+
+
+@pytest.mark.parametrize("stacks", [1, 60])
+def test_definitions_are_stored_for_a_rollback_although_the_deployment_fills_its_log_entry(
+    stacks: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("stackd.engine.state.draft.BYTES_MAX", 20_000)
+    monkeypatch.setattr("stackd.manager.deploy.staging.HISTORY_BYTES", 2_000)
+
+    async def story(manager: LiveManager) -> None:
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await manager.deploy_from_source(*(a_stack(f"shop{number}", a_service(replicas=0)) for number in range(stacks)))
+        await asyncio.sleep(3600)
+        (stored,) = manager.view.revisions.values()
+        assert tuple(manager.view.manifests[digest].stack.name for digest in stored.manifests) == stored.stacks
+
+    play(story)
