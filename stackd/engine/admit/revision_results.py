@@ -10,11 +10,13 @@ fails. The result of the latest revision is corrected if its services recover.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Set
+from itertools import compress
 from typing import NamedTuple
 
 import msgspec
 
+from stackd.base.ids import ManifestDigest
 from stackd.engine.admit.failure_evidence import evidence_of
 from stackd.engine.admit.revisions import FAILURES, failed_service_name, latest_revision
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
@@ -58,7 +60,7 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
     for revision in _open_revisions(draft, stacks):
         if _still_fails(draft, revision):
             continue
-        result = _result(draft, revision, dirty)
+        result = _marked_result(draft, revision, dirty, stacks) or _result(draft, revision, dirty)
         if _replaces_state(revision.state, result.state):
             _finish(draft, revision, result)
             dirty.garbage = dirty.garbage or not _is_all_new(draft, revision)
@@ -101,12 +103,22 @@ def _replaces_state(recorded: RevisionState, found: RevisionState) -> bool:
     return found is RevisionState.CONVERGED or (recorded, found) == FAILURES
 
 
-def _result(view: View, revision: Revision, dirty: Dirty) -> _Result:
-    """Return the present result of a revision.
+def _marked_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> _Result | None:
+    """Return the result of a revision if its own changes in `stacks` have failed or are in progress, and None otherwise.
 
-    The slots that `dirty` marks are checked first, and the ledger next. Both usually show that the rollout is still in
-    progress, so that all tasks are scanned only near its end.
+    The slots that `dirty` marks and the ledger usually show that a rollout is still in progress. So the other tasks, and the
+    other stacks of a large repository, are scanned only near its end.
     """
+    members = (one for one in _members(view, revision, stacks) if not one.is_replaced)
+    own = [(one.service, one) for one in members if one.service is not None and one.service.revision == revision.id]
+    marked = (_service_result(view, one, dirty.services[row.id]) for row, one in own if row.id in dirty.services)
+    if (result := _failure_first(marked)) is not _CONVERGED:
+        return result
+    return _ROLLING if any(map(view.ledger.underway.count, (row.id for row, _ in own))) else None
+
+
+def _result(view: View, revision: Revision, dirty: Dirty) -> _Result:
+    """Return the present result of a revision, judging by all of its services."""
     members = list(_members(view, revision))
     replaced = [one.service for one in members if one.is_replaced]
     present = [(one.service, one) for one in members if one.service is not None and not one.is_replaced]
@@ -119,8 +131,6 @@ def _result(view: View, revision: Revision, dirty: Dirty) -> _Result:
     def whole(pairs: list[tuple[Service, _Member]]) -> Iterator[_Result]:
         return (_service_result(view, one, None) for _, one in pairs)
 
-    if (result := _failure_first(marked(own))) is not _CONVERGED:
-        return result
     if _ROLLING in marked(others) or any(view.ledger.underway.count(service.id) for service, _ in own):
         return _ROLLING
     if (result := _failure_first(whole(own))) is not _CONVERGED:
@@ -150,9 +160,11 @@ def _progress_first(results: Iterable[_Result]) -> _Result:
     return combined
 
 
-def _members(view: View, revision: Revision) -> Iterator[_Member]:
-    """Yield the services that a revision defines. A rollback does not cover the existing jobs, which it leaves unchanged."""
-    for service, wanted in _definitions(view, revision):
+def _members(view: View, revision: Revision, stacks: Set[str] | None = None) -> Iterator[_Member]:
+    """Yield the services that a revision defines, at least those of `stacks` if given. A rollback does not cover the existing
+    jobs, which it leaves unchanged.
+    """
+    for service, wanted in _definitions(view, revision, stacks):
         if service is None or service.removing:
             yield _Member(None, is_replaced=True)
         elif revision.back_from and service.iteration and service.revision != revision.id:
@@ -167,11 +179,16 @@ def _members(view: View, revision: Revision) -> Iterator[_Member]:
             )
 
 
-def _definitions(view: View, revision: Revision) -> Iterator[tuple[Service | None, ServiceManifest | None]]:
+def _definitions(
+    view: View, revision: Revision, stacks: Set[str] | None
+) -> Iterator[tuple[Service | None, ServiceManifest | None]]:
     """Yield each service of a revision with its definition. If the definitions are not stored, yield the services that the
     revision changed and the others of its stacks, without one.
     """
-    for row in filter(None, map(view.manifests.get, revision.manifests)):
+    digests: Iterable[ManifestDigest] = revision.manifests
+    if stacks is not None:
+        digests = compress(revision.manifests, map(stacks.__contains__, revision.stacks))  # both have the same order
+    for row in filter(None, map(view.manifests.get, digests)):
         yield from ((view.service_named(f"{row.stack.name}_{one.name}"), one) for one in row.stack.services)
     if not revision.manifests:
         present = [row.id for stack in revision.stacks for row in view.services_of_stack(stack) if not row.removing]
