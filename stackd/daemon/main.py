@@ -8,6 +8,7 @@ error ends the process, but tasks keep running.
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import pwd
@@ -266,9 +267,15 @@ SWITCH_SECONDS = 0.0005
 busy event loop makes a write ten times slower; with this value, four times.
 """
 
+GC_ALLOCATIONS = 20_000
+"""Number of new objects after which the garbage collector runs. With the default of 700, the temporary objects of one pass over
+a large state reach the oldest generation, and cause collections of the whole state.
+"""
+
 
 def _set_up_process(options: UpOptions) -> None:
     sys.setswitchinterval(SWITCH_SECONDS)
+    gc.set_threshold(GC_ALLOCATIONS)
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(
         resource.RLIMIT_NOFILE, (hard_limit, hard_limit)
