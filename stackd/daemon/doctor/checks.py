@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from stackd.agent.executor.process.plan.apparmor import NO_PARSER
 from stackd.api.views import NetworkNodeView
 from stackd.base.errors import StackdError
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortMode
@@ -40,6 +41,7 @@ def run_checks(facts: HostFacts) -> tuple[Finding, ...]:
         _engine(facts),
         _kernel(facts),
         _limits(facts),
+        *_apparmor(facts),
         _publishing(facts),
         *_ports(facts),
         *_networks(facts),
@@ -172,6 +174,16 @@ def _limits(facts: HostFacts) -> Finding:
             remedy="add cgroup_enable=memory to the kernel command line" if "memory" in facts.unlimited else "",
         )
     return _ok("limits", f"{version} limits memory, cpus and pids")
+
+
+def _apparmor(facts: HostFacts) -> Iterator[Finding]:
+    if facts.apparmor_obstacle and not facts.uses_docker:
+        yield Finding(
+            name="apparmor",
+            level=Level.WARNING,
+            message=f"containers run without an AppArmor profile: {facts.apparmor_obstacle}",
+            remedy=_install(facts, "apparmor", "AppArmor's tools") if facts.apparmor_obstacle == NO_PARSER else "",
+        )
 
 
 def _publishing(facts: HostFacts) -> Finding:

@@ -65,6 +65,7 @@ class HostFacts:
     - `confined`: root can't create namespaces, as in most containers.
     - `isolation`: why tasks can't have their own network, or "" if they can.
     - `images_error`: why tasks run without Docker can't use images.
+    - `apparmor_obstacle`: why those tasks get no AppArmor profile, although the kernel has AppArmor.
     - `port_reason`: why the port forwarding mode was chosen.
     - `cgroup_version`: 0 if no cgroup is writable. `unlimited` lists the resources that cgroups can't limit.
     - `open_files`, `processes`: the hard limits, or -1 for unlimited.
@@ -87,6 +88,7 @@ class HostFacts:
     confined: bool = False
     isolation: str = ""
     images_error: str = ""
+    apparmor_obstacle: str = ""
     port_mode: PortMode = PortMode.RULES
     port_reason: str = ""
     has_nftables: bool = True

@@ -23,6 +23,7 @@ from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.agent.executor.network.overlay import check_networks
 from stackd.agent.executor.process import detect_port_mode
 from stackd.agent.executor.process.cgroups import CGROUP_ROOT, detect
+from stackd.agent.executor.process.plan.apparmor import profile_obstacle
 from stackd.agent.executor.process.plan.rootless import image_support_error
 from stackd.api.transport.addresses import DEFAULT_PORT
 from stackd.base.errors import StackdError, TaskFault
@@ -91,6 +92,7 @@ def probe_host(
         confined=root and not isolated,
         isolation=_probe_isolation() if isolated else "",
         images_error=image_support_error(directory),
+        apparmor_obstacle=profile_obstacle() if isolated else "",
         port_mode=PortMode(port_mode),
         port_reason=reason,
         has_nftables=open_nft() is not None,

@@ -208,3 +208,10 @@ def test_firewall_advice_names_the_data_path_port_of_the_cluster() -> None:
     advice = found(replace(usual, vxlan_port=7789), "firewall")
     assert "7789/udp and 2378/udp" in advice.message
     assert all(f"port {port} proto udp" in advice.remedy for port in (7789, 2378))
+
+
+def test_missing_apparmor_parser_is_a_warning_unless_docker_runs_the_containers() -> None:
+    obstacle = "apparmor_parser is not installed"
+    finding = found(replace(BARE, apparmor_obstacle=obstacle), "apparmor")
+    assert (finding.level, finding.remedy) == (Level.WARNING, "apt-get update && apt-get install apparmor")
+    assert "apparmor" not in [one.name for one in run_checks(replace(SERVER, apparmor_obstacle=obstacle))]

@@ -7,17 +7,18 @@ from __future__ import annotations
 
 import logging
 import os
-import shutil
 import subprocess
 from functools import cache
 from pathlib import Path
 
 from stackd.base.errors import Retry, TaskFault
+from stackd.net.kernel.programs import find_program
 from stackd.spec.stack import ContainerSpec
 
 log = logging.getLogger(__name__)
 
 PROFILE_NAME = "stackd-default"
+NO_PARSER = "apparmor_parser is not installed"
 
 PROFILE = f"""\
 profile {PROFILE_NAME} flags=(attach_disconnected,mediate_deleted) {{
@@ -55,6 +56,7 @@ learned to mediate since, such as message queues.
 
 _ENABLED = Path("/sys/module/apparmor/parameters/enabled")
 _POLICY = Path("/sys/kernel/security/apparmor/.replace")
+_LOADED = Path("/sys/kernel/security/apparmor/profiles")
 _PARSER_SECONDS = 30.0
 
 
@@ -68,7 +70,24 @@ def profile_of(container: ContainerSpec) -> str:
     name = named[-1] if named else "unconfined" if container.privileged else PROFILE_NAME
     if name == "unconfined" or not _is_enabled():
         return ""
-    return _load_default_profile() if name in (PROFILE_NAME, "docker-default") else name
+    if name not in (PROFILE_NAME, "docker-default"):
+        return name
+    if obstacle := profile_obstacle():
+        _warn_once(obstacle)
+        return ""
+    if not _is_default_profile_loaded():  # `aa-remove-unknown` and `aa-teardown` unload it
+        _load_default_profile.cache_clear()
+    _load_default_profile()
+    return PROFILE_NAME
+
+
+def profile_obstacle() -> str:
+    """Return why containers get no profile although the kernel has AppArmor, or "" if they do or it hasn't."""
+    if not _is_enabled():
+        return ""
+    if find_program("apparmor_parser") is None:
+        return NO_PARSER
+    return "" if os.access(_POLICY, os.W_OK) else f"{_POLICY} is not writable"
 
 
 def _is_enabled() -> bool:
@@ -78,15 +97,22 @@ def _is_enabled() -> bool:
         return False
 
 
+def _is_default_profile_loaded() -> bool:
+    try:
+        return any(line.startswith(f"{PROFILE_NAME} (".encode()) for line in _LOADED.read_bytes().splitlines())
+    except OSError:
+        return False
+
+
 @cache
-def _load_default_profile() -> str:
-    """Load the default profile into the kernel and return its name, or "" if this host has no means to load profiles."""
-    parser = shutil.which("apparmor_parser", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")
-    if parser is None or not os.access(_POLICY, os.W_OK):
-        reason = "apparmor_parser is not installed" if parser is None else f"{_POLICY} is not writable"
-        log.warning("containers run without an AppArmor profile: reason=%s", reason)
-        return ""
-    command = [parser, "--replace", "--skip-cache"]
+def _warn_once(obstacle: str) -> None:
+    log.warning("containers run without an AppArmor profile: reason=%s", obstacle)
+
+
+@cache
+def _load_default_profile() -> None:
+    """Load the default profile into the kernel, replacing one that an earlier daemon has loaded."""
+    command = [find_program("apparmor_parser") or "apparmor_parser", "--replace", "--skip-cache"]
     profile = f"abi <abi/{_ABI.name}>,\n{PROFILE}" if _ABI.exists() else PROFILE
     try:
         subprocess.run(command, input=profile, capture_output=True, text=True, timeout=_PARSER_SECONDS, check=True)
@@ -98,4 +124,3 @@ def _load_default_profile() -> str:
             hint="repair AppArmor on the node, or set `security_opt: [apparmor=unconfined]`",
             retry=Retry.LATER,
         ) from error
-    return PROFILE_NAME

@@ -17,11 +17,11 @@ REAL_PARSER = shutil.which("apparmor_parser")
 @pytest.fixture
 def parser(tmp_path, monkeypatch):
     """Stand in for a host with AppArmor, and return its `apparmor_parser`, which saves the profile instead of loading it."""
-    for name in ("_ENABLED", "_POLICY"):
+    for name in ("_ENABLED", "_POLICY", "_LOADED"):
         (tmp_path / name).write_text("Y\n")
         monkeypatch.setattr(apparmor, name, tmp_path / name)
     program = tmp_path / "apparmor_parser"
-    program.write_text(f"#!/bin/sh\n/bin/cat > {tmp_path}/loaded\n")
+    program.write_text(f"#!/bin/sh\n/bin/cat > {tmp_path}/loaded\necho 'stackd-default (enforce)' > {tmp_path}/_LOADED\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     apparmor._load_default_profile.cache_clear()
@@ -65,6 +65,24 @@ def test_task_does_not_start_if_the_profile_cannot_be_loaded(parser):
     parser.write_text("#!/bin/sh\necho no memory >&2; exit 1\n")
     with pytest.raises(TaskFault, match="cannot load the AppArmor profile stackd-default: no memory"):
         apparmor.profile_of(ContainerSpec(image="app"))
+
+
+def test_profile_is_loaded_once_and_again_after_the_host_has_unloaded_it(parser):
+    loaded = parser.with_name("loaded")
+    apparmor.profile_of(ContainerSpec(image="app"))
+    loaded.unlink()
+    apparmor.profile_of(ContainerSpec(image="app"))
+    assert not loaded.exists()
+    parser.with_name("_LOADED").write_text("tcpdump (enforce)\n")
+    assert apparmor.profile_of(ContainerSpec(image="app")) == "stackd-default"
+    assert loaded.exists()
+
+
+def test_host_that_cannot_load_profiles_names_the_obstacle_and_uses_none(parser):
+    assert apparmor.profile_obstacle() == ""
+    parser.with_name("_POLICY").unlink()
+    assert apparmor.profile_obstacle().endswith("_POLICY is not writable")
+    assert apparmor.profile_of(ContainerSpec(image="app")) == ""
 
 
 def test_host_without_apparmor_uses_no_profile(parser):
