@@ -15,6 +15,7 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.cli.commands.host.daemon import daemon
 from stackd.cli.commands.host.systemd import ServiceManager
 from stackd.cli.commands.host.unit_file import (
+    PACKAGED_ENVIRONMENT,
     SHUTDOWN_UNIT,
     UNIT,
     options_in,
@@ -31,6 +32,9 @@ from stackd.util.files import write_atomic
 
 START_SECONDS = 30.0
 """Maximum time to wait for the daemon to respond after its systemd unit starts."""
+
+SLOW_START_SECONDS = 270.0
+"""Additional wait for a daemon that hasn't failed, as on a busy host or with a long log to replay."""
 
 CONNECT_SECONDS = 10.0
 """Time that a new daemon has to connect to a manager before the command reports that it is waiting."""
@@ -77,7 +81,7 @@ def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool
 
     The unit runs this stackd executable. Daemon options are saved in a separate environment file, and are kept until you pass
     new ones. Run the command again after an upgrade to update the unit. A second unit, stackd-shutdown.service, stops the tasks
-    when the host shuts down.
+    when the host shuts down. The Debian package has both units, so there the command writes only the options.
     """
     manager = _manager(invocation, user, root)
     environment = _read(manager.options)
@@ -91,8 +95,10 @@ def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool
     manager.check()
     if not root:
         _check_no_manual_daemon(invocation, data_dir, manager)
-    is_new = _write(manager.unit, text, keep=True)
-    _write(manager.shutdown_unit, shutdown_unit_text(program(sys.argv[0], sys.executable), user=user), keep=True)
+    is_new = False
+    if not _uses_packaged_units(manager):
+        is_new = _write(manager.unit, text, keep=True)
+        _write(manager.shutdown_unit, shutdown_unit_text(program(sys.argv[0], sys.executable), user=user), keep=True)
     if options:
         is_new |= _write(manager.options, environment)
     if root:
@@ -116,9 +122,15 @@ def remove(invocation: Invocation, user: bool, root: Path | None) -> None:
     """Stop the daemon and remove the systemd service.
 
     Tasks keep running and the node's state is kept. To remove them, first run `stackd down`, or `stackd cluster leave` in a
-    cluster.
+    cluster. The units of the Debian package are disabled, and stay until the package is removed.
     """
     manager = _manager(invocation, user, root)
+    if _uses_packaged_units(manager):
+        manager.check()
+        manager.call("disable", "--now", UNIT)
+        manager.call("stop", SHUTDOWN_UNIT)
+        click.echo(f"Stopped and disabled {UNIT}.")
+        return
     if not manager.unit.exists():
         click.echo(f"{manager.unit} does not exist.")
         return
@@ -140,6 +152,11 @@ def _manager(invocation: Invocation, user: bool, root: Path | None) -> ServiceMa
     if user and root:
         raise click.UsageError("specify either --user or --root, not both")
     return ServiceManager.for_user(invocation.environment) if user else ServiceManager.for_system(root)
+
+
+def _uses_packaged_units(manager: ServiceManager) -> bool:
+    """Return True if this is the Debian package's command, and it manages this host's system service."""
+    return sys.prefix == PACKAGED_ENVIRONMENT and not manager.scope
 
 
 def _data_dir(environment: str, manager: ServiceManager) -> Path | None:
@@ -202,6 +219,9 @@ def _check_no_manual_daemon(invocation: Invocation, data_dir: Path, manager: Ser
 def _wait_for_daemon(invocation: Invocation, data_dir: Path, manager: ServiceManager) -> None:
     """Wait for the daemon to respond, then print its version and status. Raises StackdError("cli.unit.silent") on timeout."""
     response = poll_until(lambda: _running_daemon(invocation, data_dir), START_SECONDS, _POLL_INTERVAL_SECONDS)
+    if response is None and manager.is_on_first_attempt():
+        click.echo("The daemon is still starting.", err=True)
+        response = poll_until(lambda: _running_daemon(invocation, data_dir), SLOW_START_SECONDS, _POLL_INTERVAL_SECONDS)
     if response is None:
         command = " ".join(("journalctl", *manager.scope, "--unit", UNIT))
         message = f"the service started, but the daemon on {data_dir} is not responding"

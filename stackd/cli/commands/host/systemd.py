@@ -53,14 +53,23 @@ class ServiceManager:
 
     def keeps_running(self) -> bool:
         """Return True if systemd says that it is not shutting down. Return False if it can't be asked."""
-        command = ("systemctl", *self.scope, "is-system-running")
+        return self._query("is-system-running") in _RUNNING_STATES
+
+    def is_on_first_attempt(self) -> bool:
+        """Return True if the daemon's process is running, and systemd hasn't had to restart it."""
+        properties = self._query("show", "--property=SubState,NRestarts", UNIT)
+        return set(properties.split()) == {b"SubState=running", b"NRestarts=0"}
+
+    def _query(self, *args: str) -> bytes:
+        """Return the output of `systemctl` whatever its exit code, or nothing if it can't be run."""
+        command = ("systemctl", *self.scope, *args)
         try:
             done = subprocess.run(
                 command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_STATE_TIMEOUT_SECONDS, check=False
             )
         except (OSError, subprocess.TimeoutExpired):
-            return False
-        return done.stdout.strip() in _RUNNING_STATES
+            return b""
+        return done.stdout.strip()
 
     def check(self) -> None:
         """Raise StackdError("cli.unit.no_systemd") if systemd isn't available."""

@@ -1,6 +1,6 @@
 """Generates the daemon's systemd units and environment file. The `service_unit` module installs them.
 
-`packaging/` has the same units, for manual installation; a test keeps them equal.
+`packaging/` has the same units, for the Debian package; a test keeps them equal.
 """
 
 from __future__ import annotations
@@ -16,10 +16,14 @@ SHUTDOWN_UNIT = "stackd-shutdown.service"
 PROGRAM_ON_PATH = ("/usr/bin/env", "stackd")
 """Command that finds stackd on $PATH, for a unit that doesn't know where it is installed."""
 
+PACKAGED_PROGRAM = "/usr/bin/stackd"
+PACKAGED_UNIT = Path("/usr/lib/systemd/system", UNIT)
+PACKAGED_ENVIRONMENT = "/usr/lib/stackd"
+"""Paths of the Debian package's command, daemon unit and Python environment."""
+
 _UNIT_TEMPLATE = """\
-# systemd unit for a stackd node, as written by `stackd service-unit install`. To install it manually, copy
-# it and stackd-shutdown.service to /etc/systemd/system, then run `systemctl enable --now stackd`. Put local
-# changes in `systemctl edit stackd`, so that they survive upgrades.
+# systemd unit for a stackd node. The Debian package has it, and `stackd service-unit install` writes it for other
+# installations. Put local changes in `systemctl edit stackd`, so that they survive upgrades.
 
 [Unit]
 Description=stackd container orchestrator
@@ -59,8 +63,8 @@ WantedBy={target}
 """
 
 _SHUTDOWN_UNIT_TEMPLATE = """\
-# Stops stackd's tasks when the host shuts down, as written by `stackd service-unit install`. stackd.service starts this
-# unit but never stops it, so a restart of the daemon leaves tasks running.
+# Stops stackd's tasks when the host shuts down. stackd.service starts this unit but never stops it, so a restart of the
+# daemon leaves tasks running.
 
 [Unit]
 Description=stackd tasks (stopped at shutdown)

@@ -36,6 +36,13 @@ class Host:
         """Make `systemctl is-system-running` print `state`."""
         self._program.write_text(f"#!/bin/sh\necho {state}\nexit 1\n")
 
+    def set_properties(self, properties: str) -> None:
+        """Make `systemctl show` print `properties`."""
+        self._program.write_text(f'#!/bin/sh\necho "$@" >> {self._calls}\necho {properties}\n')
+
+    def was_called(self, words: str) -> bool:
+        return words in self._calls.read_text()
+
     def calls(self) -> list[str]:
         """Return the `systemctl` calls made since this method was last called."""
         lines = self._calls.read_text().splitlines() if self._calls.exists() else []
@@ -205,3 +212,17 @@ def test_stop_tasks_fails_if_a_task_is_left_or_an_option_is_unknown(stackd: CliR
     assert stackd.control.requests == []
     ended = stackd("service-unit", "stop-tasks")
     assert (ended.code, "shop_db.1" in ended.err) == (1, True)
+
+
+def test_service_unit_install_keeps_waiting_for_a_slow_daemon_that_has_not_failed(stackd, host, monkeypatch):
+    running_daemon = service_unit._running_daemon
+    monkeypatch.setattr(service_unit, "START_SECONDS", 0.0)
+    monkeypatch.setattr(
+        service_unit, "_running_daemon", lambda *args: running_daemon(*args) if host.was_called("NRestarts") else None
+    )
+    host.set_properties("SubState=running NRestarts=1")
+    assert "error[cli.unit.silent]" in stackd("service-unit", "install", "--user").err
+    host.calls()
+    host.set_properties("SubState=running NRestarts=0")
+    ended = stackd("service-unit", "install", "--user")
+    assert (ended.code, "is still starting" in ended.err) == (0, True)

@@ -1,0 +1,87 @@
+"""Switches a host from a pip installation to the Debian package, whose postinst script runs this module.
+
+Both keep their data and options in the same places. What has to change is whatever hides the package's files: the units in
+/etc/systemd/system, and the command in /usr/local/bin. Each replaced file is kept, with a name that ends in `.dpkg-old`.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+from stackd.cli.commands.host.systemd import ServiceManager
+from stackd.cli.commands.host.unit_file import PACKAGED_PROGRAM, PACKAGED_UNIT, UNIT, shutdown_unit_text, unit_text
+from stackd.util.files import write_atomic
+
+_PROGRAM = re.compile(
+    r"""^(Exec(?:Start|Stop)=)
+        (?: (?:/usr/bin/env\ |\S*/)stackd | "[^"]*/stackd" | (?:\S+|"[^"]*")(?:\ -P)?\ -m\ stackd\.cli )
+        (?=\ (?:daemon|service-unit)\b)""",
+    re.MULTILINE | re.VERBOSE,
+)
+"""Matches the command that starts a stackd installation in a unit, in each form that `service-unit install` writes."""
+
+_EARLIER_SETTINGS = (
+    "Description=stackd: runs what a git repository says on a cluster of container hosts",
+    "Wants=network-online.target",
+    "After=network-online.target docker.service time-sync.target",
+)
+"""Lines that the units of earlier releases had, and today's don't."""
+
+
+def migrate(root: Path) -> Iterator[str]:
+    """Make the system under `root` use the package, and yield a message for each change. Does nothing the second time."""
+    manager = ServiceManager.for_system(root)
+    for unit in (manager.unit, manager.shutdown_unit):
+        for path in (unit, *sorted(unit.parent.glob(f"{unit.name}.d/*.conf"))):
+            yield from _migrate_unit_file(path, is_drop_in=path != unit)
+    if not manager.unit.exists():  # `systemctl enable` linked to the file that is gone now
+        for link in (wants / UNIT for wants in manager.unit.parent.glob("*.wants")):
+            if link.is_symlink() and link.readlink() == Path("/etc/systemd/system", UNIT):
+                link.unlink()
+                link.symlink_to(PACKAGED_UNIT)
+    yield from _migrate_command(root / "usr/local/bin/stackd")
+
+
+def _migrate_unit_file(path: Path, *, is_drop_in: bool) -> Iterator[str]:
+    """Remove a unit that `service-unit install` wrote. In a file with the administrator's settings, change only the program."""
+    if path.is_symlink() or not path.is_file():  # a link masks the unit, or leads to a file that is managed elsewhere
+        return
+    old = path.read_text("utf-8", "surrogateescape")
+    new = _PROGRAM.sub(rf"\1{PACKAGED_PROGRAM}", old)
+    if new == old:
+        return
+    backup = shutil.copy2(path, f"{path}.dpkg-old")
+    generated = _settings(unit_text([PACKAGED_PROGRAM]) + shutdown_unit_text([PACKAGED_PROGRAM])) | set(_EARLIER_SETTINGS)
+    if not is_drop_in and _settings(new) <= generated:
+        path.unlink()
+        yield f"the package's unit replaces {path}, which is now {backup}."
+        return
+    write_atomic(path, new.encode("utf-8", "surrogateescape"), mode=path.stat().st_mode & 0o777)
+    yield f"{path} has your own settings, so it stays, and now runs {PACKAGED_PROGRAM}."
+    if not is_drop_in:
+        yield (
+            f"{path.name} gets no updates from the package, such as the orderly shutdown. Move daemon options to "
+            f"/etc/default/stackd and other settings to `systemctl edit {path.name}`, then delete {path}."
+        )
+
+
+def _settings(unit: str) -> set[str]:
+    return {line for line in map(str.strip, unit.splitlines()) if line and not line.startswith(("#", ";"))}
+
+
+def _migrate_command(command: Path) -> Iterator[str]:
+    """Replace the old command with a link to the package's, because running shells and scripts remember its path."""
+    if command.is_symlink() and command.readlink() == Path(PACKAGED_PROGRAM):
+        return
+    if command.is_symlink() or command.exists():
+        backup = command.replace(f"{command}.dpkg-old")
+        command.symlink_to(PACKAGED_PROGRAM)
+        yield f"{command} now runs the package's command. The old one is {backup}."
+
+
+if __name__ == "__main__":
+    for message in migrate(Path("/")):
+        print(f"stackd: {message}")
