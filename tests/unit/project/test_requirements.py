@@ -24,7 +24,7 @@ def pinned(name: str) -> dict[str, str]:
 @pytest.mark.parametrize(
     ("name", "asked"),
     [
-        ("requirements.txt", NEEDED),
+        ("requirements.txt", [*NEEDED, *EXTRAS["notify"]]),
         ("requirements-dev.txt", [*NEEDED, *EXTRAS["test"], *EXTRAS["dev"]]),
         ("requirements-lowest.txt", [*NEEDED, *EXTRAS["test"]]),
     ],
