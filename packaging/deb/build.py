@@ -1,0 +1,164 @@
+"""Builds the Debian package from this checkout: `make deb`.
+
+One package serves every supported Python. It is laid out as a virtual environment whose versions share one directory of
+packages; their extension modules have the version in their names, so they don't collide. See docs/design/037.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gzip
+import hashlib
+import os
+import platform
+import re
+import runpy
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from string import Template
+
+HERE = Path(__file__).resolve().parent
+CHECKOUT = HERE.parents[1]
+REQUIREMENTS = CHECKOUT / "packaging/requirements.txt"
+
+PYTHONS = (11, 12, 13)
+"""Minor versions of Python 3, from that of Debian 12 to that of Debian 13."""
+
+GLIBC = 36
+"""Minor version of the oldest supported glibc, which is Debian 12's."""
+
+_SOURCES = ("pyproject.toml", "README.md", "LICENSE", "NOTICE")
+_COMPLETIONS = {
+    "bash": "usr/share/bash-completion/completions/stackd",
+    "zsh": "usr/share/zsh/vendor-completions/_stackd",
+    "fish": "usr/share/fish/vendor_completions.d/stackd.fish",
+}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Build stackd's Debian package.")
+    parser.add_argument("--out", type=Path, default=CHECKOUT, help="directory for the package file (default: the checkout)")
+    parser.add_argument("--this-python", action="store_true", help="support only the running Python, which builds faster")
+    arguments = parser.parse_args()
+    if shutil.which("dpkg-deb") is None:
+        sys.exit("cannot build the package: dpkg-deb is not installed. Build it on Debian or Ubuntu.")
+    if sys.version_info.minor not in PYTHONS:
+        sys.exit(f"cannot build the package with Python {platform.python_version()}: use 3.{PYTHONS[0]} to 3.{PYTHONS[-1]}.")
+    os.umask(0o022)
+    with tempfile.TemporaryDirectory(prefix="stackd-deb-") as scratch:
+        try:
+            print(build(Path(scratch), arguments.out, (sys.version_info.minor,) if arguments.this_python else PYTHONS))
+        except subprocess.CalledProcessError as error:
+            sys.exit(f"cannot build the package: {' '.join(map(str, error.cmd[:4]))} exited with {error.returncode}.")
+
+
+def build(scratch: Path, out: Path, pythons: Sequence[int]) -> Path:
+    """Build the package in `scratch`, and return its file, which replaces earlier ones in `out`."""
+    root = scratch / "root"
+    packages = root / "usr/lib/stackd/packages"
+    _install_libraries(packages, pythons, scratch)
+    _install_stackd(packages, scratch / "source")
+    _add_environment(packages.parent, pythons)
+    _add_system_files(root, packages)
+    version = runpy.run_path(str(CHECKOUT / "stackd/__init__.py"))["__version__"]
+    architecture = _output("dpkg", "--print-architecture").strip()
+    _add_control_files(root, version=version, architecture=architecture, pythons=pythons)
+    for old in out.glob("stackd_*.deb"):
+        old.unlink()
+    package = out / f"stackd_{version}_{architecture}.deb"
+    _output("dpkg-deb", "--root-owner-group", "-Zzstd", "-z9", "--build", root, package)
+    return package
+
+
+def _install_libraries(packages: Path, pythons: Sequence[int], scratch: Path) -> None:
+    """Install the locked libraries for the oldest Python, and add the extension modules for the others."""
+    if re.search(r"python_(full_)?version", REQUIREMENTS.read_text()):  # pip evaluates markers for the Python that runs it
+        sys.exit(f"cannot build one package for several Pythons: {REQUIREMENTS} has a marker for the Python version.")
+    tags = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(GLIBC, 4, -1))]
+    wheels = [f"--platform={tag}_{platform.machine()}" for tag in tags]
+    wheels += ["--only-binary=:all:", "--no-binary=pysyncobj"]  # PySyncObj is pure Python, and publishes no wheel
+    for minor in pythons:
+        print(f"Installing the libraries for Python 3.{minor}", file=sys.stderr)
+        target = packages if minor == pythons[0] else scratch / f"3.{minor}"
+        _pip_install(target, f"--python-version=3.{minor}", *wheels, "--require-hashes", f"--requirement={REQUIREMENTS}")
+        for path in target.rglob("*"):
+            if path.is_file() and not (shared := packages / path.relative_to(target)).exists():
+                shared.parent.mkdir(parents=True, exist_ok=True)
+                path.rename(shared)
+
+
+def _install_stackd(packages: Path, source: Path) -> None:
+    """Install stackd from a copy of the checkout, so that nothing left by an earlier build gets in."""
+    shutil.copytree(CHECKOUT / "stackd", source / "stackd", ignore=shutil.ignore_patterns("__pycache__"))
+    for name in _SOURCES:
+        shutil.copy(CHECKOUT / name, source)
+    shutil.rmtree(packages / "bin")  # the libraries' own commands
+    _pip_install(packages, str(source))
+    shutil.rmtree(packages / "bin")
+    next(packages.glob("stackd-*.dist-info/direct_url.json")).unlink()
+
+
+def _add_environment(home: Path, pythons: Sequence[int]) -> None:
+    """Make `home` a virtual environment of the system's Python, whichever of `pythons` that is."""
+    _write(home / "pyvenv.cfg", "home = /usr/bin\ninclude-system-site-packages = false\n")
+    links = {"bin/python3": "/usr/bin/python3", **{f"lib/python3.{minor}/site-packages": "../../packages" for minor in pythons}}
+    for name, target in links.items():
+        (home / name).parent.mkdir(parents=True)
+        (home / name).symlink_to(target)
+
+
+def _add_system_files(root: Path, packages: Path) -> None:
+    """Add the command, the systemd units, the completion scripts and the documents."""
+    _write(root / "usr/bin/stackd", (HERE / "stackd").read_text(), mode=0o755)
+    for unit in HERE.parent.glob("*.service"):
+        _write(root / "usr/lib/systemd/system" / unit.name, unit.read_text().replace("/usr/bin/env stackd", "/usr/bin/stackd"))
+    for shell, path in _COMPLETIONS.items():
+        _write(root / path, _output(sys.executable, "-m", "stackd.cli", "completion", shell, cwd=CHECKOUT))
+    documents = root / "usr/share/doc/stackd"
+    libraries = sorted(path.name.removesuffix(".dist-info") for path in packages.glob("*.dist-info"))
+    notices = {"notice": (CHECKOUT / "NOTICE").read_text(), "libraries": "\n".join(f"  {name}" for name in libraries)}
+    _write(documents / "copyright", Template((HERE / "copyright").read_text()).substitute(notices))
+    (documents / "changelog.gz").write_bytes(gzip.compress((CHECKOUT / "CHANGELOG.md").read_bytes(), mtime=0))
+
+
+def _add_control_files(root: Path, *, version: str, architecture: str, pythons: Sequence[int]) -> None:
+    files = sorted(path for path in root.rglob("*") if path.is_file() and not path.is_symlink())
+    control = Template((HERE / "control").read_text()).substitute(
+        version=version,
+        architecture=architecture,
+        size=sum(path.stat().st_size for path in files) // 1024,
+        python=f"python3 (>= 3.{pythons[0]}~), python3 (<< 3.{pythons[-1] + 1}~)",
+        glibc=f"2.{GLIBC}",
+    )
+    _write(root / "DEBIAN/control", control)
+    sums = (
+        f"{hashlib.md5(path.read_bytes(), usedforsecurity=False).hexdigest()}  {path.relative_to(root)}\n" for path in files
+    )
+    _write(root / "DEBIAN/md5sums", "".join(sums))
+    _write(root / "DEBIAN/triggers", (HERE / "triggers").read_text())
+    for script in ("postinst", "prerm", "postrm"):
+        _write(root / "DEBIAN" / script, (HERE / script).read_text(), mode=0o755)
+
+
+def _pip_install(target: Path, *arguments: str) -> None:
+    quiet = ("--quiet", "--disable-pip-version-check", "--root-user-action=ignore")
+    locked = ("--no-deps", "--no-build-isolation")  # the build uses the locked setuptools of this environment
+    _output(sys.executable, "-m", "pip", "install", *quiet, *locked, "--no-compile", f"--target={target}", *arguments)
+
+
+def _output(*command: str | Path, cwd: Path | None = None) -> str:
+    return subprocess.run(command, cwd=cwd, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def _write(path: Path, text: str, mode: int = 0o644) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    path.chmod(mode)
+
+
+if __name__ == "__main__":
+    main()
