@@ -1,0 +1,120 @@
+"""Builds the guests' disk image: Debian 13 with Docker, ufw and firewalld, and the package file in root's home directory.
+
+Debian is installed once and cached. Only the build uses the network: apt's Debian mirror and pip's index.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+from tests.support.hosts.debian_tree import DebianTree, package_relations
+
+CHECKOUT = Path(__file__).parents[2]
+OLD_RELEASE = "e7d1e62"
+OLD_INSTALLATION = "/srv/old-installation"
+"""Where the image keeps /opt/stackd as the old release's install guide makes it."""
+
+SUBNET = "10.88.0"
+GATEWAY = f"{SUBNET}.254"
+
+_PACKAGES = """
+    linux-image-cloud-amd64 initramfs-tools systemd-sysv systemd-resolved dbus openssh-server apparmor ufw firewalld iptables
+    docker.io docker-cli python3-venv ca-certificates bash-completion curl iproute2 procps
+"""
+
+_NETWORK = """\
+[Match]
+MACAddress={mac}
+[Network]
+Address={subnet}.{number}/24
+Gateway={gateway}
+DNS={gateway}
+"""
+
+
+def mac_address(number: int) -> str:
+    return f"52:54:00:88:00:{number:02x}"
+
+
+class Image:
+    """The files from which guests boot. One image serves all guests: the MAC address selects the IP address."""
+
+    def __init__(self, directory: Path) -> None:
+        self._tree = DebianTree(directory / "root")
+        self.disk = directory / "disk.raw"
+        self.key = directory / "key"
+        self.kernel = self._tree.root / "vmlinuz"
+        self.initrd = self._tree.root / "initrd.img"
+
+    def build(self, package: Path) -> None:
+        """Build the disk. It has the package's dependencies, since guests reach no mirror, but the package isn't installed."""
+        self._tree.bootstrap("trixie")
+        self._tree.satisfy([*_PACKAGES.split(), *package_relations(package, "Depends")])
+        self._install_old_release()
+        self._add_package(package)
+        self._configure()
+        self.disk.unlink(missing_ok=True)
+        subprocess.run(["mke2fs", "-q", "-t", "ext4", "-d", self._tree.root, self.disk, "8G"], check=True)
+
+    def _install_old_release(self) -> None:
+        root = self._tree.root
+        if (root / OLD_INSTALLATION[1:]).exists():
+            return
+        archive = subprocess.run(["git", "archive", OLD_RELEASE], cwd=CHECKOUT, check=True, capture_output=True).stdout
+        (root / "tmp/old.tar").write_bytes(archive)
+        shutil.copy(os.environ.get("PIP_CERT", "/etc/ssl/certs/ca-certificates.crt"), root / "tmp/pip.pem")
+        index = {name: os.environ[name] for name in ("PIP_INDEX_URL",) if name in os.environ}
+        self._tree.run(
+            f"""
+            cd "$(mktemp -d)" && tar -xf /tmp/old.tar
+            python3 -m venv --clear /opt/stackd
+            /opt/stackd/bin/pip install --require-hashes -r packaging/requirements.txt
+            /opt/stackd/bin/pip install --no-deps .
+            mv /opt/stackd {OLD_INSTALLATION}
+            rm -r /tmp/*
+            """,
+            PIP_CERT="/tmp/pip.pem",
+            PIP_NO_CACHE_DIR="1",
+            **index,
+        )
+
+    def _add_package(self, package: Path) -> None:
+        """Copy the package file, and leave only its bytecode in place, which an emulated CPU would take minutes to compile."""
+        for old in (self._tree.root / "root").glob("*.deb"):
+            old.unlink()
+        shutil.copy(package, self._tree.root / "root")
+        self._tree.run(
+            f"""
+            rm -rf /usr/lib/stackd
+            dpkg-deb --fsys-tarfile /root/{package.name} | tar -x -C / ./usr/lib/stackd/packages
+            python3 -m compileall -q -j 0 /usr/lib/stackd/packages
+            find /usr/lib/stackd -type f ! -name '*.pyc' -delete
+            find /usr/lib/stackd -type d -empty -delete
+            """
+        )
+
+    def _configure(self) -> None:
+        root = self._tree.root
+        if not self.key.exists():
+            subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.key], check=True)
+        (root / "root/.ssh").mkdir(mode=0o700, exist_ok=True)
+        shutil.copy(self.key.with_suffix(".pub"), root / "root/.ssh/authorized_keys")
+        for number in (1, 2):
+            text = _NETWORK.format(mac=mac_address(number), subnet=SUBNET, number=number, gateway=GATEWAY)
+            (root / f"etc/systemd/network/10-node{number}.network").write_text(text)
+        self._tree.run(
+            """
+            systemctl enable systemd-networkd systemd-resolved
+            systemctl disable firewalld
+            systemctl mask apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer fstrim.timer
+            systemctl mask e2scrub_reap.service
+            rm -rf /etc/hostname /usr/sbin/policy-rc.d /var/lib/apt/lists/*
+            : >/etc/machine-id
+            echo '/dev/vda / ext4 defaults 0 0' >/etc/fstab
+            echo '127.0.0.1 localhost' >/etc/hosts
+            ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
+            """
+        )
