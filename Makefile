@@ -27,7 +27,7 @@ define environment
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
 
-.PHONY: help env demo test test-long test-current test-lowest test-targets check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
+.PHONY: help env demo test test-long test-current test-lowest test-targets test-vm deb check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
   churn attack soak commits mutants release-record cli-reference clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 help:            ## list the targets
@@ -85,6 +85,9 @@ test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/docker
 	  STACKD_REQUIRE=sops,restic,root,docker $(CURRENT)/venv/bin/pytest -q -p no:cacheprovider \
 	  $(or $(TESTS),$(if $(SAMPLE),$(CURRENT_SAMPLE),$(CURRENT_TESTS))) $(ARGS)
 
+test-vm: deb     ## test the package on two Debian 13 virtual machines (ARGS='-k apparmor'); needs root and QEMU
+	PATH="$$PATH:/usr/sbin:/sbin" STACKD_VM=1 $(BIN)/pytest -v --timeout=0 --durations=10 tests/vm $(ARGS)
+
 test-targets: $(STAMP)  ## run each of the other targets in its smallest form; needs root
 	tests/targets.sh
 
@@ -114,10 +117,13 @@ check-enter: $(GATE_BUILDS) $(INIT_BUILDS)  ## check that the committed binaries
 	@for kept in $(GATE)/enter-* $(INIT)/init-*; do \
 	  cmp build/enter/$${kept##*/} $$kept || { echo "the binaries are out of date: run make enter"; exit 1; }; done
 
+deb: $(STAMP)    ## build the Debian package, stackd_VERSION_ARCHITECTURE.deb, for Debian 12 and 13
+	$(BIN)/python packaging/deb/build.py $(DEB_ARGS)
+
 lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the locked versions where they still fit)
 	$(PYTHON) -m venv build/lock
 	build/lock/bin/python $(PIP) install uv
-	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt
+	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt --extra notify
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-dev.txt --extra dev
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
 
@@ -167,4 +173,4 @@ release-record: $(STAMP)  ## COMMIT=1234567: record a release's interfaces and d
 	$(BIN)/python -m tests.released.record $(COMMIT) $(ARGS)
 
 clean:           ## remove the virtual environment, the builds and the caches
-	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis build *.egg-info
+	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis build *.egg-info stackd_*.deb

@@ -13,6 +13,10 @@ make demo ARGS='--once --executor process'
 make cli-reference  # writes the same text again, since `make test` has checked that the page is current
 make check-enter
 make test-long ARGS='--collect-only -qq'
+make deb DEB_ARGS=--this-python
+dpkg-deb --extract stackd_*.deb "$scratch/deb"
+"$scratch/deb/usr/lib/stackd/bin/python3" -I "$scratch/deb/usr/bin/stackd" validate -f examples/stacks/hello
+make test-vm --assume-old=deb ARGS='--setup-plan -qqq' >/dev/null  # boots nothing: that takes many minutes
 make fuzz N=50
 make soak COUNT=2
 make soak-raft COUNT=2
