@@ -19,6 +19,7 @@ from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.admit.inputs import Input, Reply, ReportTasks, Wake
 from stackd.engine.slots.update_order import update_blockers
+from stackd.engine.state.dirty import PREVIEWS
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Store, Transaction, View
@@ -201,7 +202,8 @@ class ForecastRun:
         if decision.transaction is not None:
             self._apply(decision.transaction, now)
         for at, service in decision.wakeups:
-            self._push(at, Wake(services=(service,), whole=False))
+            if service != PREVIEWS:  # the expiry of a preview is no part of its rollout
+                self._push(at, Wake(services=(service,), whole=False))
         if decision.rest is not None:
             self._push(now, decision.rest)
         return decision.replies

@@ -23,6 +23,7 @@ from stackd.base.time import Instant
 from stackd.engine.admit import admit
 from stackd.engine.admit.handover import finish_handovers
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
+from stackd.engine.admit.previews import delete_discarded_volumes, expire_previews
 from stackd.engine.admit.references import collect_objects
 from stackd.engine.admit.revert import revert_failed
 from stackd.engine.admit.revision_results import finish_revisions
@@ -42,7 +43,7 @@ from stackd.engine.slots.stability import schedule_stability_check
 from stackd.engine.slots.update_order import is_update_blocked, still_waits
 from stackd.engine.slots.updater import update, update_rollout_message
 from stackd.engine.slots.volumes import reconcile_volumes
-from stackd.engine.state.dirty import CONTENT, REVERTING, Dirty, slot_key
+from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty, slot_key
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.faults import FAULT, describe_fault
 from stackd.engine.state.model import Service
@@ -86,7 +87,9 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         dirty.mark_waiting(task.service_id for task in draft.waiting_tasks())
     if any(isinstance(one, FullPass) for one in inputs):
         _unfreeze(draft)
-        dirty.mark([REVERTING])
+        dirty.mark([REVERTING, PREVIEWS])
+    if PREVIEWS in dirty.services:
+        run_stage("previews", partial(expire_previews, draft, dirty))
     if REVERTING in dirty.services:
         run_stage("revert", partial(revert_failed, draft, dirty))
     guard = _Guard(draft)
@@ -108,6 +111,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("revisions", partial(finish_revisions, draft, dirty))
     if dirty.garbage or CONTENT in dirty.services:
         run_stage("objects", partial(collect_objects, draft))
+        run_stage("volumes", partial(delete_discarded_volumes, draft))
         run_stage("content", partial(reaper.collect_content, draft))
         run_stage("history", partial(trim_revisions, draft))
     run_stage("networks", partial(release_unused, draft))

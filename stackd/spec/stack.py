@@ -632,3 +632,4 @@ class StackSpec(Record):
     secrets: tuple[SecretSpec, ...] = ()
     networks: tuple[NetworkSpec, ...] = ()
     externals: tuple[External, ...] = ()
+    external_volumes: Annotated[tuple[str, ...], since(6)] = ()

@@ -18,11 +18,13 @@ from stackd.engine.admit.changes import ChangeCollector
 from stackd.engine.admit.content_updates import update_content_users
 from stackd.engine.admit.dependency_checks import check_dependencies
 from stackd.engine.admit.docker_socket import with_docker_socket
+from stackd.engine.admit.environments import check_environment
 from stackd.engine.admit.handover import begin_handovers
 from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
 from stackd.engine.admit.isolation import checked_isolation
 from stackd.engine.admit.ports import check_ports
+from stackd.engine.admit.previews import check_previews, preview_after
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack
 from stackd.engine.admit.revisions import has_converged, keep_manifests, latest_revision
@@ -77,6 +79,8 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
     check_source_may_deploy(draft, given)
     if given.alone:
         _check_new(draft, given)
+    check_previews(draft, given)
+    check_environment(draft, given)
     _check_manifest(draft, given)
     deployment = _Deployment(draft, dirty, given)
     with checked_isolation(draft, given):
@@ -309,9 +313,10 @@ class _Deployment:
     def _put_stack_row(self, manifest: StackManifest, wrote: bool) -> None:
         draft, present = self._draft, self._draft.stacks.get(manifest.name)
         ignored_keys = self._ignored_keys.get(manifest.name, present.ignored_keys if present else None)
+        environment = self._given.environment.name if self._given.environment else present.environment if present else ""
+        preview = preview_after(draft, self._given, manifest, present)
         if present is not None and present.owner == manifest.owner and not wrote:
-            if ignored_keys != present.ignored_keys:
-                draft.put(msgspec.structs.replace(present, ignored_keys=ignored_keys))
+            draft.put(msgspec.structs.replace(present, ignored_keys=ignored_keys, environment=environment, preview=preview))
             return
         self.touched = True
         draft.put(
@@ -323,6 +328,8 @@ class _Deployment:
                 version=draft.next_version,
                 revision=self.revision_id,
                 ignored_keys=ignored_keys,
+                environment=environment,
+                preview=preview,
             )
         )
         kind = "stack.changed" if present else "stack.created"

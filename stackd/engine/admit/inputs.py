@@ -12,6 +12,7 @@ from stackd.base.ids import NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
+from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Blob, Certificate, CertificateAuthority, CertificateOrder, Node, Source, SpecRow
 from stackd.engine.state.status import TaskStatus, VolumeBackup
@@ -68,6 +69,7 @@ class DeployRevision(Record):
     - `alone`: each stack is new and has one standalone service with the stack's name.
     - `homes`: the nodes that already have the services' volume data.
     - `ignored_keys`: the Compose keys that stay ignored. A stack without an entry keeps its list.
+    - `environment`: None leaves the stacks in their environments, and previews as they are.
     """
 
     label: str
@@ -87,6 +89,7 @@ class DeployRevision(Record):
     alone: Annotated[bool, since(4)] = False
     homes: Annotated[tuple[VolumeLocation, ...], since(5)] = ()
     ignored_keys: Annotated[tuple[StackKeys, ...], since(6)] = ()
+    environment: Annotated[DeployEnvironment | None, since(6)] = None
 
 
 class ScaleService(Record):

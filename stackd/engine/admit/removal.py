@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from stackd.engine.admit.inputs import Applied, RemoveService, RemoveStack
 from stackd.engine.admit.refusal import check_not_owned, service_of, stack_of
 from stackd.engine.admit.services import drop_service
@@ -42,5 +44,8 @@ def drop_stack(draft: Draft, dirty: Dirty, stack: Stack, why: str, principal: Pr
         if not service.removing:
             drop_service(draft, dirty, service, why)
     drop_objects_of(draft, dirty, stack.name)
+    for copy in [copy for name in (stack.preview.volumes if stack.preview else ()) for copy in draft.copies_of(name)]:
+        draft.put(msgspec.structs.replace(copy, discarded=True))
+        dirty.garbage = True
     draft.delete(Stack, stack.name)
     draft.event("stack.removed", stack.name, why, stack=stack.name, principal=principal)

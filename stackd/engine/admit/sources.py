@@ -58,6 +58,8 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
     if given.new and before is not None:
         hint = f"run `stackd source update {before.name}` to change it"
         raise Refusal("source.exists", f'source "{before.name}" already exists and follows {before.location}', hint)
+    if before is not None and not given.with_credentials and given.source.kind is before.kind:
+        given = msgspec.structs.replace(given, source=_with_environment_of(before, given.source))
     has_moved = before is not None and _location_changed(before, given.source)
     owns = any(stack.owner.source == given.source.name for stack in draft.stacks.values())
     allowed = None if given.source.allowed is None else validate_allowlist(given.source.allowed)
@@ -86,6 +88,11 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
     what = "changed" if before is not None else "added"
     draft.event(f"source.{what}", given.source.name, f"syncing from {given.source.location}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _with_environment_of(before: Source, source: Source) -> Source:
+    """Return a source from `stackd up` with the stored settings for which that command has no options."""
+    return msgspec.structs.replace(source, environment=before.environment, suffix=before.suffix)
 
 
 def _credentials_for(source: Source, before: Source | None) -> SealedCredentials | None:
@@ -196,15 +203,15 @@ def _source(view: View, name: str) -> Source:
 
 
 def _location_changed(before: Source, after: Source) -> bool:
-    """Return True if a GitOps source now points to another repository, ref, path or node. If either version has no node
-    recorded, the node counts as unchanged.
+    """Return True if a GitOps source now points to another repository, ref, path, environment, suffix or node. If either
+    version has no node recorded, the node counts as unchanged.
     """
     is_another_node = bool(before.node and after.node) and before.node != after.node
     return is_another_node or _location(before) != _location(after)
 
 
 def _location(source: Source) -> tuple[object, ...]:
-    return source.kind, source.location, source.ref, source.path
+    return source.kind, source.location, source.ref, source.path, source.environment, source.suffix
 
 
 def report_source(draft: Draft, given: ReportSource) -> Applied:

@@ -59,6 +59,9 @@ REVERTING = ServiceId("<")
 enabled.
 """
 
+PREVIEWS = ServiceId("@previews")
+"""Pseudo service ID for the expiry of previews: scheduling it for reconciliation removes those whose time is up."""
+
 _STABILITY_SUFFIX = "~"
 
 

@@ -18,6 +18,7 @@ from stackd.base.ids import BlobDigest, ManifestDigest, NetworkId, NodeId, Revis
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import DAY, SECOND, Duration, Instant
+from stackd.engine.state.environments import Preview
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.status import (
@@ -187,6 +188,8 @@ class Stack(Record, tag="stack"):
     version: int = 0
     revision: RevisionId = RevisionId("")
     ignored_keys: Annotated[tuple[IgnoredKey, ...] | None, since(COMPOSE_KEYS_LEVEL)] = None
+    environment: Annotated[str, since(6)] = ""
+    preview: Annotated[Preview | None, since(6)] = None
 
     @property
     def key(self) -> str:
@@ -336,6 +339,7 @@ class Source(Record, tag="source"):
     - `signers`: the keys of which one must have signed each commit, or "" if no signature is required.
     - `reverts`: a failed commit is reverted to the last converged one.
     - `new_names`: files such as `app.compose.yaml` count as stacks. False for a source that an earlier release added.
+    - `environment`, `suffix`: the environment whose overlays are merged into its stacks, and the text appended to their names.
     """
 
     name: str
@@ -355,6 +359,8 @@ class Source(Record, tag="source"):
     signers: Annotated[str, since(4)] = ""
     reverts: Annotated[bool, since(4)] = False
     new_names: Annotated[bool, since(6)] = False
+    environment: Annotated[str, since(6)] = ""
+    suffix: Annotated[str, since(6)] = ""
 
     @property
     def key(self) -> str:

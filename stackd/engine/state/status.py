@@ -172,6 +172,7 @@ class Volume(Record, tag="volume"):
     - `removing`: the node should delete the copy.
     - `backup`: None before the first backup.
     - `left_by`: the GitOps source of the last removed service that used it. It owns the data while no service mounts it.
+    - `discarded`: its preview was removed, so it is deleted once the preview's tasks have stopped.
     """
 
     needs_level: ClassVar[int] = 2
@@ -184,6 +185,7 @@ class Volume(Record, tag="volume"):
     removing: bool = False
     backup: Annotated[VolumeBackup | None, since(BACKUPS_LEVEL)] = None
     left_by: Annotated[str, since(6)] = ""
+    discarded: Annotated[bool, since(6)] = False
 
     @property
     def key(self) -> str:

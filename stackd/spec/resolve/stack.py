@@ -115,6 +115,7 @@ class _Resolver:
         services = tuple(self._service(self._document.services[name], digests) for name in sorted(self._document.services))
         networks = self._networks()
         externals = tuple(sorted(self._externals(), key=lambda external: (external.kind, external.name)))
+        volumes = self._document.volumes.items()
         self._warn_of_unused()
         return StackSpec(
             name=self._stack,
@@ -123,6 +124,7 @@ class _Resolver:
             secrets=tuple(sorted(secrets, key=lambda secret: secret.name)),
             networks=networks,
             externals=externals,
+            external_volumes=tuple(sorted(name_of(self._stack, key, one) for key, one in volumes if one.external)),
         )
 
     # Services

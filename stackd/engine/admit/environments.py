@@ -1,0 +1,141 @@
+"""Admission check that keeps the environments of one cluster apart: they share no stack, volume or writable host directory.
+
+Unlike `isolation`, this guards against accidents, so it applies to admins too. Only what a stack starts to use is checked.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from stackd.engine.admit.inputs import DeployRevision, Violation
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.host_policy import is_within
+from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.model import Stack
+from stackd.engine.state.ownership import expand_volume_name
+from stackd.engine.state.view import View
+from stackd.spec.stack import Mount, MountType
+
+
+class ServiceMount(NamedTuple):
+    """A mount of the service `service` (a short name) in a stack to deploy."""
+
+    stack: str
+    service: str
+    mount: Mount
+
+    def violation(self, code: str, what: str, hint: str) -> Violation:
+        key = f"services.{self.service}.volumes.{self.mount.target}"
+        return Violation(code=code, message=f"{self.stack}_{self.service} {what}", hint=hint, stack=self.stack, key=key)
+
+
+class _Data(NamedTuple):
+    """The data behind a mount: a volume or a directory of the host."""
+
+    is_volume: bool
+    name: str
+    is_written: bool
+
+    @property
+    def group(self) -> str:
+        """Return a key that is equal for all data that may overlap."""
+        return self.name if self.is_volume else "/"
+
+
+def check_environment(view: View, given: DeployRevision) -> None:
+    """Raise Refusal if a deployment would replace a stack of another environment, or share data with one."""
+    if (environment := given.environment) is None:
+        return
+    for stack in given.stacks:
+        _check_not_taken(view, given, stack, environment.name)
+    replaced = {*given.prune, *(stack.name for stack in given.stacks)}
+    others = [row for row in view.stacks.values() if row.environment != environment.name and row.name not in replaced]
+    if not others:
+        return
+    used = defaultdict(list)
+    for row in others:
+        for data in _data_in_use(view, row.name):
+            used[data.group].append((row, data))
+    violations = []
+    for stack in given.stacks:
+        known = set(_data_in_use(view, stack.name))
+        for one in mounts_of(view, stack):
+            if one.mount.source in environment.external_volumes:
+                continue
+            for data in set(_data_of(one.mount, f"{stack.name}_{one.service}")) - known:
+                rivals = (row for row, other in used[data.group] if _is_shared(data, other, stack, environment.name, row))
+                if (rival := next(rivals, None)) is not None:
+                    violations.append(_violation(one, data, rival))
+    refuse(violations)
+
+
+def mounts_of(view: View, stack: StackManifest) -> Iterator[ServiceMount]:
+    """Yield the mounts of all services in a stack to deploy."""
+    for service in stack.services:
+        if (row := view.specs.get(service.spec)) is not None:
+            yield from (ServiceMount(stack.name, service.name, mount) for mount in row.spec.container.mounts)
+
+
+def refuse(violations: Iterable[Violation]) -> None:
+    """Raise Refusal with all `violations`, if there are any."""
+    if found := tuple(violations):
+        more = f" (and {len(found) - 1} more)" if len(found) > 1 else ""
+        raise Refusal(found[0].code, found[0].message + more, found[0].hint, found)
+
+
+def _check_not_taken(view: View, given: DeployRevision, stack: StackManifest, environment: str) -> None:
+    """Raise Refusal if the stack's name is that of a stack in another environment. A source may change its own environment."""
+    present = view.stacks.get(stack.name)
+    if present is None or not present.environment or present.environment == environment or given.adopt:
+        return
+    if not (given.source and given.source == present.owner.source):
+        how = f"`stackd sync {given.source} --adopt`" if given.source else "--adopt"
+        fix = f"use --suffix -{environment} to run both" if environment else f"use --environment {present.environment}"
+        message = f'stack "{stack.name}" belongs to the environment {present.environment}'
+        raise Refusal("environment.conflict", message, f"{fix}, or take it over with {how}")
+
+
+def _data_in_use(view: View, stack: str) -> Iterator[_Data]:
+    for service in view.services_of_stack(stack):
+        rows = filter(None, map(view.specs.get, () if service.removing else {service.spec, service.submitted.spec}))
+        yield from (data for row in rows for mount in row.spec.container.mounts for data in _data_of(mount, service.name))
+
+
+def _data_of(mount: Mount, service: str) -> Iterator[_Data]:
+    """Yield the data that a mount reaches. A volume with the option `device` is a directory of the host or of a file server."""
+    if mount.type in (MountType.VOLUME, MountType.CLUSTER) and mount.source and ".Task.ID" not in mount.source:
+        yield _Data(True, expand_volume_name(mount.source, service), not mount.read_only)
+    options = dict(mount.driver_options)
+    path = mount.source if mount.type is MountType.BIND and not mount.content else options.get("device", "")
+    if "/" in path and not path.endswith(".sock") and not is_within(path, "/dev"):
+        server = next((one for one in options.get("o", "").split(",") if one.startswith("addr=")), "")
+        yield _Data(False, server.removeprefix("addr=") + posixpath.normpath(path), not mount.read_only)
+
+
+def _is_shared(data: _Data, other: _Data, stack: StackManifest, environment: str, rival: Stack) -> bool:
+    """Return True if `stack` would share its `data` with a stack of another environment, whose `other` is in the same group.
+
+    A stack without an environment may be a tool for the whole host, such as a backup program, so less counts for it.
+    """
+    if not (environment or stack.owner.file == rival.owner.file):
+        return False
+    if data.is_volume:
+        return True
+    if not (environment and rival.environment):
+        return data.name == other.name and data.is_written and other.is_written
+    is_nested = is_within(data.name, other.name) or is_within(other.name, data.name)
+    return (is_nested and data.is_written and other.is_written) or (
+        data.name == other.name and (data.is_written or other.is_written)
+    )
+
+
+def _violation(one: ServiceMount, data: _Data, rival: Stack) -> Violation:
+    owner = f"stack {rival.name}" + (f" of the environment {rival.environment}" if rival.environment else "")
+    if data.is_volume:
+        hint = "remove its `name:` or put ${STACKD_ENVIRONMENT} in it; to share it on purpose, mark it `external`"
+        return one.violation("environment.shared", f'would share the volume "{data.name}" with {owner}', hint)
+    hint = "put ${STACKD_ENVIRONMENT} in the path, use a volume, or mount it read-only in both"
+    return one.violation("environment.shared", f"would share the directory {data.name} with {owner}", hint)

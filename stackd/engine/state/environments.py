@@ -1,0 +1,29 @@
+"""The records that describe the environment of a deployment, and a stack that is a preview (design/031)."""
+
+from __future__ import annotations
+
+from stackd.base.records import Record
+from stackd.base.time import Duration, Instant
+
+
+class DeployEnvironment(Record):
+    """The environment that a deployment's stacks were loaded for. `name` is "" if there is none.
+
+    - `external_volumes`: the volumes that the files mark `external`, and so share on purpose.
+    - `preview_id`, `preview_ns`: set if the stacks are previews, which are removed after that time.
+    """
+
+    name: str = ""
+    external_volumes: tuple[str, ...] = ()
+    preview_id: str = ""
+    preview_ns: Duration = Duration(0)
+
+
+class Preview(Record):
+    """A temporary stack, which is removed at `expires_at`. `volumes` are all that it has created, and are deleted with it.
+    Their names end with `id`, so none of them can be a volume that a node had before.
+    """
+
+    id: str
+    expires_at: Instant
+    volumes: tuple[str, ...] = ()
