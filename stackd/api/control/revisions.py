@@ -72,9 +72,9 @@ class RevisionView(View, frozen=True, kw_only=True):
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):
-    """Request to compare two past deployments, each given by a commit or a commit prefix. An empty `before` means the last
-    successful deployment before the current one. An empty `after` means the latest deployment from the same repository or
-    directory as `before`.
+    """Request to compare two past deployments, each given by a commit, a commit prefix or a source's name. An empty `before`
+    means the last successful deployment before the current one. An empty `after` means the latest deployment from the same
+    repository or directory as `before`.
     """
 
     before: str

@@ -34,6 +34,7 @@ from stackd.gitops.sync import reason_to_hold
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.orphaned_volumes import orphaned_volumes
+from stackd.manager.deploy.source_diff import source_differences, without_suffix
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.revisions import revision_view
 from stackd.spec.changes import changed_fields, summarize_change
@@ -64,10 +65,17 @@ class RevisionHandlers:
 
     @handles(DIFF)
     async def diff(self, request: DiffRequest, caller: Caller) -> DiffView:
-        before = find_revision(self._view, request.before) if request.before else _last_good(self._view, "")
-        after = find_revision(self._view, request.after) if request.after else latest_revision(self._view, before.source)
+        view = self._view
+        before = (
+            _revision_or_source(view, request.before, is_alone=not request.after) if request.before else _last_good(view, "")
+        )
+        after = _revision_or_source(view, request.after) if request.after else latest_revision(view, before.source)
         assert after is not None  # at least `before` exists
         old, new = (_manifests(self._view, row) for row in (before, after))
+        if _compares_sources(view, request, before, after):
+            old, new = without_suffix(view, before.source, old), without_suffix(view, after.source, new)
+            changes = tuple(source_differences(view, old, new, values=caller.sees_values))
+            return DiffView(before=revision_view(view, before), after=revision_view(view, after), changes=changes)
         if not (before.source and before.source == after.source):  # a manual deployment covers only some stacks
             old, new = {name: old[name] for name in old if name in new}, {name: new[name] for name in new if name in old}
         changes = tuple(change for name in sorted(old | new) for change in _changes(self._view, old.get(name), new.get(name)))
@@ -215,6 +223,33 @@ def find_revision(view: View, name: str, source: str = "") -> Revision:
     if len({row.label for row in found}) > 1:
         raise Refused("revision.ambiguous", f'several commits begin with "{name}"', hint="use a longer prefix")
     return max(found, key=lambda row: (bool(row.manifests), row.created_at, row.id))
+
+
+def _revision_or_source(view: View, name: str, *, is_alone: bool = False) -> Revision:
+    """Return the revision with this name or else, for the name of a source, its latest revision. If there is nothing else to
+    compare with (`is_alone`), a source stands for the converged revision before that.
+    """
+    try:
+        return find_revision(view, name)
+    except NotFound:
+        if name not in view.sources:
+            raise
+    if (latest := latest_revision(view, name)) is None:
+        raise NotFound("revision.unknown", f"source {name} has not deployed anything yet", hint="run `stackd status`")
+    return _last_good(view, name) if is_alone else latest
+
+
+def _compares_sources(view: View, request: DiffRequest, before: Revision, after: Revision) -> bool:
+    """Return True if two revisions are of different sources, and one is named by its source or has an environment."""
+    sources = [view.sources.get(row.source) for row in (before, after)]
+    return (
+        before.source != after.source
+        and all(sources)
+        and any(
+            one is not None and (one.name in (request.before, request.after) or one.environment or one.suffix)
+            for one in sources
+        )
+    )
 
 
 def _current_commit(view: View, source: str) -> str:

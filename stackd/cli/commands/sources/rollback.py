@@ -37,17 +37,21 @@ _REVISION = 12
 _COMMITS_SHOWN = 10
 
 
-@click.command(epilog=example("stackd diff", "stackd diff 8c0d2e1f", "stackd diff 8c0d2e1f 3f2a91c0"))
+@click.command(
+    epilog=example("stackd diff", "stackd diff 8c0d2e1f", "stackd diff 8c0d2e1f 3f2a91c0", "stackd diff staging production")
+)
 @click.argument("before", metavar="[A]", required=False, default="")
 @click.argument("after", metavar="[B]", required=False, default="")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def diff(invocation: Invocation, before: str, after: str) -> None:
-    """Show the changes between two revisions.
+    """Show the changes between two revisions or sources.
 
     A and B are commit hashes or prefixes from `stackd history`. B defaults to the latest deployed revision, and A to the last
     converged revision before the current one. All stacks are compared. If A alone names a commit that waits, its plan is shown.
+
+    The name of a source stands for its latest revision, unless a revision has that name.
     """
     with invocation.daemon() as daemon:
         try:
@@ -62,6 +66,8 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
         click.echo(document("Diff", found))
         return
     old, new = found.before.commit[:_REVISION], found.after.commit[:_REVISION]
+    if found.before.source != found.after.source:
+        old, new = f"{found.before.source} {old}".strip(), f"{found.after.source} {new}".strip()
     click.echo(f"{old} -> {new}: {count(len(found.changes), 'change')}")
     for change in found.changes:
         click.echo(f" {change_line(change)}")
