@@ -11,6 +11,7 @@ from functools import lru_cache
 
 import msgspec
 
+from stackd.api.environments import PreviewView
 from stackd.base.time import MILLISECOND, SECOND, Instant
 
 API_VERSION = "stackd/v1"
@@ -200,6 +201,8 @@ class StackView(View, frozen=True, kw_only=True):
     message: str
     updated_at: str | None
     warnings: tuple[WarningView, ...] = ()
+    environment: str = ""
+    preview: PreviewView | None = None
 
 
 class DiskView(View, frozen=True, kw_only=True):
@@ -553,6 +556,8 @@ class SourceView(View, frozen=True, kw_only=True):
     skipped: tuple[SkippedFileView, ...] = ()
     new_names: bool = False
     """Files such as `app.compose.yaml` count as stacks."""
+    environment: str = ""
+    suffix: str = ""
 
 
 class NewerImageView(View, frozen=True, kw_only=True):
@@ -764,6 +769,8 @@ class PlanView(View, frozen=True, kw_only=True):
     held_prune: tuple[str, ...] = ()
     skipped: tuple[str, ...] = ()
     outline: tuple[str, ...] = ()
+    environment: str = ""
+    is_preview: bool = False
 
 
 class LogLineView(View, frozen=True, kw_only=True):

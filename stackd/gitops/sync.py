@@ -103,7 +103,7 @@ def reason_to_hold(removed: int, before: int, now: int, has_moved: bool, limit: 
     the maximum number of stacks to prune at once. None means half of them.
     """
     if removed and has_moved:
-        return "the source's location has changed"
+        return "the source's location, environment or suffix has changed"
     if removed and not now:
         return "the source no longer contains any stacks"
     if limit is not None:

@@ -65,6 +65,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `as_written`: don't resolve image tags to digests.
     - `homes`: the nodes that already have the volumes' data.
     - `lists_compose_keys`: the client fills in `ServiceSpec.compose_keys`, as older clients don't.
+    - `environment`: the environment that the stacks were loaded for.
+    - `preview_ns`: deploy the stacks as previews, which are removed after this time.
     """
 
     stacks: tuple[StackSpec, ...]
@@ -78,6 +80,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     as_written: bool = False
     homes: tuple[VolumeLocation, ...] = ()
     lists_compose_keys: bool = False
+    environment: str = ""
+    preview_ns: int = 0
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -102,6 +106,8 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     override: bool = False
     brief: bool = False
     as_written: bool = False
+    environment: str = ""
+    preview_ns: int = 0
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):

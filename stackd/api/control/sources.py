@@ -15,7 +15,10 @@ changes, stacks with the same name keep running, and stacks missing from the new
 
 
 class SourcesView(Message, frozen=True, kw_only=True):
+    """The sources. `has_environments` is False from a manager that would ignore the settings for environments."""
+
     items: tuple[SourceView, ...]
+    has_environments: bool = False
 
 
 class PutSourceRequest(Message, frozen=True, kw_only=True):
@@ -26,6 +29,7 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
     - `default_allowed`: use the cluster's default for the host paths and privileges that its stacks may use.
     - `signers`: the SSH or PGP keys that may sign its commits, as file content; "" accepts any commit, signed or not.
     - `reverts`: roll a failed commit back to the last successful one.
+    - `environment`, `suffix`: the overlays to merge into its stacks, and the text to append to their names; "" for none.
     """
 
     name: str
@@ -40,6 +44,8 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
     needs_approval: bool | None = None
     signers: str | None = None
     reverts: bool | None = None
+    environment: str | None = None
+    suffix: str | None = None
 
 
 class RemoveSourceRequest(Message, frozen=True, kw_only=True):

@@ -36,6 +36,7 @@ from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.security.keys import RootKey
 from stackd.spec.files import Packed, PackedFile
+from stackd.spec.named_environment import NamedEnvironment
 from stackd.util.retry import wait_event
 
 log = logging.getLogger(__name__)
@@ -388,6 +389,7 @@ def create_origin(
             credentials=unseal_credentials(source, key),
             mount_store=MountedFileStore(contents.store) if contents is not None else None,
             new_names=source.new_names,
+            named_environment=NamedEnvironment(source.environment, source.suffix),
         )
     from stackd.gitops.directory_source import DirectorySource  # lazy: git sources don't need watchdog
 

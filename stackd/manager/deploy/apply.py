@@ -16,6 +16,7 @@ from stackd.api.views import PlanView
 from stackd.base.errors import Refused
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import Applied, DeployRevision
+from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.values import Owner
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
@@ -23,6 +24,7 @@ from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy import plan
 from stackd.manager.deploy.compose_keys import KeyDecision, apply_compose_keys
+from stackd.manager.deploy.environments import as_preview, deploy_environment, preview_warnings
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.sops import SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
@@ -57,7 +59,8 @@ class DeployHandlers:
             message = "cannot mount repository files in a manual deployment: only a source can distribute them to nodes"
             raise Refused("deploy.mount.content", message, hint="run `stackd source add` to deploy from the repository")
         owners = [Owner(file=file) for file in request.files]
-        prepared, ignored_keys, refusal = self._prepare(request.stacks, owners)
+        environment = self._environment(request)
+        prepared, ignored_keys, refusal = self._prepare(request.stacks, owners, environment)
         if refusal is not None:
             accepted(refusal)
         prepared = self._tags.pin_known(prepared) if request.as_written else await self._tags.pin_all(prepared)
@@ -69,6 +72,7 @@ class DeployHandlers:
             reverts=request.reverts,
             alone=request.alone,
             homes=request.homes,
+            environment=environment,
             ignored_keys=ignored_keys if request.lists_compose_keys else (),
         )
         reply = accepted(await deploy(self._writer, prepared, command))
@@ -88,8 +92,15 @@ class DeployHandlers:
         is_another = reply.changed and revision and service.id in revision.services and service.revision != revision.id
         return 0 if is_another else service.submitted.spec_version
 
-    def _prepare(self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner]) -> KeyDecision:
+    def _environment(self, request: ApplyRequest | PlanRequest) -> DeployEnvironment | None:
+        return deploy_environment(self._view, request.stacks, request.environment, request.preview_ns, self._writer.now)
+
+    def _prepare(
+        self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner], environment: DeployEnvironment | None
+    ) -> KeyDecision:
         check_time_zones(stacks)
+        if environment is not None and environment.preview_id:
+            stacks = tuple(as_preview(stack, environment.preview_id) for stack in stacks)
         return apply_compose_keys(
             self._view, stacks, prepare(zip(self._files.decrypt(stacks), owners, strict=True), self._sealer)
         )
@@ -112,13 +123,17 @@ class DeployHandlers:
         if the new version were committed to its repository.
         """
         owners = [self._planned_owner(stack, file) for stack, file in zip(request.stacks, request.files, strict=True)]
-        prepared, ignored_keys, refusal = self._prepare(request.stacks, owners)
+        is_plain_commit = any(owner.source for owner in owners) and not (request.environment or request.preview_ns)
+        environment = None if is_plain_commit else self._environment(request)
+        prepared, ignored_keys, refusal = self._prepare(request.stacks, owners, environment)
         if refusal is not None:
             return plan.refused_plan(self._view, refusal)
         prepared = self._tags.pin_known(prepared) if request.as_written else await self._tags.pin_deployed(prepared)
         if caller.sees_values and not (request.as_written or request.brief):
             await self._tags.pin_all(prepared)  # finds the tags that don't exist
-        command = msgspec.structs.replace(self._deployment(prepared, caller, adopt=request.adopt), ignored_keys=ignored_keys)
+        command = msgspec.structs.replace(
+            self._deployment(prepared, caller, adopt=request.adopt), ignored_keys=ignored_keys, environment=environment
+        )
         async with self._planning:
             before, copy = self._writer.store.freeze().view, self._writer.store.fork()
             abandoned = threading.Event()
@@ -130,7 +145,13 @@ class DeployHandlers:
             finally:
                 abandoned.set()
         warnings = encrypted_env_warnings(request.stacks, self._files.decrypt(request.stacks))
-        return msgspec.structs.replace(made, warnings=(*made.warnings, *warnings))
+        previews = preview_warnings(copy.view, request.stacks) if request.preview_ns and not made.refused else ()
+        return msgspec.structs.replace(
+            made,
+            warnings=(*made.warnings, *warnings, *previews),
+            environment=request.environment,
+            is_preview=bool(request.preview_ns),
+        )
 
     def _planned_owner(self, stack: StackSpec, file: str) -> Owner:
         known = self._view.stacks.get(stack.name)

@@ -205,7 +205,8 @@ def _likeness(old: VolumeUse, new: VolumeUse) -> int:
 
 def _nodes_with_data(view: View, use: VolumeUse) -> tuple[str, ...]:
     """Return the nodes on which a task has written to the volume, unless that copy is being deleted."""
-    copies = [copy for name in {use.template, use.volume} for copy in view.copies_of(name) if copy.since and not copy.removing]
+    copies = [copy for name in {use.template, use.volume} for copy in view.copies_of(name) if copy.since]
+    copies = [copy for copy in copies if not (copy.removing or copy.discarded)]
     if use.volume != use.template:  # each service has its own volume under this template
         copies = [one for one in copies if one.name == use.volume or any(held.service == use.service for held in one.holders)]
     return tuple(sorted({copy.hostname or copy.node_id for copy in copies}))

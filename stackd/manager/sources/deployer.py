@@ -19,6 +19,7 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.compose_keys import apply_compose_keys
+from stackd.manager.deploy.environments import deploy_environment
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.orphaned_volumes import (
     contest_refusal,
@@ -162,6 +163,7 @@ class SourceDeployer:
             left=(*(wait.stack for wait in part.waits), *kept) if self._level() >= WAITS_LEVEL else (),
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
             ignored_keys=tuple(one for one in keys.ignored if all(wait.stack != one.stack for wait in part.waits)),
+            environment=deploy_environment(view, specs, snapshot.settings.environment.name),
         )
         return Deployment(prepared, command, waits)
 
@@ -189,6 +191,7 @@ class SourceDeployer:
             principal=Principal(kind=PrincipalKind.SOURCE, name=source),
             prune=prune,
             adopt=adopt,
+            environment=deploy_environment(view, (spec for spec, _ in stacks), snapshot.settings.environment.name),
         )
         store = self._writer.store
         copy = approved_copy(store, source, snapshot.label) if self._is_dry_run else store.fork()

@@ -29,6 +29,7 @@ from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials, check_c
 from stackd.gitops.remote import Remote, validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import validate_signers
 from stackd.manager.core.interfaces import BlobSealer, SecretSealer
+from stackd.spec.named_environment import NamedEnvironment
 
 SHORTEST_INTERVAL = Duration(1 * SECOND)
 
@@ -86,7 +87,7 @@ class SourceHandlers:
 
     @handles(api.SOURCES)
     async def sources(self, request: Empty, caller: Caller) -> api.SourcesView:
-        return api.SourcesView(items=self._views())
+        return api.SourcesView(items=self._views(), has_environments=True)
 
     @handles(api.PUT_SOURCE)
     async def put_source(self, request: api.PutSourceRequest, caller: Caller) -> SourceView:
@@ -112,7 +113,10 @@ class SourceHandlers:
             needs_approval=base.needs_approval if request.needs_approval is None else request.needs_approval,
             signers=base.signers if request.signers is None else validate_signers(request.signers),
             reverts=base.reverts if request.reverts is None else request.reverts,
+            environment=base.environment if request.environment is None else request.environment,
+            suffix=base.suffix if request.suffix is None else request.suffix,
         )
+        NamedEnvironment(source.environment, source.suffix).check()
         await self._execute(PutSource(source=source, principal=caller.principal, new=request.new, with_credentials=True))
         return self._source_view(request.name)
 

@@ -36,6 +36,7 @@ from stackd.manager.sources.deployer import Deployment, SourceDeployer
 from stackd.manager.sources.dry_run import approved_copy
 from stackd.manager.sources.plan_text import masked, outline, with_positions
 from stackd.spec.load import LoadedStack
+from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.source_map import SourceMap
 
 DIGEST_LENGTH = 12
@@ -108,7 +109,7 @@ class SourcePlanner:
 
     async def _read(self, source: Source, request: PlanSourceRequest) -> Preview:
         if request.checkout is not None:
-            return Preview(_snapshot_of(request.checkout))
+            return Preview(_snapshot_of(request.checkout, NamedEnvironment(source.environment, source.suffix)))
         if self._previews is None:
             raise Refused("source.unreadable", f"cannot plan source {source.name}: this manager doesn't read sources")
         return await self._previews.read(source, request.ref)
@@ -152,15 +153,16 @@ class SourcePlanner:
         return self._sealer.secret_digest(b"plan" + encode(effect))[-DIGEST_LENGTH:]
 
 
-def _snapshot_of(checkout: Checkout) -> SourceSnapshot:
+def _snapshot_of(checkout: Checkout, environment: NamedEnvironment) -> SourceSnapshot:
     if len(checkout.stacks) != len(checkout.files):
         raise Refused("plan.refused", "cannot plan the checkout: each stack needs one file name")
+    settings = NO_SETTINGS if checkout.settings is None else read_settings(checkout.settings)
     return SourceSnapshot(
         label=CHECKOUT_LABEL,
         stacks=tuple(
             LoadedStack(spec, SourceMap(), (), file, ()) for spec, file in zip(checkout.stacks, checkout.files, strict=True)
         ),
-        settings=NO_SETTINGS if checkout.settings is None else read_settings(checkout.settings),
+        settings=settings.for_environment(environment),
         broken=tuple(BrokenStack(one.file, one.stack, Problem(one.code, one.message), one.is_guess) for one in checkout.broken),
         paths=frozenset(checkout.paths),
         skipped=dict(checkout.skipped),

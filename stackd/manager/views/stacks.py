@@ -15,6 +15,7 @@ from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, Wa
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.previews import preview_view
 from stackd.manager.views.problems import is_rolled_back, rollback_cause
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.service_health import reported_health
@@ -57,6 +58,8 @@ def stack_view(view: View, stack: Stack, troubles: Sequence[ServiceCondition | N
         message=_message(troubles) or next((message for _, message in (*healths, *failed_updates) if message), ""),
         updated_at=rfc3339(stack.updated_at),
         warnings=warnings_of(view, stack.name),
+        environment=stack.environment,
+        preview=preview_view(view, stack),
     )
 
 
@@ -127,6 +130,8 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
         stacks=tuple(stack.name for stack in stacks),
         needs_signature=bool(source.signers),
         new_names=source.new_names,
+        environment=source.environment,
+        suffix=source.suffix,
         untold=status.untold if status else "",
         waits=tuple(map(_wait_view, status.waits)) if status and not source.suspension else (),
     )

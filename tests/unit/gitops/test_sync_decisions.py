@@ -57,7 +57,7 @@ def test_gitops_sync_does_nothing_if_the_repository_has_no_stacks_and_none_are_d
 
 def test_sync_needs_approval_to_prune_after_the_repository_location_changed():
     held = decide(owned("a", "b", "c"), a_snapshot("a", "b"), has_moved=True)
-    assert (held.prune, held.held, held.reason) == ((), ("c",), "the source's location has changed")
+    assert (held.prune, held.held, held.reason) == ((), ("c",), "the source's location, environment or suffix has changed")
     assert decide(owned("a", "b", "c"), a_snapshot("a", "b"), has_moved=True, approve_prune=True).prune == ("c",)
 
 

@@ -1,0 +1,79 @@
+"""Pure functions that prepare stacks for an environment, and turn them into previews that can run beside the original."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from stackd.api.views import WarningView
+from stackd.base.time import Duration
+from stackd.engine.state.environments import DeployEnvironment
+from stackd.engine.state.routes import routes_of
+from stackd.engine.state.view import View
+from stackd.security.internal_ca import is_private_name
+from stackd.spec.compose_keys import effective_task
+from stackd.spec.named_environment import NamedEnvironment
+from stackd.spec.stack import TLS_AUTO, ExternalKind, Mount, MountType, ServiceSpec, StackSpec, WhenLost
+
+PREVIEW_ID_LENGTH = 6
+
+
+def deploy_environment(
+    view: View, stacks: Iterable[StackSpec], name: str, preview_ns: int = 0, now: int = 0
+) -> DeployEnvironment | None:
+    """Return the environment of a deployment, or None if neither it nor any stack has one. A cluster with older managers
+    accepts only None. With `preview_ns`, the stacks are previews, and a new one gets an ID that is derived from `now`.
+    """
+    NamedEnvironment(name).check()
+    if not (name or preview_ns or any(row.environment or row.preview for row in view.stacks.values())):
+        return None
+    stacks = list(stacks)
+    known = (row.preview.id for one in stacks if (row := view.stacks.get(one.name)) is not None and row.preview is not None)
+    return DeployEnvironment(
+        name=name,
+        external_volumes=tuple(sorted({volume for stack in stacks for volume in stack.external_volumes})),
+        preview_id=next(known, hashlib.sha256(str(now).encode()).hexdigest()[:PREVIEW_ID_LENGTH]) if preview_ns else "",
+        preview_ns=Duration(preview_ns),
+    )
+
+
+def as_preview(stack: StackSpec, preview_id: str) -> StackSpec:
+    """Return a stack with free ports instead of fixed ones, without schedules and backups, and with volume names that end with
+    `preview_id`. Admission refuses whatever else it would share.
+    """
+
+    def mount_of(mount: Mount) -> Mount:
+        is_own = mount.type is MountType.VOLUME and mount.source.startswith(f"{stack.name}_")
+        is_own = is_own and mount.source not in stack.external_volumes
+        return replace(mount, source=f"{mount.source}-{preview_id}") if is_own else mount
+
+    def service_of(service: ServiceSpec) -> ServiceSpec:
+        task, settings = service.task, service.settings
+        container = replace(task.container, mounts=tuple(map(mount_of, task.container.mounts)))
+        ports = tuple(dict.fromkeys(replace(port, published=0) for port in task.ports))
+        when_lost = WhenLost.EMPTY if settings.when_lost is WhenLost.RESTORE else settings.when_lost
+        settings = replace(settings, backup=None, when_lost=when_lost)
+        return replace(service, task=replace(task, container=container, ports=ports), settings=settings)
+
+    return replace(stack, services=tuple(map(service_of, stack.services)))
+
+
+def preview_warnings(after: View, stacks: Sequence[StackSpec]) -> Iterator[WarningView]:
+    """Yield warnings about what previews still have in common with other stacks. `after` is the state with them deployed."""
+    has_acme = after.cluster is not None and after.cluster.acme is not None and bool(after.cluster.acme.email)
+    for stack in stacks:
+        attached = {one.network for service in stack.services for one in effective_task(service).networks}
+        for network in sorted({one.name for one in stack.externals if one.kind is ExternalKind.NETWORK} | attached & {"host"}):
+            yield WarningView(
+                message=f"the preview {stack.name} joins the network {network}, where it can be mistaken for the original",
+                hint="remove the network in the preview's overlay, unless it needs the services there",
+            )
+        routes = (route for row in after.services_of_stack(stack.name) if not row.removing for route in routes_of(after, row))
+        for host in sorted({route.host for route in routes if has_acme and route.tls == TLS_AUTO}):
+            if not is_private_name(host) and after.certificates.get(host) is None:
+                yield WarningView(
+                    message=f"a certificate is ordered for {host}; one for each preview can exhaust the CA's rate limit",
+                    hint="store a wildcard certificate in a secret, and name that under the route's `tls`",
+                )
