@@ -24,13 +24,15 @@ from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.simulation.loop import VirtualClock
 from stackd.spec.files import Packed
+from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.live_manager import at_once
 
 
 class PlannedSource:
-    """The source `main`. `files` is its newest commit, and `branches` has the merged files of other refs."""
+    """A source called `name`. `files` is its newest commit, and `branches` has the merged files of other refs."""
 
-    def __init__(self, manager) -> None:
+    def __init__(self, manager, name: str = "main") -> None:
+        self.name = name
         self.manager = manager
         self.files: dict[str, str] = {}
         self.branches: dict[str, dict[str, str]] = {}
@@ -40,12 +42,12 @@ class PlannedSource:
         self.planner = SourcePlanner(manager.writer, manager.key, self._tags, self, at_once)
 
     async def add(self, location: str = "x", **settings) -> PlannedSource:
-        source = Source(name="main", kind=SourceKind.GIT, location=location, **settings)
+        source = Source(name=self.name, kind=SourceKind.GIT, location=location, **settings)
         node = self.manager.registration()
         description = structs.replace(node.description, features=(*node.description.features, FETCHES_FILES))
         await self.manager.submit(structs.replace(node, description=description))
         await self.manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-        await self.manager.submit(PutSource(source=source, principal=SYSTEM, with_credentials=True))
+        await self.manager.writer.execute(PutSource(source=source, principal=SYSTEM, with_credentials=True))
         return self
 
     def commit(self, files: dict[str, str | None]) -> None:
@@ -63,10 +65,10 @@ class PlannedSource:
 
     async def sync(self) -> None:
         deployer = SourceDeployer(self.manager.writer, self.manager.key, self._replicate, self._tags, at_once)
-        await SourceRunner("main", self, deployer, VirtualClock()).sync_now()
+        await SourceRunner(self.name, self, deployer, VirtualClock()).sync_now()
 
     async def plan(self, *, values: bool = True):
-        return await self.planner.plan(PlanSourceRequest(source="main"), values=values)
+        return await self.planner.plan(PlanSourceRequest(source=self.name), values=values)
 
     async def snapshot(self):
         return self._snapshot_of(self.files)
@@ -89,7 +91,11 @@ class PlannedSource:
 
     def _snapshot_of(self, files):
         entries = {path: TreeEntry("100644", text, len(text)) for path, text in files.items()}
-        reading = StackReader({}).read(GitTree(entries, _TextBlobs(), "", MountPacker(self)), "ops")
+        source = self.manager.view.sources.get(self.name)
+        environment = NamedEnvironment(source.environment, source.suffix)
+        reading = StackReader({}, named_environment=environment).read(
+            GitTree(entries, _TextBlobs(), "", MountPacker(self)), "ops"
+        )
         return reading.snapshot(hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest())
 
     async def _digest(self, image: str) -> str:

@@ -1,0 +1,153 @@
+"""Tests of previews: isolation from the original, expiry, and the deletion of their volumes."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from stackd.api.control.service import APPLY, PLAN, REMOVE_STACK, STACKS, ApplyRequest, NameRequest, PlanRequest
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import StackdError
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import DAY, HOUR
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.check import check_state
+from stackd.simulation.loop import run
+from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.builders.planned_source import app
+from tests.support.builders.spec import load
+
+WITH_DATA = app(more="volumes: ['data:/data']") + "volumes: {data: {}}\n"
+
+
+async def apply(manager, text=WITH_DATA, name="pr", preview=HOUR, level=FEATURE_LEVEL, **options):
+    """Deploy a stack, by default as a preview, and return the refusal if there is one."""
+    await manager.submit(RaiseLevel(level=level))
+    request = ApplyRequest(stacks=(load(text, name=name).spec,), files=("shop.yaml",), preview_ns=preview, **options)
+    try:
+        await manager.calls.call(APPLY, request, ANN)
+    except StackdError as error:
+        return error
+    return await manager.settle()
+
+
+def volumes(manager):
+    """Return whether each volume is being deleted, by its name without a preview's ID."""
+    assert check_state(manager.view) == []
+    return {copy.name.partition("-")[0] + "-ID" * ("-" in copy.name): copy.removing for copy in manager.view.volumes.values()}
+
+
+def test_a_preview_runs_beside_its_original_on_a_free_port_and_without_backups():
+    text = app(more="ports: ['8080:80'], volumes: ['data:/data'], x-stackd: {backup: {schedule: '0 3 * * *'}}")
+
+    async def story(manager):
+        for name, preview in (("shop", 0), ("pr", HOUR)):
+            assert await apply(manager, text + "volumes: {data: {}}", name, preview) is None
+        (port,) = manager.view.endpoints.get(manager.service("pr_web").id).ports
+        preview, original = (await manager.calls.call(STACKS, Empty(), ANN)).items
+        assert (port.published != 8080, manager.service("pr_web").settings.backup) == (True, None)
+        assert (preview.preview.urls, original.preview) == ((f"http://localhost:{port.published}",), None)
+
+    play(story)
+
+
+def test_applying_again_extends_a_preview_and_keeps_its_tasks_and_volume():
+    async def story(manager):
+        await apply(manager)
+        tasks = list(manager.tasks("pr_web"))
+        await asyncio.sleep(3000)
+        await apply(manager)
+        await asyncio.sleep(3000)
+        assert (list(manager.tasks("pr_web")), volumes(manager)) == (tasks, {"pr_data-ID": False})
+        await asyncio.sleep(700)
+        assert (len(manager.view.stacks), volumes(manager)) == (0, {"pr_data-ID": True})
+
+    play(story)
+
+
+def test_a_new_leader_removes_a_preview_when_its_time_is_up():
+    async def story():
+        async with LiveManager().running() as first:
+            await apply(first)
+        async with LiveManager(first.log).running() as second:
+            await asyncio.sleep(3500)
+            assert "pr" in second.view.stacks
+            await asyncio.sleep(200)
+            assert ("pr" in second.view.stacks, volumes(second)) == (False, {"pr_data-ID": True})
+
+    run(story())
+
+
+def test_removal_deletes_all_volumes_that_the_preview_made_after_its_tasks_stop_and_no_others():
+    async def story(manager):
+        await apply(manager, preview=0)
+        await manager.calls.call(REMOVE_STACK, NameRequest(name="pr"), ANN)
+        await apply(manager)
+        await apply(manager, WITH_DATA.replace("data", "other"))
+        manager.node_works = False
+        await manager.calls.call(REMOVE_STACK, NameRequest(name="pr"), ANN)
+        assert not volumes(manager)["pr_other-ID"]
+        manager.node_works = True
+        await manager.until(lambda: not len(manager.view.services))
+        assert volumes(manager) == {"pr_data": False, "pr_data-ID": True, "pr_other-ID": True}
+
+    play(story)
+
+
+def test_a_volume_that_another_stack_has_mounted_outlives_its_preview():
+    async def story(manager):
+        await apply(manager)
+        (copy,) = manager.view.volumes.values()
+        await apply(manager, WITH_DATA.replace("{}", f"{{external: true, name: {copy.name}}}"), "keeper", 0)
+        await asyncio.sleep(3700)
+        await manager.calls.call(REMOVE_STACK, NameRequest(name="keeper"), ANN)
+        await manager.until(lambda: not len(manager.view.services))
+        assert volumes(manager) == {"pr_data-ID": False}
+
+    play(story)
+
+
+def test_a_preview_and_an_ordinary_stack_never_replace_each_other_by_accident():
+    async def story(manager):
+        await apply(manager, name="shop", preview=0)
+        await apply(manager)
+        errors = [await apply(manager, name="shop", adopt=True), await apply(manager, preview=0)]
+        assert [error.code for error in errors] == ["preview.conflict"] * 2
+        await apply(manager, preview=0, adopt=True)
+        await asyncio.sleep(7200)
+        assert len(manager.view.stacks) == 2
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "code"),
+    [
+        (app(more="volumes: ['/srv/shop:/data']"), {}, "preview.shared"),
+        (WITH_DATA.replace("{}", "{name: orders}"), {}, "preview.shared"),
+        (WITH_DATA.replace("{}", "{name: pr_data, external: true}"), {}, "preview.shared"),
+        (WITH_DATA.replace("{}", "{driver_opts: {type: nfs, device: ':/shop'}}"), {}, "preview.shared"),
+        (app() + "networks: {default: {name: shop}}", {}, "preview.shared"),
+        (app(), {"preview": 91 * DAY}, "preview.time.bad"),
+        (app(), {"preview": -1}, "preview.time.bad"),
+        (app(), {"level": 5}, "cluster.upgrading"),
+    ],
+)
+def test_a_preview_that_cannot_be_isolated_is_refused(text, options, code):
+    async def story(manager):
+        error = await apply(manager, text, **options)
+        assert (getattr(error, "problems", [error])[0].code, len(manager.view.stacks)) == (code, 0)
+
+    play(story)
+
+
+def test_the_plan_of_a_preview_ends_before_it_expires_and_warns_of_an_external_network():
+    async def story(manager):
+        await apply(manager, app(), "shop", 0)
+        stack = load(app() + "networks: {default: {external: true, name: shop_default}}", name="pr").spec
+        return await manager.calls.call(PLAN, PlanRequest(stacks=(stack,), files=("a.yaml",), preview_ns=10**9), ANN)
+
+    plan = play(story)
+    assert [(one.action, one.blocked) for one in plan.services] == [("create", "")]
+    assert any("joins the network shop_default" in one.message for one in plan.warnings)
