@@ -10,21 +10,21 @@ from typing import Any, TypeVar
 
 import click
 
-from stackd.base.time import HOUR, MILLISECOND, MINUTE, SECOND, Duration
+from stackd.base.time import DAY, HOUR, MILLISECOND, MINUTE, SECOND, Duration
 from stackd.cli.core.invocation import Invocation
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
-_UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "h": HOUR}
-_DURATION = re.compile(r"(?:\d+(?:\.\d+)?(?:ms|s|m|h))+")
-_PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h)")
+_UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "h": HOUR, "d": DAY}
+_DURATION = re.compile(r"(?:\d+(?:\.\d+)?(?:ms|s|m|h|d))+")
+_PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)")
 
 DEFAULT_WAIT = "10m"
 """Default `--timeout` for rollouts: longer than almost any rollout, but shorter than a typical CI job timeout."""
 
 
 class DurationType(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
-    """A duration such as `30s`, `1m30s` or `500ms`; a bare 0 is allowed."""
+    """A duration such as `30s`, `1m30s`, `500ms` or `3d`; a bare 0 is allowed."""
 
     name = "duration"
 

@@ -55,6 +55,8 @@ def format_source(one: SourceView, now: Instant) -> str:
             "Name": one.name,
             "Location": f"{one.kind} {location(one)}",
             "Node": one.node,
+            "Environment": one.environment,
+            "Suffix": one.suffix,
             "Interval": f"{one.interval_seconds:g}s" if one.interval_seconds else "",
             "Credentials": ", ".join(one.credentials),
             "Host access": "" if one.allowed is None else ", ".join(one.allowed) or "nothing",

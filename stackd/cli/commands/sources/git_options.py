@@ -13,11 +13,18 @@ import click
 
 from stackd.base.time import Duration
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
-from stackd.cli.core.options import DURATION, normalize_host_paths
+from stackd.cli.core.options import DURATION, normalize_host_paths, reject_empty
 
 _OPTIONS = (
     click.option("--ref", metavar="REF", help="Branch, tag or commit (default: the repository's HEAD)."),
     click.option("--path", metavar="PATH", help="Directory inside the repository."),
+    click.option(
+        "--environment",
+        metavar="NAME",
+        callback=reject_empty,
+        help="Environment whose overlays, stack.NAME.yaml and .env.NAME, are merged into each stack.",
+    ),
+    click.option("--suffix", metavar="TEXT", callback=reject_empty, help="Text to append to stack names, such as -staging."),
     click.option("--interval", type=DURATION, help="Interval between polls of the repository (default: 30s)."),
     click.option("--ssh-key", metavar="FILE", help="SSH private key without a passphrase. Requires --known-hosts."),
     click.option("--known-hosts", metavar="FILE", help="SSH host key of the server, as printed by `ssh-keyscan HOST`."),
@@ -51,6 +58,8 @@ _OPTIONS = (
 _NAMES = (
     "ref",
     "path",
+    "environment",
+    "suffix",
     "interval",
     "ssh_key",
     "known_hosts",
@@ -83,6 +92,8 @@ def _request_fields(
     *,
     ref: str | None,
     path: str | None,
+    environment: str | None,
+    suffix: str | None,
     interval: Duration | None,
     ssh_key: str | None,
     known_hosts: str | None,
@@ -97,7 +108,13 @@ def _request_fields(
 ) -> dict[str, Any]:
     from stackd.gitops.credentials import Credentials
 
-    source_options: dict[str, Any] = {"ref": ref, "path": path, "interval_ns": interval}
+    source_options: dict[str, Any] = {
+        "ref": ref,
+        "path": path,
+        "interval_ns": interval,
+        "environment": environment,
+        "suffix": suffix,
+    }
     if allowed:
         source_options["allowed"] = allowed
     if approval:
@@ -138,11 +155,13 @@ def check_repository(url: str, source_options: dict[str, Any]) -> None:
     from stackd.gitops.credentials import NO_CREDENTIALS, check_credentials
     from stackd.gitops.remote import validate_path, validate_ref, validate_remote
     from stackd.gitops.signatures import validate_signers
+    from stackd.spec.named_environment import NamedEnvironment
 
     check_credentials(source_options.get("credentials", NO_CREDENTIALS), validate_remote(url, allow_local=True))
     validate_ref(source_options.get("ref", ""))
     validate_path(source_options.get("path", ""))
     validate_signers(source_options.get("signers", ""))
+    NamedEnvironment(source_options.get("environment", ""), source_options.get("suffix", "")).check()
 
 
 def absolute_location(url: str) -> str:

@@ -23,7 +23,7 @@ from stackd.api.control.sources import (
 )
 from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView
-from stackd.base.errors import NotFound, StackdError
+from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.cli.commands.sources.git_options import absolute_location, repository_options
 from stackd.cli.core.groups import Group
@@ -80,6 +80,7 @@ def inspect(invocation: Invocation, name: str) -> None:
         "stackd source add infra --git https://git.example.org/ops.git",
         "stackd source add infra --git git@git.example.org:ops.git --ssh-key deploy_key --known-hosts git_host",
         "stackd source add infra --git https://git.example.org/ops.git --token-file - < token",
+        "stackd source add staging --git https://git.example.org/ops.git --environment staging --suffix -staging",
     )
 )
 @click.argument("name")
@@ -105,6 +106,8 @@ def add(invocation: Invocation, name: str, git: str, source_options: dict[str, A
 @click.option("--no-credentials", is_flag=True, help="Remove the stored key, token and CA certificate.")
 @click.option("--no-signers", is_flag=True, help="Stop requiring signed commits.")
 @click.option("--no-allow", is_flag=True, help="Reset the allowed host paths to the cluster setting.")
+@click.option("--no-environment", is_flag=True, help="Stop merging the overlays of an environment.")
+@click.option("--no-suffix", is_flag=True, help="Stop appending a suffix to stack names.")
 @_DETACH
 @output_option("table", "json")
 @host_option
@@ -117,6 +120,8 @@ def update(
     no_credentials: bool,
     no_signers: bool,
     no_allow: bool,
+    no_environment: bool,
+    no_suffix: bool,
     detach: bool,
 ) -> None:
     """Update a source's location, credentials or settings."""
@@ -124,10 +129,11 @@ def update(
         raise click.UsageError("--no-credentials cannot be combined with a key, token or certificate")
     if no_credentials:
         source_options["credentials"] = NO_CREDENTIALS
-    if no_signers and "signers" in source_options:
-        raise click.UsageError("--no-signers cannot be combined with --signers")
-    if no_signers:
-        source_options["signers"] = ""
+    for option, is_reset in (("signers", no_signers), ("environment", no_environment), ("suffix", no_suffix)):
+        if is_reset and option in source_options:
+            raise click.UsageError(f"--no-{option} cannot be combined with --{option}")
+        if is_reset:
+            source_options[option] = ""
     if no_allow and "allowed" in source_options:
         raise click.UsageError("--no-allow cannot be combined with --allow")
     if no_allow:
@@ -233,6 +239,9 @@ def _save_source(invocation: Invocation, request: PutSourceRequest, *, detach: b
     """
     sync_error: StackdError | None = None
     with invocation.daemon() as daemon:
+        if (request.environment or request.suffix) and not daemon.call(SOURCES, Empty()).has_environments:
+            message = f"cannot save source {request.name}: the manager runs an older stackd, which has no environments"
+            raise Refused("cluster.upgrading", message, hint="upgrade all managers")
         one = daemon.call(PUT_SOURCE, request)
         if not detach and one.suspended is None:
             try:

@@ -11,7 +11,6 @@ import click
 
 from stackd.api.control.service import (
     APPLY,
-    PLAN,
     SERVICES,
     STACKS,
     STATUS,
@@ -20,6 +19,7 @@ from stackd.api.control.service import (
     ListRequest,
     PlanRequest,
 )
+from stackd.api.environments import PreviewView
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView
 from stackd.base.control_characters import escape_line
@@ -27,6 +27,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.commands.stacks.build import build_images, push_images
+from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of, request_plan
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.confirm import confirm
@@ -57,10 +58,11 @@ from stackd.spec.key_positions import key_positions
         "stackd apply -f stacks/shop/stack.yaml",
         "stackd apply -f stacks/ --timeout 5m --yes",
         "stackd apply -f compose.yaml --build",
+        "stackd apply -f shop --environment preview -p shop-pr-7 --preview 3d",
     )
 )
 @file_options
-@click.option("--adopt", is_flag=True, help="Take over stacks that belong to a source.")
+@click.option("--adopt", is_flag=True, help="Take over stacks that belong to a source or to another environment.")
 @click.option(
     "--build", is_flag=True, help="Build the services that have a build section with the local Docker, and push the images."
 )
@@ -71,6 +73,7 @@ from stackd.spec.key_positions import key_positions
     default="keep",
     help="Keep a failed deployment (default), or revert each stack to its last converged version.",
 )
+@preview_option
 @resolve_option
 @click.option("--yes", is_flag=True, help="Don't ask for confirmation of removals and takeovers (required in scripts).")
 @wait_options
@@ -84,6 +87,7 @@ def apply(
     build: bool,
     in_place: bool,
     on_failure: str,
+    preview: Duration,
     resolve_image: str,
     yes: bool,
     detach: bool,
@@ -94,12 +98,23 @@ def apply(
     Asks for confirmation only before removing services or taking over stacks. Exit codes: 4 if the wait timed out; 5 if the
     rollout is paused or failed, or a task can't run; 6 if it was rolled back; 7 if another change superseded it.
     """
+    if preview and (adopt or in_place):
+        raise click.UsageError("--preview cannot be combined with --adopt or --in-place")
     files = read_stacks(selection, invocation.environment, builds=build)
     files, images = build_images(invocation, files) if build else (files, ())
     started = time.monotonic()
     with invocation.daemon() as daemon:
         push_images(invocation, daemon, images)
-        plan = _plan(daemon, files, adopt=adopt, as_written=in_place or resolve_image == "never")
+        dry_run = PlanRequest(
+            stacks=tuple(file.spec for file in files),
+            files=tuple(file.path for file in files),
+            adopt=adopt,
+            brief=True,
+            as_written=in_place or resolve_image == "never",
+            environment=selection.environment,
+            preview_ns=preview,
+        )
+        plan = _plan(daemon, files, dry_run)
         containers = containers_in_place(daemon, files, plan) if in_place else ()
         migration = SwarmMigration(daemon, files) if in_place else None
         if migration and detach:
@@ -129,6 +144,8 @@ def apply(
             places=tuple(place for file in files for place in key_positions(file.spec, file.position)),
             homes=migration.volume_affinities if migration else (),
             lists_compose_keys=True,
+            environment=selection.environment,
+            preview_ns=preview,
         )
         with (
             offer_containers(daemon, files if containers else ()),
@@ -154,16 +171,15 @@ def apply(
             if migration is not None:
                 migration.finish()
             _print_held_back(daemon)
-    _print_result(invocation, response, waited=None if detach else time.monotonic() - started)
+        previews = previews_of(daemon, {file.spec.name for file in files}) if preview else ()
+    _print_result(invocation, response, previews, waited=None if detach else time.monotonic() - started)
 
 
-def _plan(daemon: Daemon, files: tuple[StackFile, ...], *, adopt: bool, as_written: bool) -> PlanView:
+def _plan(daemon: Daemon, files: tuple[StackFile, ...], request: PlanRequest) -> PlanView:
     """Request a dry run of the deployment, so that service removals are known in advance. Raises Refused if the cluster would
     reject the files.
     """
-    stacks, paths = tuple(file.spec for file in files), tuple(file.path for file in files)
-    request = PlanRequest(stacks=stacks, files=paths, adopt=adopt, brief=True, as_written=as_written)
-    plan = daemon.call(PLAN, request)
+    plan = request_plan(daemon, request)
     if (refused := refusal_error(plan, files, "apply.refused")) is not None:
         raise refused
     return plan
@@ -232,13 +248,16 @@ def _print_held_back(daemon: Daemon) -> None:
             click.echo(f"Removal held back: {', '.join(held_back)}; run `stackd status` for details.", err=True)
 
 
-def _print_result(invocation: Invocation, response: ApplyResponse, *, waited: float | None) -> None:
+def _print_result(
+    invocation: Invocation, response: ApplyResponse, previews: Sequence[PreviewView], *, waited: float | None
+) -> None:
     if invocation.as_json:
         result = {
             "revision": response.revision,
             "changed": response.changed,
             "converged": waited is not None,
             "services": list(response.services),
+            **({"previews": previews} if previews else {}),
         }
         click.echo(document("ApplyResult", result))
         return
@@ -247,3 +266,5 @@ def _print_result(invocation: Invocation, response: ApplyResponse, *, waited: fl
         click.echo(f"Revision {response.revision[:12]}: deploying {services}." if response.changed else "Unchanged.")
     else:
         click.echo(f"Converged: {services} in {format_short_duration(waited)}.")
+    for one in previews:
+        click.echo(preview_line(one))

@@ -11,13 +11,15 @@ import click
 import msgspec
 
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
-from stackd.api.control.service import PLAN, STACKS, PlanRequest
+from stackd.api.control.service import STACKS, PlanRequest
 from stackd.api.control.sources import SOURCES
 from stackd.api.node import ContainerView
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView
 from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.base.time import Duration
 from stackd.cli.commands.stacks.git_preview import as_committed, has_bind_mounts
+from stackd.cli.commands.stacks.preview import preview_option, request_plan
 from stackd.cli.commands.stacks.source_plan import checkout_folder, checkout_plan, source_of_checkout
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
@@ -46,6 +48,7 @@ from stackd.cli.stack_files import StackFile, read_stacks
 @click.option("--adopt", is_flag=True, help="Plan as if stacks of another owner were taken over.")
 @click.option("--git", "from_git", is_flag=True, help="Plan new stacks as if they were deployed from git.")
 @in_place_option
+@preview_option
 @click.option("--exit-code", "detailed_exit_code", is_flag=True, help="Exit with 2 if there are changes.")
 @output_option("table", "wide", "json", "markdown")
 @host_option
@@ -61,6 +64,7 @@ def plan(
     adopt: bool,
     from_git: bool,
     in_place: bool,
+    preview: Duration,
     detailed_exit_code: bool,
 ) -> None:
     """Preview the changes that an apply would make.
@@ -70,7 +74,7 @@ def plan(
 
     A checkout of a git source is planned as that source's next commit, including the stacks that it would remove.
     """
-    has_files = selection != StackSelection(paths=()) or adopt or from_git or in_place
+    has_files = selection != StackSelection(paths=()) or adopt or from_git or in_place or bool(preview)
     if ref and (not source or has_files):
         raise click.UsageError("--ref needs --source, and cannot be combined with stack files")
     if without:
@@ -79,12 +83,16 @@ def plan(
         if _print_node_loss(invocation, without) and detailed_exit_code:
             ctx.exit(EXIT_CHANGES)
         return
-    checkout = None if adopt or in_place else checkout_folder(selection)
+    checkout = (
+        None
+        if adopt or in_place or preview or (source and selection.environment + selection.suffix)
+        else checkout_folder(selection)
+    )
     if source and has_files and checkout is None:
         raise click.UsageError("with --source, -f must name one directory of a git checkout, without further file options")
     files: Sequence[StackFile] = ()
     containers: tuple[ContainerView, ...] = ()
-    found = _plan_as_source(invocation, source, ref, checkout) if source or checkout else None
+    found = _plan_as_source(invocation, source, ref, checkout, selection) if source or checkout else None
     if found is None:
         files = read_stacks(selection, invocation.environment)
         with invocation.daemon() as daemon:
@@ -92,8 +100,10 @@ def plan(
                 stacks=as_committed(files, _stacks_from_git(daemon, files, from_git)),
                 files=tuple(file.path for file in files),
                 adopt=adopt,
+                environment=selection.environment,
+                preview_ns=preview,
             )
-            found = annotate_plan(daemon.call(PLAN, request), files)
+            found = annotate_plan(request_plan(daemon, request), files)
             if in_place and not found.refused:
                 containers = (*containers_in_place(daemon, files, found), *SwarmMigration(daemon, files).containers)
     _print(invocation, found, containers if in_place else None)
@@ -104,7 +114,9 @@ def plan(
         ctx.exit(EXIT_CHANGES)
 
 
-def _plan_as_source(invocation: Invocation, name: str, ref: str, checkout: tuple[Path, Path] | None) -> PlanView | None:
+def _plan_as_source(
+    invocation: Invocation, name: str, ref: str, checkout: tuple[Path, Path] | None, selection: StackSelection
+) -> PlanView | None:
     """Return the plan of a source's commit or checkout, or None if no source deploys the checkout."""
     with invocation.daemon() as daemon:
         if checkout is None:
@@ -113,7 +125,7 @@ def _plan_as_source(invocation: Invocation, name: str, ref: str, checkout: tuple
             source = next((one for one in daemon.call(SOURCES, Empty()).items if one.name == name), None)
             if source is None:
                 raise NotFound("source.not_found", f'there is no source "{name}"', hint="run `stackd source ls`")
-        elif (source := source_of_checkout(daemon, *checkout)) is None:
+        elif (source := source_of_checkout(daemon, *checkout, selection)) is None:
             return None
         try:
             return checkout_plan(daemon, source, checkout[1], invocation.environment)

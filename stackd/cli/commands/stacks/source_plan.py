@@ -19,6 +19,7 @@ from stackd.cli.core.invocation import Daemon
 from stackd.cli.core.options import StackSelection
 from stackd.cli.render.plan import locate_plan
 from stackd.cli.stack_files import StackFile, relative_to_root
+from stackd.spec.named_environment import NamedEnvironment
 
 
 def waiting_plan(daemon: Daemon, source: str, commit: str) -> PlanView | None:
@@ -39,17 +40,23 @@ def waiting_source(daemon: Daemon, commit: str) -> SourceView | None:
 
 def checkout_folder(selection: StackSelection) -> tuple[Path, Path] | None:
     """Return the repository's root and the selected directory, if `selection` is only one directory of a checkout."""
-    if len(selection.paths) != 1 or selection != StackSelection(paths=selection.paths):
+    plain = StackSelection(paths=selection.paths, environment=selection.environment, suffix=selection.suffix)
+    if len(selection.paths) != 1 or selection != plain:
         return None
     folder = Path(selection.paths[0]).resolve()
     top = next((one for one in (folder, *folder.parents) if (one / ".git").exists()), None)
     return (top, folder) if top is not None and folder.is_dir() else None
 
 
-def source_of_checkout(daemon: Daemon, top: Path, folder: Path) -> SourceView | None:
-    """Return the git source that deploys `folder` of the checkout at `top`, or None unless exactly one does."""
+def source_of_checkout(daemon: Daemon, top: Path, folder: Path, selection: StackSelection) -> SourceView | None:
+    """Return the git source that deploys `folder` of the checkout at `top` with the selected environment and suffix, if any.
+    Return None unless exactly one does.
+    """
     path = "" if folder == top else folder.relative_to(top).as_posix()
     sources = [one for one in daemon.call(SOURCES, Empty()).items if one.kind == "git" and one.path.strip("/") == path]
+    sources = [
+        one for one in sources if selection.environment in ("", one.environment) and selection.suffix in ("", one.suffix)
+    ]
     if not sources:
         return None
     urls = {str(top), *(line.split(" ", 1)[-1] for line in _git(top, "config", "--get-regexp", r"^remote\..*\.url$"))}
@@ -84,7 +91,8 @@ def checkout_plan(daemon: Daemon, source: SourceView, folder: Path, environment:
 
     tree = checkout_tree(folder)
     root_name = Path(source.path or _repository(source.location)).name
-    found = StackReader(environment, new_names=source.new_names).read(tree, root_name)
+    selected = NamedEnvironment(source.environment, source.suffix)
+    found = StackReader(environment, new_names=source.new_names, named_environment=selected).read(tree, root_name)
     if found.problems:
         raise SpecErrors(relative_to_root(folder, one) for one in found.problems)
     if names := sorted({name for used in found.variables_used.values() for name in used}):

@@ -7,13 +7,15 @@ import click
 from stackd.api.control.service import REMOVE_STACK, SERVICES, STACKS, TASKS, ListRequest, NameRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import StackView
+from stackd.base.time import SECOND, Instant
 from stackd.cli.commands.stacks.deploy import deploy
-from stackd.cli.core.confirm import confirm, yes_option
+from stackd.cli.commands.stacks.preview import previews_of
+from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, override_option
 from stackd.cli.render.formats import list_document, table
-from stackd.cli.render.humanize import SHORT_ID, ago, yes_no
+from stackd.cli.render.humanize import SHORT_ID, ago, human_duration, parse_instant, yes_no
 from stackd.cli.render.lists import print_services, print_tasks, services_of
 
 _COLUMNS = ("NAME", "SERVICES", "SOURCE", "SYNC", "HEALTH", "CONVERGED")
@@ -41,12 +43,28 @@ def ls(invocation: Invocation) -> None:
         case "name":
             for one in stacks:
                 click.echo(one.name)
-        case "wide":
-            now = invocation.now()
-            rows = ((*_row(one), one.file, one.revision[:SHORT_ID], ago(one.updated_at, now), one.message) for one in stacks)
-            click.echo(table((*_COLUMNS, "FILE", "REVISION", "UPDATED", "MESSAGE"), rows))
-        case _:
-            click.echo(table(_COLUMNS, map(_row, stacks)))
+        case form:
+            click.echo(_stack_table(stacks, invocation.now(), wide=form == "wide"))
+
+
+def _stack_table(stacks: tuple[StackView, ...], now: Instant, *, wide: bool) -> str:
+    """Format the list of stacks. The columns for environments and previews appear only if there are any."""
+    headers: tuple[str, ...] = _COLUMNS
+    rows = [_row(one) for one in stacks]
+    if any(one.environment or one.preview for one in stacks):
+        headers = (*headers, "ENVIRONMENT", "EXPIRES")
+        rows = [(*row, one.environment, _expiry(one, now)) for row, one in zip(rows, stacks, strict=True)]
+    if wide:
+        headers = (*headers, "FILE", "REVISION", "UPDATED", "MESSAGE")
+        rows = [
+            (*row, one.file, one.revision[:SHORT_ID], ago(one.updated_at, now), one.message)
+            for row, one in zip(rows, stacks, strict=True)
+        ]
+    return table(headers, rows)
+
+
+def _expiry(one: StackView, now: Instant) -> str:
+    return f"in {human_duration((parse_instant(one.preview.expires_at) - now) / SECOND).lower()}" if one.preview else ""
 
 
 def _row(one: StackView) -> tuple[str, ...]:
@@ -87,9 +105,11 @@ def ps(invocation: Invocation, name: str, no_history: bool, no_trunc: bool) -> N
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], override: bool, yes: bool) -> None:
-    """Remove one or more stacks. Volumes are kept."""
-    confirm(invocation, f"Stop and remove all services of {', '.join(names)}? Volumes are kept.", yes=yes)
+    """Remove one or more stacks. Volumes are kept, except those of previews."""
     with invocation.daemon() as daemon:
+        previews = ", ".join(one.stack for one in previews_of(daemon, names)) if will_ask(invocation, yes=yes) else ""
+        volumes = f"The volumes of the preview {previews} are deleted." if previews else "Volumes are kept."
+        confirm(invocation, f"Stop and remove all services of {', '.join(names)}? {volumes}", yes=yes)
         for name in names:
             daemon.call(REMOVE_STACK, NameRequest(name=name, override=override))
             click.echo(name)

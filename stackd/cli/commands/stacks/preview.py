@@ -1,0 +1,52 @@
+"""The `--preview` option of `stackd plan` and `stackd apply`, and the output about previews."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from datetime import datetime
+
+import click
+
+from stackd.api.control.service import PLAN, STACKS, PlanRequest
+from stackd.api.environments import PreviewView
+from stackd.api.rpc.method import Empty
+from stackd.api.views import PlanView
+from stackd.base.control_characters import escape_line
+from stackd.base.errors import Refused
+from stackd.base.time import Duration
+from stackd.cli.core.invocation import Daemon
+from stackd.cli.core.options import DURATION
+
+
+def _positive(_ctx: click.Context, _param: click.Parameter, value: Duration | None) -> Duration:
+    if value == 0:
+        raise click.BadParameter("the time must not be 0; `stackd stack rm` removes a preview at once")
+    return value or Duration(0)
+
+
+preview_option = click.option(
+    "--preview",
+    type=DURATION,
+    callback=_positive,
+    help="Deploy an isolated copy, which is removed with its volumes after this time (such as 3d) unless it is applied again.",
+)
+
+
+def request_plan(daemon: Daemon, request: PlanRequest) -> PlanView:
+    """Return the plan of stack files. Raises Refused if the manager is too old to honor their environment or preview."""
+    plan = daemon.call(PLAN, request)
+    if not plan.refused and (plan.environment, plan.is_preview) != (request.environment, bool(request.preview_ns)):
+        message = f"cannot use {'--preview' if request.preview_ns else '--environment'}: the manager runs an older stackd"
+        raise Refused("cluster.upgrading", message, hint="upgrade all managers")
+    return plan
+
+
+def previews_of(daemon: Daemon, stacks: Collection[str]) -> tuple[PreviewView, ...]:
+    return tuple(one.preview for one in daemon.call(STACKS, Empty()).items if one.name in stacks and one.preview is not None)
+
+
+def preview_line(preview: PreviewView) -> str:
+    """Format where a preview can be reached, and when it is removed, in local time."""
+    when = f"{datetime.fromisoformat(preview.expires_at).astimezone():%A %Y-%m-%d %H:%M %Z}"
+    where = " ".join(preview.urls) or "no route or published port"
+    return escape_line(f"{preview.stack}: {where} (removed on {when}, with its volumes, unless it is applied again)")
