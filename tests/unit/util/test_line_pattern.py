@@ -1,0 +1,40 @@
+"""Tests of users' regular expressions over lines."""
+
+import re
+
+import pytest
+
+from stackd.base.errors import Refused
+from stackd.util.line_pattern import LinePattern
+
+LINES = [b"GET /a 200", b"", b"error: x", b"an Error", b"200", b"caf\xc3\xa9 \xff error error", b""]
+
+
+@pytest.mark.parametrize(
+    "pattern", ["error", "(?i)error", "^200", "200$", "^$", "", "x*", r"x\s+an", "[^a]+an", r"\Aerror", r"\b200\b", "café|/a"]
+)
+def test_pattern_finds_the_lines_that_a_search_of_each_line_finds(pattern):
+    expected = [index for index, line in enumerate(LINES) if re.search(pattern.encode(), line)]
+    assert list(LinePattern(pattern).matching(LINES)) == expected
+    assert list(LinePattern(pattern).matching([])) == []
+
+
+def test_pattern_that_makes_backtracking_exponential_finishes():
+    assert list(LinePattern("^(a+)+$").matching([b"a" * 100_000 + b"!", b"aa"])) == [1]
+
+
+@pytest.mark.parametrize(
+    ("pattern", "reason"),
+    [
+        ("(a", r"missing \): \(a$"),
+        (r"(a)\1", "invalid escape"),
+        ("*a", "no argument"),
+        ("a" * 1001, "longer than"),
+        (".{1000}" * 5, "too complex"),
+        ("\udcff", "UTF-8"),
+    ],
+)
+def test_invalid_pattern_is_refused_with_the_reason(pattern, reason):
+    with pytest.raises(Refused) as caught:
+        LinePattern(pattern)
+    assert re.search(reason, caught.value.message)
