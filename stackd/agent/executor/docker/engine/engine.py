@@ -41,12 +41,12 @@ from stackd.agent.executor.docker.engine.records import (
     parse_container,
     parse_description,
     parse_event,
-    parse_timestamp,
 )
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.values import NodeDescription
 from stackd.util.retry import Backoff
+from stackd.util.timestamps import parse_timestamp
 
 T = TypeVar("T")
 

@@ -12,10 +12,10 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from stackd.agent.executor.docker.engine.client import LogStream
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.log_frames import FRAME_BYTES, Frame
-from stackd.agent.executor.docker.engine.records import parse_timestamp
 from stackd.agent.executor.monitor.log_file import LINE_BYTES
 from stackd.api.agent.messages import LogLine
 from stackd.base.time import Instant
+from stackd.util.timestamps import parse_timestamp
 
 STREAMS = {1: "stdout", 2: "stderr"}
 

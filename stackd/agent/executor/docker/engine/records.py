@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
-from functools import lru_cache
 from typing import Any
 
 from stackd.agent.executor.base import ExitStatus, TaskHandle
@@ -19,6 +16,7 @@ from stackd.base.time import SECOND, Instant
 from stackd.engine.state.values import NodeDescription
 from stackd.images.model import lowest_tcp_port
 from stackd.spec.stack import CONTAINER, GenericResource, Resources
+from stackd.util.timestamps import parse_timestamp
 
 UNKNOWN_CODE = -1
 """The exit code of a container that was removed before its real exit code could be read."""
@@ -32,6 +30,7 @@ class ContainerInfo:
     ports, and `has_start_gate` if its entrypoint is stackd's wrapper that delays the program. `addresses` holds each IPv4
     address (in CIDR form) with its gateway, and `networks` the names of all its Docker networks. `hosts_file` and
     `resolver_file` are the host paths of its /etc/hosts and /etc/resolv.conf, or "" if Docker doesn't manage them.
+    `json_log` is the host path of its log, if that consists of uncompressed `json-file` files.
     """
 
     id: str
@@ -54,6 +53,7 @@ class ContainerInfo:
     hostname: str = ""
     has_start_gate: bool = False
     image_port: int = 0
+    json_log: str = ""
 
     @property
     def started(self) -> bool:
@@ -106,12 +106,19 @@ def parse_container(inspected: Mapping[str, Any]) -> ContainerInfo:
         image_port=lowest_tcp_port(config.get("ExposedPorts") or ()),
         hosts_file=_own_file(inspected, "HostsPath"),
         resolver_file=_own_file(inspected, "ResolvConfPath"),
+        json_log=_json_log(inspected),
     )
 
 
+def _json_log(inspected: Mapping[str, Any]) -> str:
+    driver = (inspected.get("HostConfig") or {}).get("LogConfig") or {}
+    is_compressed = (driver.get("Config") or {}).get("compress", "false").lower() not in ("false", "f", "0")
+    return _own_file(inspected, "LogPath") if driver.get("Type") == "json-file" and not is_compressed else ""
+
+
 def _own_file(inspected: Mapping[str, Any], key: str) -> str:
-    """Return the host path of a container's /etc/hosts or /etc/resolv.conf (selected by the inspect field `key`), or "" if the
-    service mounts its own file there.
+    """Return the host path in the inspect field `key`, such as that of a container's /etc/hosts, or "" if Docker doesn't manage
+    the file, for example because the service mounts its own.
     """
     path = str(inspected.get(key) or "")
     return path if f"/containers/{inspected['Id']}/" in path else ""
@@ -201,20 +208,3 @@ def _plugins(known: Mapping[str, Any]) -> tuple[str, ...]:
 
 def _engine_labels(texts: Iterable[str]) -> Pairs:
     return tuple(sorted((key, value) for key, _, value in (text.partition("=") for text in texts)))
-
-
-_TIME = re.compile(r"(?P<whole>[^.Z+]+)(?:\.(?P<fraction>\d{1,9}))?(?P<zone>Z|[+-]\d\d:\d\d)")
-
-
-def parse_timestamp(text: str) -> Instant:
-    """Parse an RFC 3339 timestamp with up to nine fractional digits. Docker's year 1, meaning never, becomes 0."""
-    found = _TIME.fullmatch(text)
-    if found is None or text.startswith("0001-"):
-        return Instant(0)
-    return Instant(_second(found["whole"] + found["zone"]) * SECOND + int((found["fraction"] or "").ljust(9, "0")))
-
-
-@lru_cache(64)
-def _second(text: str) -> int:
-    """Parse a timestamp in whole seconds. The result is cached, because many log lines share the same second."""
-    return int(datetime.fromisoformat(text).timestamp())
