@@ -20,7 +20,7 @@ from stackd.agent.executor.base import Executor
 from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.host_shutdown import HostShutdown
 from stackd.agent.ingress import IngressNode
-from stackd.agent.logs import LogStreams
+from stackd.agent.logs.streams import LogStreams
 from stackd.agent.node_describer import NodeDescriber
 from stackd.agent.routing_mesh import RoutingMeshNode, acknowledge_barrier, report_networks
 from stackd.agent.swarm_migration import handle_migration_request
