@@ -119,6 +119,9 @@ class FakeController:
         if follow and container.exit_code is None:
             await container.ended.wait()
 
+    async def log_files(self) -> None:
+        return None
+
     async def run(self, command: ExecCommand) -> ExecSession:
         raise TaskFault("fake.command", "simulated tasks do not support exec")
 

@@ -17,6 +17,7 @@ import msgspec
 
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.image_cache import ImageCollector
+from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.messages import Assignment, LogLine
 from stackd.api.agent.task_request import TaskRequest
@@ -147,6 +148,10 @@ class Controller(Protocol):
 
         Lines longer than 1 MiB (`monitor.log_file.LINE_BYTES`) are split.
         """
+        ...
+
+    async def log_files(self) -> LogFiles | None:
+        """Return the files of the task's log, or None if only `logs` can read it. Raises TaskFault."""
         ...
 
     async def run(self, command: ExecCommand) -> ExecSession:

@@ -10,8 +10,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import TypeVar
 
 from stackd.agent.executor.base import AdoptedTask, ExitStatus, TaskContext, TaskExitedError, TaskHandle, check_executor
@@ -40,6 +42,7 @@ from stackd.agent.executor.docker.prestart import image_has_health_check, may_pr
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import KILLED_CODE, exit_of
 from stackd.agent.executor.host_policy import check_host_access
+from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
@@ -333,6 +336,14 @@ class DockerController:
         async with contextlib.aclosing(read_blocks(self._engine, stream, frames)) as blocks:
             async for block in blocks:
                 yield block
+
+    async def log_files(self) -> LogFiles | None:
+        container = self._started_container or await self._container.find()
+        if container is None or self._is_released or not os.access(container.json_log, os.R_OK):
+            return None  # a released container goes on writing, and a remote engine's files are out of reach
+        return LogFiles(
+            Path(container.json_log), LogFormat.JSON_TERMINAL if self._context.spec.container.tty else LogFormat.JSON
+        )
 
     async def run(self, command: ExecCommand) -> ExecSession:
         return await DockerExec.begin(self._engine.address, await self._existing_id(), command)

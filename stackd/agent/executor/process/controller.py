@@ -27,6 +27,7 @@ from stackd.agent.executor.base import (
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import exit_of, stop_signal
 from stackd.agent.executor.host_policy import check_host_access
+from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.monitor.plan import MonitorPlan
 from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
@@ -220,6 +221,9 @@ class ProcessController:
         monitor = self._monitor() if follow else None
         async for block in read_log(self._directory.path, monitor, tail=tail, since=since):
             yield block
+
+    async def log_files(self) -> LogFiles:
+        return LogFiles(self._directory.path / "log", LogFormat.LINES)
 
     async def run(self, command: ExecCommand) -> ExecSession:
         pid, image = await self.pid(), self._host.images.claimed(self._directory.path)

@@ -1,0 +1,87 @@
+"""Searches log files a chunk at a time, so that memory use doesn't depend on their size. Running tasks may rotate the files."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from itertools import chain
+from typing import BinaryIO
+
+from stackd.agent.executor.log_files import LogFiles, LogFormat
+from stackd.agent.logs.formats import parse_chunks
+from stackd.api.agent.log_filter import SEARCH_THREADS, LineBlocks, LineMatcher
+from stackd.api.agent.messages import LogLine
+from stackd.base.time import SECOND
+
+CHUNK_BYTES = 1 << 17
+
+_MTIME_LAG = 2 * SECOND
+"""How much earlier than its last line a file's modification time may be, because file systems round it."""
+
+_OpenFile = tuple[BinaryIO, int]
+"""A file and its size when it was opened. Later lines are ignored, so that a search ends even if the task writes faster."""
+
+Scan = Generator[Sequence[LogLine], None, None]
+
+
+def scan(files: LogFiles, matcher: LineMatcher, tail: int = -1) -> Scan:
+    """Yield the last `tail` lines (all if negative) that `matcher` selects, as one possibly empty block per chunk. Blocks on
+    I/O. Raises OSError.
+    """
+    with _opened(files, matcher.since) as opened:
+        start = excess = 0
+        if tail >= 0:  # count backwards, a file at a time, until there are enough lines
+            start, excess = len(opened), -tail
+            while start and excess < 0:
+                start -= 1
+                for block in _matching(opened[start : start + 1], files.format, matcher):
+                    excess += len(block)
+                    yield ()
+        for block in _matching(opened[start:], files.format, matcher):
+            yield block[max(excess, 0) :]
+            excess -= len(block)
+
+
+async def in_search_thread(blocks: Scan) -> LineBlocks:
+    """Yield the blocks of a `scan` without blocking the event loop. Concurrent searches take turns after each block."""
+    step = SEARCH_THREADS.submit(next, blocks, None)
+    try:
+        while (block := await asyncio.wrap_future(step)) is not None:
+            yield block
+            step = SEARCH_THREADS.submit(next, blocks, None)
+    finally:
+        step.add_done_callback(lambda _: blocks.close())
+
+
+@contextmanager
+def _opened(files: LogFiles, since: int) -> Iterator[list[_OpenFile]]:
+    """Open the files of a log that were written since a time, and yield them oldest first."""
+    by_inode: dict[int, _OpenFile] = {}  # a rotation meanwhile shows a file under two names
+    with ExitStack() as closing:
+        for path in files.newest_first():
+            try:
+                file = closing.enter_context(path.open("rb"))
+            except FileNotFoundError:
+                continue
+            stat = os.fstat(file.fileno())
+            if stat.st_mtime_ns + _MTIME_LAG >= since:
+                by_inode.setdefault(stat.st_ino, (file, stat.st_size))
+        yield list(reversed(by_inode.values()))
+
+
+def _matching(files: Sequence[_OpenFile], log_format: LogFormat, matcher: LineMatcher) -> Iterator[list[LogLine]]:
+    since, until = matcher.since, matcher.until
+    for texts, line in parse_chunks(chain.from_iterable(_chunks(*file) for file in files), log_format):
+        times = (line(0).at, line(-1).at) if texts else ()
+        if not times or max(times) < since or min(times) > until:
+            yield []
+        else:
+            yield [found for found in map(line, matcher.matching(texts)) if since <= found.at <= until]
+
+
+def _chunks(file: BinaryIO, size: int) -> Iterator[bytes]:
+    file.seek(0)
+    while (left := size - file.tell()) > 0 and (chunk := file.read(min(CHUNK_BYTES, left))):
+        yield chunk if chunk.endswith(b"\n") else chunk + file.readline()
