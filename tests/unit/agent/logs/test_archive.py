@@ -1,0 +1,117 @@
+"""Tests of keeping the logs of removed tasks."""
+
+import asyncio
+import errno
+import os
+import shutil
+
+import pytest
+
+from stackd.agent.logs.archive import MIN_LOG_BYTES, LogArchive
+from stackd.agent.logs.reader import scan
+from stackd.api.agent.log_filter import LineMatcher
+from stackd.api.agent.logs import LogFilter
+from stackd.base.errors import Retry, TaskFault
+from stackd.base.time import DAY
+from stackd.engine.state.log_retention import LogRetention
+from tests.support.builders.task_logs import LoggedTask, WallClock, write_log
+
+
+@pytest.fixture
+def clock():
+    return WallClock()
+
+
+@pytest.fixture
+def archive(tmp_path, clock):
+    return LogArchive(tmp_path / "logs", clock)
+
+
+def add(archive, task):
+    asyncio.run(archive.add(task.assignment, task))
+
+
+def kept(archive):
+    everything = LineMatcher(LogFilter())
+    return {
+        one.task.id: [line.line.decode() for block in scan(one.files, everything) for line in block]
+        for one in archive.logs(lambda _stack, _service: True)
+    }
+
+
+def test_log_is_linked_once_and_survives_the_task_and_the_daemon(tmp_path, archive, clock):
+    task = LoggedTask("t1", write_log(tmp_path / "t1", [(1, "a")], [(2, "b")]))
+    add(archive, task)
+    add(archive, task)
+    assert task.files.path.stat().st_nlink == 2
+    shutil.rmtree(tmp_path / "t1")
+    assert kept(LogArchive(tmp_path / "logs", clock)) == {"t1": ["a", "b"]}
+    assert (tmp_path / "logs").stat().st_mode & 0o077 == 0
+
+
+def test_log_is_copied_from_another_file_system_or_from_the_executor(tmp_path, archive, monkeypatch):
+    def refuse(*_paths):
+        raise OSError(errno.EXDEV, "another file system")
+
+    monkeypatch.setattr(os, "link", refuse)
+    add(archive, LoggedTask("t1", write_log(tmp_path / "t1", [(1, "a")])))
+    add(archive, LoggedTask("t2", lines=[(1, "b"), (2, "")]))
+    add(archive, LoggedTask("silent"))
+    assert kept(archive) == {"t1": ["a"], "t2": ["b", ""]}
+    assert not list((tmp_path / "logs/incoming").iterdir())
+
+
+def test_only_an_unavailable_engine_delays_the_removal(tmp_path, archive):
+    with pytest.raises(TaskFault):
+        add(archive, LoggedTask("t1", lines=[TaskFault("x.away", "away", retry=Retry.LATER)]))
+    add(archive, LoggedTask("t2", lines=[TaskFault("x.logs", "the driver does not support reading")]))
+    add(archive, LoggedTask("t3", lines=[OSError(errno.ENOSPC, "full")]))
+    assert kept(archive) == {}
+
+
+def test_log_beyond_half_of_the_size_limit_keeps_its_newest_lines(tmp_path, archive):
+    archive.set_retention(LogRetention(max_bytes=100))
+    add(archive, LoggedTask("t1", write_log(tmp_path / "t1", [(1, "a")], [(2, "b"), (3, "c")], [(4, "d"), (5, "e")])))
+    assert kept(archive) == {"t1": ["c", "d", "e"]}
+
+
+def test_log_expires_counted_from_the_removal(tmp_path, archive, clock):
+    files = write_log(tmp_path / "t1", [(1, "a")])
+    os.utime(files.path, (1, 1))
+    add(archive, LoggedTask("t1", files))
+    clock.ahead = 6 * DAY
+    archive.prune(LogRetention())
+    assert kept(archive) == {"t1": ["a"]}
+    clock.ahead = 8 * DAY
+    archive.prune(LogRetention())
+    assert os.listdir(tmp_path / "logs") == ["incoming"]
+
+
+def test_space_is_taken_from_the_oldest_logs_of_the_largest_service(archive):
+    add(archive, LoggedTask("quiet", lines=[(1, "a")], service="shop_db"))
+    for number in range(6):
+        add(archive, LoggedTask(f"t{number}", lines=[(1, "a")]))
+    archive.prune(LogRetention(max_bytes=4 * MIN_LOG_BYTES))
+    assert kept(archive).keys() == {"quiet", "t4", "t5"}
+
+
+def test_running_archive_prunes_after_an_addition_and_after_a_new_setting(archive):
+    async def until(count):
+        async with asyncio.timeout(30):
+            while len(list(archive.logs(lambda _stack, _service: True))) > count:
+                await asyncio.sleep(0.01)
+
+    async def story():
+        running = asyncio.ensure_future(archive.run())
+        archive.set_retention(LogRetention(max_bytes=3 * MIN_LOG_BYTES))
+        for number in range(8):
+            task = LoggedTask(f"t{number}", lines=[(1, "a")])
+            await archive.add(task.assignment, task)
+        await until(3)
+        archive.set_retention(LogRetention(age_ns=0))
+        await until(0)
+        await archive.add(task.assignment, task)
+        running.cancel()
+
+    asyncio.run(story())
+    assert kept(archive) == {}
