@@ -66,7 +66,9 @@ def body(notifications: Sequence[Notification]) -> str:
 def _lines(one: Notification, *, with_what: bool) -> list[str]:
     lines = [plain_line(one.headline)] if with_what else []
     lines += [plain_text(one.why)] if one.why else []
-    lines += [f"> {plain_line(line)}" for line in one.evidence[-MAX_LOG_LINES:]]
+    is_long = len(one.evidence) > MAX_LOG_LINES  # then the indented frames of a stack trace make room for its error
+    evidence = [line for line in one.evidence if not (is_long and line.startswith(" "))]
+    lines += [f"> {plain_line(line)}" for line in evidence[-MAX_LOG_LINES:]]
     lines += map(plain_line, one.plan)
     lines += [f"Now: {plain_text(one.effect)}"] if one.effect else []
     lines += [f"Next: {plain_text(one.next)}"] if one.next else []
