@@ -20,6 +20,8 @@ from stackd.agent.executor.base import Executor
 from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.host_shutdown import HostShutdown
 from stackd.agent.ingress import IngressNode
+from stackd.agent.logs.archive import LogArchive
+from stackd.agent.logs.search import NodeLogs
 from stackd.agent.logs.streams import LogStreams
 from stackd.agent.node_describer import NodeDescriber
 from stackd.agent.routing_mesh import RoutingMeshNode, acknowledge_barrier, report_networks
@@ -33,6 +35,7 @@ from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.agent.volumes.removal import remove_volumes
 from stackd.agent.volumes.requests import VolumeRequestHandler
+from stackd.api.agent.logs import LogLookup, LogSearch
 from stackd.api.agent.messages import (
     Assignments,
     CommandInput,
@@ -116,13 +119,15 @@ class Agent:
         cache: Path | None = None,
         monitor: HostMonitor | None = None,
         access_log: Path | None = None,
+        log_archive: Path | None = None,
     ) -> None:
         """Create an agent.
 
         `certificate` returns the node's current certificate. `on_config` receives the node's cluster configuration, and
         `on_goodbye` the message with which a manager ends a session. A single-node cluster needs none of these three. `files`
         provides the files that stacks from git mount. `cache` is restic's cache directory; without it the node can't make
-        backups. `monitor` watches the host's firewall and the paths to other nodes.
+        backups. `monitor` watches the host's firewall and the paths to other nodes. The logs of removed tasks are kept in the
+        directory `log_archive`.
         """
         self._node_id = node_id
         self._executor = executor
@@ -137,6 +142,7 @@ class Agent:
         self._mesh = mesh or RoutingMeshNode()
         self._cache = cache
         self._monitor = monitor
+        self._archive = LogArchive(log_archive, clock) if log_archive else None
         self._ingress = IngressNode(executor.networks, access_log)
         self._redirected = False
         self._sent_certificate: NodeCertificate | None = None
@@ -243,7 +249,14 @@ class Agent:
                 await self._monitor.start(self._describe_now)
             async with asyncio.TaskGroup() as group:
                 tasks = TaskSet(
-                    self._node_id, self._executor, self._state, self._reporter.put, self._clock, group, files=self._files
+                    self._node_id,
+                    self._executor,
+                    self._state,
+                    self._reporter.put,
+                    self._clock,
+                    group,
+                    files=self._files,
+                    archive_log=self._archive.add if self._archive else None,
                 )
                 self._tasks = tasks
                 lease = LeaseKeeper(self._node_id, self._state, self._clock, tasks)
@@ -259,6 +272,8 @@ class Agent:
                 group.create_task(self._describer.monitor_health(self._heartbeat_due.set), name="health")
                 if (collector := self._executor.images.collector) is not None:
                     group.create_task(collector.run(self._describer.disk_percent), name="image collector")
+                if self._archive is not None:
+                    group.create_task(self._archive.run(), name="log archive")
                 self._connection_task = group.create_task(self._stay_connected(tasks, lease), name="contact")
         finally:
             if self._monitor is not None:
@@ -327,6 +342,8 @@ class Agent:
             case (
                 Assignments()
                 | LogRequest()
+                | LogSearch()
+                | LogLookup()
                 | LeaseRenewal()
                 | NodeConfig()
                 | RemoveVolumes()
@@ -367,7 +384,7 @@ class Agent:
         silence_seconds: float,
         group: asyncio.TaskGroup,
     ) -> None:
-        logs, commands = LogStreams(tasks.runner, stream, group), ExecHandler(tasks.runner, stream, group)
+        logs, commands = LogStreams(NodeLogs(tasks, self._archive), stream, group), ExecHandler(tasks.runner, stream, group)
         volumes = (
             None
             if self._backups is None or self._cache is None
@@ -380,7 +397,7 @@ class Agent:
                     lease.save()
                     if message.complete:
                         self._reporter.resync((task.status for task in message.tasks), tasks.statuses())
-                case LogRequest():
+                case LogRequest() | LogSearch() | LogLookup():
                     logs.handle(message)
                 case CommandRequest():
                     commands.begin(message)
@@ -435,6 +452,8 @@ class Agent:
     def _apply_config(self, config: NodeConfig) -> None:
         if self._monitor is not None:
             self._monitor.set_peers(config.probe_peers)
+        if self._archive is not None:
+            self._archive.set_retention(config.log_retention)
         self._on_config(config)
 
     def _handle_goodbye(self, goodbye: Goodbye) -> StreamClosed:

@@ -75,6 +75,8 @@ class TaskRunner:
         """Returns True while a volume that the task needs is locked for a backup, restore or move."""
         self.fetch_files: Operation = _nothing
         """Downloads the files from the stack's git repository that the task bind-mounts."""
+        self.archive_log: Operation = _nothing
+        """Keeps the task's log before the task is removed."""
         self._task = task
         self._context = context
         self._store = store
@@ -160,6 +162,11 @@ class TaskRunner:
     def is_started(self) -> bool:
         """Return True if the task's program is starting or running."""
         return TaskState.STARTING <= self.status.state <= TaskState.RUNNING
+
+    @property
+    def is_removed(self) -> bool:
+        """Return True if the task's container or directory is gone from the host."""
+        return self._removed
 
     def reconsider(self) -> None:
         """Cancel the task's current lifecycle step (such as prepare or start) if its desired state now calls for another."""
@@ -388,6 +395,7 @@ class TaskRunner:
             self._transition(TaskState.FAILED, "shutdown", error="stopped because the host shut down", exit_code=exit_code)
 
     async def _remove(self) -> None:
+        await self.archive_log()
         await self.controller.remove()
         self._removed = True
 
@@ -509,7 +517,7 @@ class TaskRunner:
 
 
 async def _nothing() -> None:
-    """Do nothing. This is the default download step, for tasks that mount no files from a git repository."""
+    """Do nothing. This is the default of the optional steps."""
 
 
 def _fault_of(error: Exception) -> TaskFault:

@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 
 import msgspec
 
-from stackd.agent.executor.base import Executor, TaskContext
+from stackd.agent.executor.base import Controller, Executor, TaskContext
 from stackd.agent.executor.network.dynamic_ports import IsFree, Listener, choose_ports, is_port_free
 from stackd.agent.executor.pull_policy import pin_image_digest
 from stackd.agent.tasks.mounted_files import MountedFiles, NoFiles
@@ -62,7 +62,9 @@ class TaskSet:
         group: asyncio.TaskGroup,
         is_free: IsFree = is_port_free,
         files: MountedFiles | None = None,
+        archive_log: Callable[[Assignment, Controller], Awaitable[None]] | None = None,
     ) -> None:
+        self._archive_log = archive_log
         self._node_id = node_id
         self._executor = executor
         self._store = store
@@ -94,6 +96,9 @@ class TaskSet:
 
     def runner(self, task_id: TaskId) -> TaskRunner | None:
         return self._runners.get(task_id)
+
+    def runners(self) -> list[TaskRunner]:
+        return list(self._runners.values())
 
     def statuses(self) -> dict[TaskId, TaskStatus]:
         return {task_id: runner.status for task_id, runner in self._runners.items()}
@@ -299,6 +304,8 @@ class TaskSet:
         runner.is_slot_busy = partial(self._is_slot_busy, stored.assignment)
         runner.is_volume_locked = partial(self._uses_locked_volume, stored.spec)
         runner.fetch_files = partial(self._files.fetch, stored.spec, self._executor.volumes)
+        if self._archive_log is not None:
+            runner.archive_log = partial(self._archive_log, stored.assignment, controller)
         self._runners[stored.assignment.id] = runner
         if self._fenced:
             runner.fence()

@@ -8,12 +8,14 @@ decrypted and stay in the agent's memory.
 
 from __future__ import annotations
 
+from stackd.api.agent.logs import LogLookup, LogResults, LogSearch
 from stackd.api.agent.volumes import VolumeReport, VolumeRequest
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.host_policy import EVERYTHING
+from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
@@ -143,6 +145,7 @@ class NodeConfig(Record, tag="standing"):
     roots: bytes = b""
     renew_within_ns: Duration | None = None
     probe_peers: ProbePeers = ProbePeers()
+    log_retention: LogRetention = LogRetention()
 
 
 class Welcome(Record, tag="welcome"):
@@ -188,7 +191,8 @@ stream that many more. A stalled reader therefore pauses only its own stream.
 
 class LogRequest(Record, tag="log-request"):
     """Request to stream a task's log to the manager. `request` identifies the stream, and a `tail` of -1 means all lines. With
-    `blocks` the agent sends `LogBlock`s; otherwise it sends one `LogChunk` per line.
+    `blocks` the agent sends `LogBlock`s; otherwise it sends one `LogChunk` per line. Older agents ignore `until_ns` and `grep`
+    (see `LogFilter`).
     """
 
     request: int
@@ -199,6 +203,8 @@ class LogRequest(Record, tag="log-request"):
     cancel: bool = False
     more: int = 0
     blocks: bool = False
+    until_ns: int = 0
+    grep: str = ""
 
 
 class LogLine(Record):
@@ -396,6 +402,7 @@ FromAgent = (
     | Heartbeat
     | LogChunk
     | LogBlock
+    | LogResults
     | VolumesRemoved
     | NetworkBarrierAck
     | NetworkReport
@@ -418,6 +425,8 @@ FromManager = (
     | Assignments
     | Goodbye
     | LogRequest
+    | LogSearch
+    | LogLookup
     | LeaseRenewal
     | NodeConfig
     | RemoveVolumes

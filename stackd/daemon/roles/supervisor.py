@@ -395,6 +395,7 @@ class Supervisor:
                     uses_docker=identity.executor == DOCKER, more_warnings=lambda: executor_warnings(self.options, identity)
                 ),
                 access_log=self.data_dir.path / "access.log",
+                log_archive=self.data_dir.task_logs,
             )
             self._background_tasks.append(group.create_task(self._agent.run(), name="agent"))
 

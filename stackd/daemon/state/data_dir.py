@@ -148,7 +148,7 @@ class DataDir:
 
     def reset(self) -> None:
         """Delete the node's identity and all cluster data. Its tasks must already be gone."""
-        for directory in (self.path / TLS, self.contents, self.files, self.cache):
+        for directory in (self.path / TLS, self.contents, self.files, self.cache, self.task_logs):
             shutil.rmtree(directory, ignore_errors=True)
         self.credentials = None
         self.remove_manager_state()
@@ -178,6 +178,11 @@ class DataDir:
     def cache(self) -> Path:
         """Return the cache directory, which holds restic's repository cache."""
         return self.path / "cache"
+
+    @property
+    def task_logs(self) -> Path:
+        """Return the directory with the logs of removed tasks."""
+        return self.path / "logs"
 
     @property
     def key(self) -> Path:

@@ -1,41 +1,53 @@
 """Log streams of one node, multiplexed on its agent session with per-stream flow control.
 
 An agent may send `LOG_WINDOW` lines ahead of the reader, and gets more credit as lines are read. Current agents send blocks of
-lines, and older agents send single lines.
+lines, and older agents send single lines. A search may be `SEARCH_WINDOW` messages ahead.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Sequence
 
+from stackd.api.agent.logs import SEARCH_WINDOW, LogFilter, LogLookup, LogResults, LogSearch, LogSelector
 from stackd.api.agent.messages import LOG_WINDOW, LogBlock, LogChunk, LogLine, LogRequest
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant
-from stackd.manager.dispatcher.requests import RequestTable
+from stackd.manager.dispatcher.requests import Credit, RequestTable
 
 _GRANT = LOG_WINDOW // 2
 """Number of log lines that the manager reads before it lets the agent send that many more."""
 
 
-class LogStreamTable(RequestTable[Sequence[LogLine] | None]):
+class LogStreamTable(RequestTable[Sequence[LogLine] | LogResults | None]):
     """The open streams of task logs from one node's agent. `request` queues a message for the agent. A response of None ends a
     stream.
     """
 
-    def __init__(self, request: Callable[[LogRequest], None]) -> None:
+    def __init__(self, request: Callable[[LogRequest | LogSearch | LogLookup], None]) -> None:
         super().__init__("manager.logs.unavailable", LOG_WINDOW)
         self._request = request
 
     async def read(
-        self, task_id: TaskId, *, follow: bool, tail: int, since: Instant
+        self, task_id: TaskId, *, follow: bool, tail: int, since: Instant, until: int = 0, grep: str = ""
     ) -> AsyncGenerator[Sequence[LogLine], None]:
         """Yield a task's log in blocks. Raises Unavailable if the agent reports an error or disconnects."""
         stream = self.open()
         number, read = stream.number, 0
-        self._request(LogRequest(request=number, task_id=task_id, follow=follow, tail=tail, since_ns=since, blocks=True))
+        self._request(
+            LogRequest(
+                request=number,
+                task_id=task_id,
+                follow=follow,
+                tail=tail,
+                since_ns=since,
+                blocks=True,
+                until_ns=until,
+                grep=grep,
+            )
+        )
         try:
-            while (block := await stream.receive()) is not None:
+            while isinstance(block := await stream.receive(), Sequence):
                 yield block
                 read += len(block)
                 if read >= _GRANT:
@@ -46,18 +58,45 @@ class LogStreamTable(RequestTable[Sequence[LogLine] | None]):
             if self.close(number):
                 self._request(LogRequest(request=number, task_id=task_id, cancel=True))
 
-    def on_message(self, message: LogBlock | LogChunk) -> None:
+    def search(
+        self, selector: LogSelector, lines: LogFilter, removed: bool, skip: tuple[TaskId, ...]
+    ) -> AsyncGenerator[LogResults, None]:
+        """Yield the results of a `LogSearch`. Raises Unavailable if the agent reports an error or disconnects."""
+        return self._results(
+            lambda number: LogSearch(request=number, selector=selector, lines=lines, removed=removed, skip=skip)
+        )
+
+    def look_up(self, name: str) -> AsyncGenerator[LogResults, None]:
+        """Yield the results of a `LogLookup`. Raises Unavailable if the agent reports an error or disconnects."""
+        return self._results(lambda number: LogLookup(request=number, name=name))
+
+    async def _results(self, request: Callable[[int], LogSearch | LogLookup]) -> AsyncGenerator[LogResults, None]:
+        stream = self.open()
+        stream.inbound = Credit(SEARCH_WINDOW)
+        self._request(request(stream.number))
+        try:
+            while isinstance(results := await stream.receive(), LogResults):
+                stream.inbound.grant(1)
+                self._request(LogRequest(request=stream.number, task_id=TaskId(""), more=1))
+                yield results
+        finally:
+            if self.close(stream.number):
+                self._request(LogRequest(request=stream.number, task_id=TaskId(""), cancel=True))
+
+    def on_message(self, message: LogBlock | LogChunk | LogResults) -> None:
         """Route log lines from the agent to their reader. Raises StackdError if the agent sends more lines than flow control
         allows.
         """
         if isinstance(message, LogChunk) and message.end:
             self.deliver(message.request, Unavailable("manager.logs.unavailable", message.error) if message.error else None)
         elif stream := self._pending.get(message.request):
-            lines = message.lines if isinstance(message, LogBlock) else (_line(message),)
-            if not stream.inbound.spend(len(lines)):
+            response = _lines(message) if isinstance(message, LogBlock | LogChunk) else message
+            if not stream.inbound.spend(1 if isinstance(response, LogResults) else len(response)):
                 raise StackdError("manager.session.flood", "the agent sent more log lines than it was granted")
-            self.deliver(message.request, lines, is_last=False)
+            self.deliver(message.request, response, is_last=False)
 
 
-def _line(chunk: LogChunk) -> LogLine:
-    return LogLine(at=Instant(chunk.at_ns), stream=chunk.stream, line=chunk.line)
+def _lines(message: LogBlock | LogChunk) -> Sequence[LogLine]:
+    if isinstance(message, LogBlock):
+        return message.lines
+    return (LogLine(at=Instant(message.at_ns), stream=message.stream, line=message.line),)

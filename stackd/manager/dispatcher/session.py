@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence, Set
 from typing import Any, NoReturn, TypeVar, assert_never
 
+from stackd.api.agent.logs import LogLookup, LogResults, LogSearch
 from stackd.api.agent.messages import (
     CLUSTER_NETWORKS_FEATURE,
     COLLECTS_IMAGES_FEATURE,
@@ -108,7 +109,16 @@ class HeartbeatFailure(StackdError):
         super().__init__("manager.session.silent", HEARTBEAT_FAILURE)
 
 
-Request = LogRequest | NetworkStatusRequest | CommandRequest | CommandInput | VolumeRequest | SwarmMigrationRequest
+Request = (
+    LogRequest
+    | LogSearch
+    | LogLookup
+    | NetworkStatusRequest
+    | CommandRequest
+    | CommandInput
+    | VolumeRequest
+    | SwarmMigrationRequest
+)
 """A message that the manager sends to an agent on behalf of a client."""
 
 
@@ -365,7 +375,7 @@ class AgentSession:
                     self._renew(message.number)
                     self.ingress.record(message.traffic)
                     await self._on_heartbeat(message)
-                case LogBlock() | LogChunk():
+                case LogBlock() | LogChunk() | LogResults():
                     self.logs.on_message(message)
                 case VolumesRemoved(names=names):
                     await self._submit(ReportVolumes(node_id=self.node_id, removed=names))
