@@ -312,6 +312,8 @@ class ClusterView(View, frozen=True, kw_only=True):
     notify: tuple[str, ...] = ()
     pushed_image_retention_seconds: int = 0
     ingress: IngressSettingsView | None = None
+    log_retention_seconds: int = 0
+    log_max_bytes: int = 0
 
 
 class RootRotationView(View, frozen=True, kw_only=True):

@@ -214,6 +214,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     - `audit_days` is the retention of the audit log.
     - `notify` names the secrets that hold the cluster-wide notification targets.
     - `pushed_image_retention_seconds` is the age at which unneeded pushed images are removed, or 0 to keep them.
+    - `log_retention_seconds` and `log_max_bytes` limit the logs of removed tasks on each node.
     """
 
     history: int | None = None
@@ -235,6 +236,8 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     acme_eab_key: str = ""
     notify: tuple[str, ...] | None = None
     pushed_image_retention_seconds: int | None = None
+    log_retention_seconds: int | None = None
+    log_max_bytes: int | None = None
     ingress: IngressRequest | None = None
 
     def __repr__(self) -> str:
@@ -402,8 +405,11 @@ LogLines = LogLineView | tuple[LogLineView, ...]
 
 
 class LogsRequest(Message, frozen=True, kw_only=True):
-    """Request for the logs of a service or task, merged across nodes. `tail` is per task, and -1 means all lines. With
+    """Request for the logs of a service, stack or task, merged across nodes. `tail` is per task, and -1 means all lines. With
     `blocks`, each message is a list of lines instead of one line. With `by_id`, lines identify tasks and nodes by ID.
+
+    Tasks that were removed are included, unless `skip_removed` or `by_id` is set. `grep` is a regular expression in RE2 syntax.
+    Send `grep` and `until_ns` with `SEARCH_LOGS`, because older managers would ignore them in `LOGS`.
     """
 
     name: str
@@ -412,6 +418,9 @@ class LogsRequest(Message, frozen=True, kw_only=True):
     since_ns: int = 0
     blocks: bool = False
     by_id: bool = False
+    until_ns: int = 0
+    grep: str = ""
+    skip_removed: bool = False
 
 
 class DownRequest(Message, frozen=True, kw_only=True):
@@ -478,6 +487,9 @@ OPEN_FILE_KEY = Unary("Control.OpenFileKey", OpenFileKeyRequest, OpenedFileKey)
 REMOVE_OBJECT = Unary("Control.RemoveObject", RemoveRequest, Empty, needs=DEPLOYER, scope=NAMED_OBJECT)
 LOGS: Streaming[LogsRequest, LogLines] = Streaming(
     "Control.Logs", LogsRequest, cast(Any, LogLines), needs=VIEWER, scope=NAMED_SERVICE
+)
+SEARCH_LOGS: Streaming[LogsRequest, LogLines] = Streaming(
+    "Control.SearchLogs", LogsRequest, cast(Any, LogLines), needs=VIEWER, scope=NAMED_SERVICE
 )
 DOWN = Streaming("Control.Down", DownRequest, DownProgress, local=True)
 

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import click
 
+from stackd.base.errors import StackdError
 from stackd.base.time import DAY, HOUR, MILLISECOND, MINUTE, SECOND, Duration
 from stackd.cli.core.invocation import Invocation
 
@@ -38,6 +39,23 @@ class DurationType(click.ParamType):  # type: ignore[type-arg]  # generic only s
 
 
 DURATION = DurationType()
+
+
+class SizeType(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
+    """A number of bytes, written as in stack files: `500m` or `1.5g`."""
+
+    name = "size"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        from stackd.spec.shorthand import byte_size  # on demand: most commands start without the stack file parser
+
+        try:
+            return byte_size(str(value))
+        except StackdError as error:
+            self.fail(f"{error.message}; {error.hint}" if error.hint else error.message, param, ctx)
+
+
+SIZE = SizeType()
 
 
 def example(*commands: str) -> str:

@@ -1,4 +1,4 @@
-"""Parameter type for `--since` options."""
+"""Parameter type for `--since` and `--until` options."""
 
 from __future__ import annotations
 
@@ -32,5 +32,5 @@ def since_ns(since: Duration | datetime | None, now: Instant) -> int:
     if since is None:
         return 0
     if isinstance(since, datetime):
-        return round(since.timestamp() * SECOND)
+        return min(max(0, round(since.timestamp() * SECOND)), (1 << 63) - 1)
     return max(0, now - since)

@@ -6,6 +6,7 @@ from stackd.api.cluster import JoinTokenResponse
 from stackd.api.node import LocalNodeView
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.views import ClusterInfoView, ClusterView, IngressSettingsView
+from stackd.base.formatting import format_binary_size, format_short_duration
 from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details
 from stackd.cli.render.humanize import ago, count, format_expiry, human_duration
@@ -54,6 +55,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "History": f"{settings.history_limit} tasks per slot",
         "Rebalance": rebalance,
         "Audit log": f"{settings.audit_days} days" if settings.audit_days else "",
+        "Task logs": _log_retention(settings) if settings.log_max_bytes else "",
         "Subnets": f"/{settings.subnet_bits} of {', '.join(settings.address_pools)}",
         "Host access": format_allowlist(settings.allowed),
         "Host names": f"certificates from {settings.acme_directory}{_acme_challenge(settings)}" if settings.acme_email else "",
@@ -63,6 +65,14 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "Images": f"pushed ones are kept for {human_duration(retention).lower()}, and while needed" if retention else "",
         "Secrets": "shared by all stacks" if HOST in settings.allowed else "isolated per source",
     }
+
+
+def _log_retention(settings: ClusterView) -> str:
+    seconds = settings.log_retention_seconds
+    if not seconds:
+        return "deleted with their tasks"
+    age = f"{seconds // 86_400}d" if seconds % 86_400 == 0 else format_short_duration(seconds)
+    return f"kept for {age} after a task's removal, up to {format_binary_size(settings.log_max_bytes)} per node"
 
 
 def format_cluster_info(local_node: LocalNodeView | None, cluster: ClusterInfoView | None, now: Instant) -> str:

@@ -19,6 +19,7 @@ from stackd.engine.slots.volumes import track_existing_volumes
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist
+from stackd.engine.state.log_retention import MAX_AGE, MAX_BYTES, MIN_BYTES, LogRetention
 from stackd.engine.state.model import Cluster, User
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Acme
@@ -71,7 +72,7 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
         changed = msgspec.structs.replace(changed, data_path_port=given.data_path_port)
     if given.docker_settings is not None:
         changed = msgspec.structs.replace(changed, docker_settings=given.docker_settings)
-    changed = _with_pools(changed, given)
+    changed = _with_log_retention(_with_pools(changed, given), given)
     changed = with_ingress_settings(draft, changed, given.ingress)
     changed = with_audit_days(draft, changed, given.audit_days)
     changed = with_notification_targets(draft, changed, given.notify)
@@ -99,6 +100,19 @@ def _retry_acme_orders(draft: Draft, acme: Acme, former: Acme | None) -> None:
         changed = msgspec.structs.replace(order, next_try=Instant(0), url=order.url if is_same else "")
         if changed != order:
             draft.put(changed)
+
+
+def _with_log_retention(cluster: Cluster, given: UpdateCluster) -> Cluster:
+    """Return the cluster record with the requested limits for the logs of removed tasks."""
+    age = cluster.log_retention.age_ns if given.log_retention_ns is None else given.log_retention_ns
+    size = cluster.log_retention.max_bytes if given.log_max_bytes is None else given.log_max_bytes
+    if not 0 <= age <= MAX_AGE:
+        raise Refusal("cluster.setting", "the retention of logs must be between 0 and 3650d")
+    if not MIN_BYTES <= size <= MAX_BYTES:
+        raise Refusal(
+            "cluster.setting", "the size limit of logs must be between 1m and 1t", "use `--log-retention 0` to keep none"
+        )
+    return msgspec.structs.replace(cluster, log_retention=LogRetention(age_ns=age, max_bytes=size))
 
 
 def _with_pools(cluster: Cluster, given: UpdateCluster) -> Cluster:

@@ -234,6 +234,8 @@ class UpdateCluster(Record):
     pushed_image_retention_ns: Annotated[Duration | None, since(6)] = None
     ingress: Annotated[IngressChanges | None, since(6)] = None
     data_path_port: Annotated[int | None, since(6)] = None
+    log_retention_ns: Annotated[Duration | None, since(6)] = None
+    log_max_bytes: Annotated[int | None, since(6)] = None
 
 
 class CreateNetwork(Record):

@@ -20,6 +20,7 @@ from stackd.base.records import Pairs, Record
 from stackd.base.time import DAY, SECOND, Duration, Instant
 from stackd.engine.state.environments import Preview
 from stackd.engine.state.host_policy import EVERYTHING
+from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.status import (
     Endpoint,
@@ -146,6 +147,7 @@ class Cluster(Record, tag="cluster"):
     paused_backups: Annotated[tuple[BackupPause, ...], since(6)] = ()
     ingress: Annotated[IngressSettings, since(ROUTE_RULES_LEVEL)] = IngressSettings()
     certificate_expiries: Annotated[tuple[tuple[str, Instant], ...], since(6)] = ()
+    log_retention: Annotated[LogRetention, since(6)] = LogRetention()
 
 
 ENTRY_LABEL = "stackd.entry"

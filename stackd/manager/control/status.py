@@ -145,6 +145,8 @@ class StatusHandlers:
             ingress=ingress_changes(request.ingress),
             notify=request.notify,
             pushed_image_retention_ns=None if retention is None else Duration(retention * SECOND),
+            log_retention_ns=None if (seconds := request.log_retention_seconds) is None else Duration(seconds * SECOND),
+            log_max_bytes=request.log_max_bytes,
         )
         await self._writer.execute(command)
         return views.cluster_view(self._view)

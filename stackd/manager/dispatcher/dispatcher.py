@@ -217,6 +217,7 @@ class Dispatcher:
             everyone = former != self._managers
         else:
             everyone = False
+        everyone = everyone or any(isinstance(row, Cluster) for row in changes.puts)
         if self._probe_ring.notice(changes) or everyone or any(isinstance(row, CertificateAuthority) for row in rows):
             concerned = set(self._sessions)
         else:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from stackd.api.agent.messages import NodeConfig
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration
+from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import effective_role, roots_of
@@ -18,12 +19,18 @@ RENEWALS_PER_SECOND = 20
 
 def node_config(view: View, node_id: NodeId, managers: tuple[str, ...]) -> NodeConfig:
     """Return the configuration that the leader sends to a node's agent: the addresses in `managers`, the trusted root CA
-    certificates, and how soon to renew the node's certificate.
+    certificates, how soon to renew the node's certificate, and how long to keep logs.
     """
     authority = view.authority
+    retention = view.cluster.log_retention if view.cluster is not None else LogRetention()
     if authority is None:
-        return NodeConfig(managers=managers)
-    return NodeConfig(managers=managers, roots=roots_of(authority), renew_within_ns=_renew_within(view, authority, node_id))
+        return NodeConfig(managers=managers, log_retention=retention)
+    return NodeConfig(
+        managers=managers,
+        roots=roots_of(authority),
+        renew_within_ns=_renew_within(view, authority, node_id),
+        log_retention=retention,
+    )
 
 
 def manager_addresses(view: View) -> tuple[str, ...]:

@@ -103,6 +103,8 @@ def cluster_view(view: View) -> ClusterView:
         acme_hook=cluster.acme.hook if cluster.acme is not None else "",
         notify=cluster.notify,
         pushed_image_retention_seconds=cluster.pushed_image_retention_ns // SECOND,
+        log_retention_seconds=cluster.log_retention.age_ns // SECOND,
+        log_max_bytes=cluster.log_retention.max_bytes,
     )
 
 

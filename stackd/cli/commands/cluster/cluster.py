@@ -16,7 +16,7 @@ from stackd.base.time import SECOND, Duration
 from stackd.cli.commands.cluster.ingress_options import ingress_options
 from stackd.cli.core.groups import LazyGroup
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
-from stackd.cli.core.options import DURATION, example, host_option, output_option
+from stackd.cli.core.options import DURATION, SIZE, example, host_option, output_option
 from stackd.cli.render.cluster import format_cluster_info, format_settings, format_unlock_key
 from stackd.cli.render.formats import document
 
@@ -88,6 +88,7 @@ def info(invocation: Invocation) -> None:
         "stackd cluster update --autolock",
         "stackd cluster update --backup-to nas",
         "stackd cluster update --notify ops_chat",
+        "stackd cluster update --log-retention 30d --log-max-size 5g",
         "stackd cluster update --default-addr-pool 10.64.0.0/12 --default-addr-pool-mask-length 22",
         "stackd cluster update --allow-rm host --allow-add /srv --allow-add /dev/dri",
         "stackd cluster update --acme-email ops@example.com",
@@ -130,6 +131,8 @@ def info(invocation: Invocation) -> None:
     type=DURATION,
     help="Remove pushed images of this age, such as 720h, that no service or rollback needs (default: 0, keep all).",
 )
+@click.option("--log-retention", type=DURATION, help="Time to keep the logs of removed tasks (default: 7d; 0 keeps none).")
+@click.option("--log-max-size", type=SIZE, help="Disk space for the logs of removed tasks on each node (default: 1g).")
 @click.option("--allow-rm", "disallow", multiple=True, metavar="PATH", help="Remove an allowed host path (repeatable).")
 @click.option(
     "--acme-email",
@@ -177,6 +180,8 @@ def update(
     backup_schedule: str | None,
     notify: tuple[str, ...],
     pushed_image_retention: Duration | None,
+    log_retention: Duration | None,
+    log_max_size: int | None,
     ingress: IngressRequest | None,
 ) -> None:
     """Update the cluster settings and print them."""
@@ -204,6 +209,8 @@ def update(
         ingress=ingress,
         notify=() if notify == ("off",) else notify or None,
         pushed_image_retention_seconds=None if pushed_image_retention is None else -(-pushed_image_retention // SECOND),
+        log_retention_seconds=None if log_retention is None else min(-(-log_retention // SECOND), 1 << 32),
+        log_max_bytes=log_max_size,
     )
     with invocation.daemon() as daemon:
         settings = daemon.call(UPDATE_CLUSTER, request)
@@ -215,6 +222,7 @@ def update(
             raise Refused("cluster.upgrading", "cannot set --acme-eab-kid: the leader runs an older version", hint=hint)
         _check_applied("--notify", request.notify, settings.notify)
         _check_applied("--pushed-image-retention", pushed_image_retention, settings.pushed_image_retention_seconds)
+        _check_applied("the log options", (log_retention, log_max_size) != (None, None), settings.log_max_bytes)
         _check_applied("the ingress options", ingress, settings.ingress)
         if cert_expiry is not None:
             daemon.call(CHANGE_CERTIFICATES, ChangeCertificatesRequest(life_seconds=cert_expiry // SECOND))
