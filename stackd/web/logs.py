@@ -31,7 +31,8 @@ async def follow_logs(cluster: ClusterClient, services: Sequence[str]) -> AsyncG
         retried only when the user reopens the dashboard's log view.
         """
         try:
-            async with aclosing(cluster.stream(LOGS, LogsRequest(name=name, follow=True, tail=TAIL, blocks=True))) as blocks:
+            request = LogsRequest(name=name, follow=True, tail=TAIL, blocks=True, skip_removed=True)
+            async with aclosing(cluster.stream(LOGS, request)) as blocks:
                 async for lines in blocks:
                     await queue.put(lines if isinstance(lines, tuple) else (lines,))
         except StackdError as error:

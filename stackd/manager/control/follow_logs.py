@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 import msgspec
 
@@ -20,7 +20,7 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Task
 from stackd.engine.state.store import View
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.manager.control.logs import Block, LogOrigin, describe_failure, tail_logs
+from stackd.manager.control.logs import Block, LogOrigin, describe_failure, line_filter, read_task_log
 from stackd.manager.dispatcher.session import SessionLookup
 
 QUEUE_LIMIT = 16
@@ -31,20 +31,28 @@ streams.
 RETRY_SECONDS = 2.0
 """Delay before a running task's log is requested from its node again, after the stream failed or ended."""
 
+LATE_LINES_SECONDS = 1.0
+"""Time for which lines are still awaited after the end of the requested time range."""
+
 FindTasks = Callable[[], Sequence[Task]]
 """Returns the current tasks to follow. Raises NotFound once the requested service or task no longer exists."""
 
 
 async def follow_logs(
-    view: View, session_of: SessionLookup, find: FindTasks, moved: Callable[[], Awaitable[None]], request: LogsRequest
+    view: View,
+    session_of: SessionLookup,
+    find: FindTasks,
+    moved: Callable[[], Awaitable[None]],
+    request: LogsRequest,
+    seconds: float | None = None,
 ) -> AsyncGenerator[Block, None]:
     """Yield batches of log lines as they arrive from the tasks that `find` returns, including tasks that start later. `moved`
-    waits until the set of tasks may have changed.
+    waits until the set of tasks may have changed. `seconds` is the time until the requested time range ends.
 
     Raises Unavailable("manager.no_leader") when this manager is no longer the leader.
     """
     follower = _LogFollower(view, session_of, request)
-    running = asyncio.ensure_future(follower.run(find, moved))
+    running = asyncio.ensure_future(follower.run(find, moved, seconds))
     try:
         while (block := await follower.blocks.get()) is not None:
             yield block
@@ -63,10 +71,12 @@ class _LogFollower:
         self._request = request
         self.blocks: asyncio.Queue[Block | None] = asyncio.Queue(QUEUE_LIMIT)
 
-    async def run(self, find: FindTasks, moved: Callable[[], Awaitable[None]]) -> None:
+    async def run(self, find: FindTasks, moved: Callable[[], Awaitable[None]], seconds: float | None) -> None:
+        end_reason = ""
         try:
-            async with asyncio.TaskGroup() as group:
-                end_reason = await self._watch_tasks(group, find, moved)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds and seconds + LATE_LINES_SECONDS), asyncio.TaskGroup() as group:
+                    end_reason = await self._watch_tasks(group, find, moved)
             if end_reason:
                 await self.blocks.put([LogOrigin(self._request.name, "").warning(end_reason)])
         except Exception:
@@ -98,18 +108,18 @@ class _LogFollower:
 
     async def _read(self, task: Task, request: LogsRequest) -> None:
         origin = LogOrigin.of(self._view, task, request)
-        tail, since, last_warning = request.tail, Instant(request.since_ns), ""
+        wanted, last_warning = line_filter(request), ""
         while True:
             try:
-                async with aclosing(tail_logs(self._session_of, task, follow=True, tail=tail, since=since)) as blocks:
+                async with aclosing(read_task_log(self._view, self._session_of, task, wanted, follow=True)) as blocks:
                     async for block in blocks:
                         if block:
                             await self.blocks.put([origin.line(line) for line in block])
-                            tail, since, last_warning = -1, Instant(block[-1].at + 1), ""
+                            wanted, last_warning = msgspec.structs.replace(wanted, tail=-1, since_ns=block[-1].at + 1), ""
             except Exception as error:
                 if isinstance(error, StackdError) and error.code == "manager.no_leader":
                     raise  # the client retries and reaches the new leader
-                reason = describe_failure(error, task)
+                reason = describe_failure(error, origin)
                 if reason != last_warning:
                     await self.blocks.put([origin.warning(reason)])
                     last_warning = reason

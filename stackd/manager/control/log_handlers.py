@@ -1,20 +1,21 @@
-"""Handler that streams the logs of a service or task."""
+"""Handler that streams the logs of a service, stack or task."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
+from functools import partial
 
+from stackd.api.agent.log_filter import LineMatcher
 from stackd.api.control import service
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
-from stackd.api.views import LogLineView
-from stackd.engine.state.model import Task
+from stackd.base.time import SECOND
 from stackd.engine.state.store import View
 from stackd.manager.control.follow_logs import follow_logs
-from stackd.manager.control.logs import merge_logs
-from stackd.manager.core.lookup import known_service, service_not_found
+from stackd.manager.control.log_targets import LogTarget, MayRead, present_target, removed_target, unknown_target
+from stackd.manager.control.logs import Block, NodeSearch, line_filter, merge_logs
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.session import SessionLookup
 
@@ -34,21 +35,57 @@ class LogHandlers:
         return self._writer.view
 
     @handles(service.LOGS)
-    async def logs(self, request: service.LogsRequest, caller: Caller) -> AsyncIterator[LogLineView | tuple[LogLineView, ...]]:
-        tasks = self._tasks_for_logs(request.name)
-        if request.follow:
-            blocks = follow_logs(
-                self._view, self._session_of, lambda: self._tasks_for_logs(request.name), self._wait_for_change, request
-            )
-        else:
-            blocks = merge_logs(self._view, self._session_of, [task for task in tasks if task.node_id], request)
-        async with aclosing(blocks):
+    async def logs(self, request: service.LogsRequest, caller: Caller) -> AsyncIterator[service.LogLines]:
+        async with aclosing(self._responses(request, caller)) as responses:
+            async for response in responses:
+                yield response
+
+    @handles(service.SEARCH_LOGS)
+    async def search_logs(self, request: service.LogsRequest, caller: Caller) -> AsyncIterator[service.LogLines]:
+        async with aclosing(self._responses(request, caller)) as responses:
+            async for response in responses:
+                yield response
+
+    async def _responses(self, request: service.LogsRequest, caller: Caller) -> AsyncGenerator[service.LogLines, None]:
+        LineMatcher(line_filter(request))  # refuse an invalid pattern once, instead of with a warning from each node
+        target = await self._find_target(request, lambda _stack: True)
+        async with aclosing(self._blocks(target, request)) as blocks:
             async for block in blocks:
                 if request.blocks:
                     yield tuple(block)
                     continue
                 for line in block:
                     yield line
+
+    async def _find_target(self, request: service.LogsRequest, may_read: MayRead) -> LogTarget:
+        """Return what the request's name means. Raises NotFound."""
+        if (target := present_target(self._view, request.name, may_read)) is not None:
+            return target
+        found = await removed_target(self._view, self._session_of, request.name, may_read) if _wants_removed(request) else ()
+        if not isinstance(found, LogTarget):
+            raise unknown_target(self._view, request.name, found, may_read)
+        return found
+
+    async def _blocks(self, target: LogTarget, request: service.LogsRequest) -> AsyncGenerator[Block, None]:
+        view, selector = self._view, target.selector
+        tasks = [] if target.is_removed else [task for task in target.tasks(view) if task.node_id]
+        removed = target.is_removed or (_wants_removed(request) and not selector.task)
+        is_search = target.is_removed or bool(request.grep or request.since_ns or request.until_ns)
+        seconds_left = (request.until_ns - self._writer.now) / SECOND if request.until_ns else None
+        follows = request.follow and (seconds_left is None or seconds_left > 0)
+        if not follows or (removed and request.tail):
+            skip = tuple(task.id for task in tasks) if follows else ()
+            search = NodeSearch(selector, removed, skip, warn_older=is_search and not follows)
+            async with aclosing(merge_logs(view, self._session_of, () if follows else tasks, request, search)) as blocks:
+                async for block in blocks:
+                    yield block
+        if follows:
+            find = partial(target.tasks, view)
+            async with aclosing(
+                follow_logs(view, self._session_of, find, self._wait_for_change, request, seconds_left)
+            ) as live:
+                async for block in live:
+                    yield block
 
     async def _wait_for_change(self) -> None:
         """Wait until the cluster state changes, but at least TASK_POLL_SECONDS, so that a busy cluster does not cause constant
@@ -58,15 +95,7 @@ class LogHandlers:
         await asyncio.sleep(TASK_POLL_SECONDS)
         await self._writer.applied.wait_past(index)
 
-    def _tasks_for_logs(self, name: str) -> tuple[Task, ...]:
-        """Return the tasks of the service `name`, or the single task whose ID starts with `name`.
 
-        Tasks on removed nodes are omitted, because their logs left with the node.
-        """
-        view = self._view
-        if (service := known_service(self._view, name)) is not None:
-            return tuple(task for task in view.tasks_of_service(service.id) if not task.node_id or task.node_id in view.nodes)
-        matches = [task for task in self._view.tasks.values() if task.id.startswith(name)] if len(name) >= 4 else []
-        if len(matches) != 1:
-            raise service_not_found(view, name)
-        return (matches[0],)
+def _wants_removed(request: service.LogsRequest) -> bool:
+    """Return True if a request includes removed tasks. Docker's clients look up each task's ID, and fail if it is unknown."""
+    return not (request.by_id or request.skip_removed)

@@ -1,52 +1,75 @@
-"""Merging of the existing logs of several tasks in time order. See `follow_logs.py` for live streaming.
+"""Merging of existing logs from all nodes in time order. See `follow_logs.py` for live streaming.
 
-Only a limited number of lines per task is buffered, so a slow reader applies backpressure to the nodes. Lines arrive in batches
-("blocks"). A merged batch is emitted when one task's batch is used up or the message size limit is reached.
+Each node filters and merges its own logs. An older node can only send whole logs of present tasks, which are filtered here. One
+batch per stream is buffered, so a slow reader applies backpressure to the nodes.
 """
 
 from __future__ import annotations
 
 import asyncio
-import heapq
 import logging
-from collections.abc import AsyncGenerator, Iterator, Sequence
-from contextlib import AsyncExitStack, aclosing
+from collections.abc import AsyncGenerator, Iterable, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
 
-from stackd.api.agent.messages import LOG_WINDOW, LogLine
+from stackd.api.agent.log_filter import LineBlocks, LineMatcher, read_matching
+from stackd.api.agent.logs import WARNING, LogFilter, LogSelector, LogTask
+from stackd.api.agent.messages import LogLine
 from stackd.api.control.service import LogsRequest
 from stackd.api.views import LogLineView, rfc3339
 from stackd.base.errors import StackdError, Unavailable
+from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import Instant
+from stackd.engine.schedule.filters import LEVEL_6_SPECS
 from stackd.engine.state.model import Task
 from stackd.engine.state.store import View
 from stackd.manager import views
 from stackd.manager.core.lookup import node_name
+from stackd.manager.dispatcher.log_streams import LogStreamTable
 from stackd.manager.dispatcher.session import SessionLookup
+from stackd.util.merge import Blocks, in_batches, merge_by_time
+
+T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
 RESPONSE_TIMEOUT_SECONDS = 5.0
 """Maximum time that an unresponsive node delays the logs of other nodes. Detecting that a node is down can take longer."""
 
+TOO_OLD = "the node runs an older version of stackd, which keeps no logs of removed tasks"
+
 Block = Sequence[LogLineView]
 
-_Timed = tuple[int, LogLineView]
-"""A log line with its sort key, the time in nanoseconds. Warnings have 0 and sort first."""
+
+def can_search(view: View, node_id: NodeId) -> bool:
+    """Return True if a node's agent filters logs, and keeps those of removed tasks."""
+    status = view.node_statuses.get(node_id)
+    return status is not None and LEVEL_6_SPECS in status.description.features
 
 
-def tail_logs(
-    session_of: SessionLookup, task: Task, *, follow: bool, tail: int, since: Instant
-) -> AsyncGenerator[Sequence[LogLine], None]:
-    """Stream a task's log from the node that runs it. Closing the generator cancels the stream. Raises Unavailable if the node
-    is not connected.
+def line_filter(request: LogsRequest) -> LogFilter:
+    return LogFilter(tail=request.tail, since_ns=request.since_ns, until_ns=request.until_ns, grep=request.grep)
+
+
+def read_task_log(view: View, session_of: SessionLookup, task: Task, wanted: LogFilter, *, follow: bool) -> LineBlocks:
+    """Stream the wanted lines of a task's log from its node. Closing the generator cancels the stream. Raises Unavailable if
+    the node is not connected.
     """
+    read = partial(_streams_of(session_of, task.node_id).read, task.id)
+    if can_search(view, task.node_id):
+        return read(follow=follow, tail=wanted.tail, since=Instant(wanted.since_ns), until=wanted.until_ns, grep=wanted.grep)
+    return read_matching(read, LineMatcher(wanted), follow=follow, tail=wanted.tail)
+
+
+def _streams_of(session_of: SessionLookup, node_id: NodeId) -> LogStreamTable:
     try:
-        return session_of(task.node_id).logs.read(task.id, follow=follow, tail=tail, since=since)
+        return session_of(node_id).logs
     except Unavailable as error:
         if error.code != "manager.node.silent":
             raise
-        reason = f"node {task.node_id} is not connected" if task.node_id else "the task is not assigned to a node yet"
+        reason = f"node {node_id} is not connected" if node_id else "the task is not assigned to a node yet"
         raise Unavailable("manager.logs.unavailable", reason) from None
 
 
@@ -64,89 +87,121 @@ class LogOrigin:
         return cls(views.task_view(view, task).name, node_name(view, task.node_id))
 
     def line(self, line: LogLine) -> LogLineView:
-        text = line.line.decode("utf-8", "replace")
-        return LogLineView(at=rfc3339(line.at), task=self.task, node=self.node, stream=line.stream, line=text)
+        return self.text(line.at, line.stream, line.line)
+
+    def text(self, at: int, stream: str, data: bytes) -> LogLineView:
+        text = data.decode("utf-8", "replace")
+        if stream == WARNING:
+            return self.warning(text)
+        return LogLineView(at=rfc3339(Instant(at)), task=self.task, node=self.node, stream=stream, line=text)
 
     def warning(self, reason: str) -> LogLineView:
         return LogLineView(at=None, task=self.task, node=self.node, stream="stderr", line="", warning=reason)
 
 
-def describe_failure(error: Exception, task: Task) -> str:
+def describe_failure(error: Exception, origin: LogOrigin) -> str:
     """Return the warning text for a failed log stream. A bug that affects one task's log must not hide the other logs."""
     if isinstance(error, StackdError):
         return error.message
-    log.error("log stream failed: task=%s", task.id, exc_info=error)
+    log.error("log stream failed: task=%s node=%s", origin.task, origin.node, exc_info=error)
     return f"internal error: {type(error).__name__}: {error}"
 
 
-async def merge_logs(
-    view: View, session_of: SessionLookup, tasks: Sequence[Task], request: LogsRequest
-) -> AsyncGenerator[Block, None]:
-    """Yield the lines of all `tasks` in time order. An unreachable node produces one warning and does not affect the rest."""
-    warned: set[tuple[str, str]] = set()
-    streams = [_lines(view, session_of, task, request, warned) for task in tasks]
-    async with AsyncExitStack() as closing:
-        for stream in streams:
-            await closing.enter_async_context(aclosing(stream))
-        merged = await closing.enter_async_context(aclosing(_merge_by_time(streams)))
-        async for block in merged:
-            yield block
-
-
-async def _lines(
-    view: View, session_of: SessionLookup, task: Task, request: LogsRequest, warned: set[tuple[str, str]]
-) -> AsyncGenerator[Sequence[_Timed], None]:
-    """Yield one task's log as non-empty batches of (time, line). An error becomes a warning line, unless `warned` shows that
-    the same one was already reported for the task's node.
+@dataclass(frozen=True, slots=True)
+class NodeSearch:
+    """The part of a request for logs that nodes carry out. With `removed`, all nodes are searched, also for removed tasks.
+    `skip` are tasks to leave out. `warn_older` reports the nodes that are too old to have removed tasks' logs.
     """
-    origin = LogOrigin.of(view, task, request)
+
+    selector: LogSelector
+    removed: bool = False
+    skip: tuple[TaskId, ...] = ()
+    warn_older: bool = False
+
+
+async def merge_logs(
+    view: View, session_of: SessionLookup, tasks: Sequence[Task], request: LogsRequest, search: NodeSearch | None = None
+) -> AsyncGenerator[Block, None]:
+    """Yield the lines of all `tasks`, and those that `search` finds, in time order. An unreachable node produces one warning
+    and does not affect the rest.
+    """
+    warned: set[tuple[str, str]] = set()
+    streams: list[tuple[LogOrigin, Blocks[LogLineView]]] = []
+    searched: dict[NodeId, LogOrigin] = {}
+    for task in tasks:
+        if search is None or not can_search(view, task.node_id):
+            origin = LogOrigin.of(view, task, request)
+            streams.append((origin, _task_lines(view, session_of, task, request, origin)))
+        elif task.node_id not in searched:
+            searched[task.node_id] = LogOrigin.of(view, task, request)
+    if search is not None:
+        for node_id in {*searched, *(node.id for node in view.nodes.values() if search.removed)}:
+            origin = searched.get(node_id) or LogOrigin(request.name, node_name(view, node_id))
+            streams.append((origin, _node_lines(view, session_of, node_id, request, search)))
+    merging = merge_by_time([(0, _with_warnings(origin, lines, warned)) for origin, lines in streams])
+    async with aclosing(merging):
+        async for merged in merging:
+            for batch in in_batches([line for _, line in merged], lambda line: len(line.line)):
+                yield batch
+
+
+async def _task_lines(
+    view: View, session_of: SessionLookup, task: Task, request: LogsRequest, origin: LogOrigin
+) -> Blocks[LogLineView]:
+    async with aclosing(read_task_log(view, session_of, task, line_filter(request), follow=False)) as blocks:
+        while (block := await receive(blocks)) is not None:
+            yield [(line.at, origin.line(line)) for line in block]
+
+
+async def _node_lines(
+    view: View, session_of: SessionLookup, node_id: NodeId, request: LogsRequest, search: NodeSearch
+) -> Blocks[LogLineView]:
+    if not can_search(view, node_id):
+        if search.warn_older:
+            raise Unavailable("manager.logs.unavailable", TOO_OLD)
+        return
+    node, origins = node_name(view, node_id), dict[LogTask, LogOrigin]()
+
+    def origin_of(task: LogTask) -> LogOrigin:
+        if (present := view.tasks.get(task.id)) is not None:
+            return LogOrigin.of(view, present, request)
+        return LogOrigin(task.id, node_id) if request.by_id else LogOrigin(f"{task.service}.{task.slot or node}", node)
+
+    streams = _streams_of(session_of, node_id)
+    async with aclosing(streams.search(search.selector, line_filter(request), search.removed, search.skip)) as responses:
+        while (results := await receive(responses)) is not None:
+            origins = {task: origins.get(task) or origin_of(task) for task in results.tasks}
+            by_index = [origins[task] for task in results.tasks]
+            yield [(at, by_index[index].text(at, stream, text)) for at, index, stream, text in results.lines]
+
+
+async def _with_warnings(origin: LogOrigin, lines: Blocks[LogLineView], warned: set[tuple[str, str]]) -> Blocks[LogLineView]:
+    """Pass on a stream's lines, and turn its failure into a warning, which sorts first. Each node's same warning is shown
+    once.
+    """
+
+    def without_repeats(block: Iterable[tuple[int, LogLineView]]) -> list[tuple[int, LogLineView]]:
+        return [timed for timed in block if not timed[1].warning or is_new(timed[1])]
+
+    def is_new(line: LogLineView) -> bool:
+        known = len(warned)
+        warned.add((line.node, line.warning))
+        return len(warned) > known
+
     try:
-        reading = tail_logs(session_of, task, follow=False, tail=request.tail, since=Instant(request.since_ns))
-        async with aclosing(reading) as blocks:
-            while (block := await _next(blocks)) is not None:
-                if block:
-                    yield [(line.at, origin.line(line)) for line in block]
+        async with aclosing(lines):
+            async for block in lines:
+                yield without_repeats(block)
     except Exception as error:
-        reason = describe_failure(error, task)
-        if (task.node_id, reason) not in warned:
-            warned.add((task.node_id, reason))
-            yield [(0, origin.warning(reason))]
+        yield without_repeats([(0, origin.warning(describe_failure(error, origin)))])
 
 
-async def _next(blocks: AsyncGenerator[Sequence[LogLine], None]) -> Sequence[LogLine] | None:
-    """Return the next block of log lines, or None at the end. Raises Unavailable if the node does not send it in time."""
+async def receive(responses: AsyncGenerator[T, None]) -> T | None:
+    """Return a node's next response, or None at the end. Raises Unavailable if the node does not send it in time."""
     try:
         async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
-            return await anext(blocks, None)
+            return await anext(responses, None)
     except TimeoutError:
         raise Unavailable(
             "manager.logs.unavailable", f"the node has not responded for {RESPONSE_TIMEOUT_SECONDS:.0f} s"
         ) from None
-
-
-async def _merge_by_time(streams: Sequence[AsyncGenerator[Sequence[_Timed], None]]) -> AsyncGenerator[Block, None]:
-    """Merge streams that are each sorted by time, using a heap of their first lines."""
-    heads: list[tuple[int, int, LogLineView]] = []
-    rests: list[Iterator[_Timed]] = [iter(()) for _ in streams]
-
-    async def load(number: int) -> None:
-        if block := await anext(streams[number], None):
-            rests[number] = iter(block)
-            at, line = next(rests[number])
-            heapq.heappush(heads, (at, number, line))
-
-    await asyncio.gather(*map(load, range(len(streams))))
-    while heads:
-        merged: list[LogLineView] = []
-        used_up: int | None = None
-        while used_up is None and len(merged) < LOG_WINDOW:
-            _, number, line = heads[0]
-            merged.append(line)
-            if following := next(rests[number], None):
-                heapq.heapreplace(heads, (following[0], number, following[1]))
-            else:
-                heapq.heappop(heads)
-                used_up = number
-        yield merged
-        if used_up is not None:
-            await load(used_up)

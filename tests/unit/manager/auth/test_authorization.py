@@ -87,7 +87,7 @@ def named_by(peer: Peer) -> Caller:
 
 VIEWER = """
     Control: Version Status Plan Events Stacks Services Watch Tasks Inspect Nodes Networks NetworkNodes Volumes Configs Secrets
-    Control: InspectConfig Logs History FileKeys Sources Diff Registries PushedImages ReadDocker
+    Control: InspectConfig Logs SearchLogs History FileKeys Sources Diff Registries PushedImages ReadDocker
     Control: FollowDocker Who Why Picture BackupTargets Snapshots NetworkKeys
     Control: NamesRoot
     Control: PreviewRollback PlanSource PlanNodeLoss
