@@ -1,18 +1,20 @@
-"""`stackd service logs`: print the merged logs of a service's tasks."""
+"""`stackd service logs`: print the merged logs of a service, a stack or a task."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from functools import lru_cache
 from itertools import groupby
 
 import click
 import msgspec
 
-from stackd.api.control.service import LOGS, LogsRequest
+from stackd.api.control.service import LOGS, SEARCH_LOGS, LogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.control_characters import escape_line
+from stackd.base.errors import Refused, StackdError
 from stackd.base.time import MILLISECOND, Duration
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -20,15 +22,25 @@ from stackd.cli.core.output import raw_stream
 from stackd.cli.core.reconnect import stream_with_reconnect
 from stackd.cli.core.time_options import SINCE, since_ns
 from stackd.cli.render.formats import json_line
+from stackd.util.line_pattern import LinePattern
 
 
-@click.command(epilog=example("stackd service logs hello_web --follow --tail 20", "stackd service logs hello_web --since 10m"))
-@click.argument("name", metavar="SERVICE|TASK")
+@click.command(
+    epilog=example(
+        "stackd service logs hello_web --follow --tail 20",
+        "stackd service logs hello_web --since 10m",
+        "stackd logs shop --since 2d --until 1d --grep 'KeyError|timed out'",
+    )
+)
+@click.argument("name", metavar="SERVICE|STACK|TASK")
 @click.option("-f", "--follow", is_flag=True, help="Follow log output.")
 @click.option(
     "--tail", type=click.IntRange(min=0), metavar="N", help="Number of lines to show from the end of each task's log."
 )
 @click.option("--since", type=SINCE, help="Only show lines since a relative time (10m) or a timestamp (2026-05-01T12:00:00Z).")
+@click.option("--until", type=SINCE, help="Only show lines up to a relative time (10m) or a timestamp.")
+@click.option("--grep", default="", metavar="REGEX", help="Only show lines that match a regular expression (RE2 syntax).")
+@click.option("-i", "--ignore-case", is_flag=True, help="Make --grep ignore case.")
 @click.option("-t", "--timestamps", is_flag=True, help="Show timestamps.")
 @output_option("table", "json")
 @host_option
@@ -39,19 +51,29 @@ def logs(
     follow: bool,
     tail: int | None,
     since: Duration | datetime | None,
+    until: Duration | datetime | None,
+    grep: str,
+    ignore_case: bool,
     timestamps: bool,
 ) -> None:
-    """Show the logs of a service or task.
+    """Show the logs of a service, stack or task.
 
-    Specify a service by its name in `stackd service ls`, or a task by ID or ID prefix. JSON output has one object per log line.
+    Specify a service or a stack by its name, or a task by ID or ID prefix. A service's name wins over a stack's. The logs of
+    removed tasks, services and stacks are included for as long as the nodes keep them (see `stackd cluster update`). --tail
+    counts the lines that the other options select. JSON output has one object per log line.
     """
+    now = invocation.now()
     request = LogsRequest(
         name=name,
         follow=follow,
         tail=-1 if tail is None else tail,
-        since_ns=since_ns(since, invocation.now()),
+        since_ns=since_ns(since, now),
+        until_ns=0 if until is None else max(1, since_ns(until, now)),
+        grep=_checked_pattern(grep, ignore_case=ignore_case),
         blocks=True,
     )
+    if 0 < request.until_ns < request.since_ns:
+        raise click.UsageError("--until is earlier than --since")
     printer = _JsonFormatter() if invocation.as_json else _TextFormatter(timestamps=timestamps)
     with invocation.daemon() as daemon:
         for block in _follow_batches(daemon, request) if follow else _stream_batches(daemon, request):
@@ -59,12 +81,31 @@ def logs(
                 click.echo("\n".join(map(printer.text, lines)), file=None if invocation.as_json else raw_stream(err=is_error))
 
 
+def _checked_pattern(pattern: str, *, ignore_case: bool) -> str:
+    """Return the pattern to send for --grep. Raises a usage error if it is invalid."""
+    if not pattern:
+        if ignore_case:
+            raise click.UsageError("--ignore-case requires --grep")
+        return ""
+    try:
+        LinePattern(pattern)
+    except Refused as error:
+        raise click.BadParameter(f"{error.message}; {error.hint}", param_hint="--grep") from None
+    return f"(?i){pattern}" if ignore_case else pattern
+
+
 def _stream_batches(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLineView]]:
     """Yield the log lines of a service or task in the batches that the daemon sends. Older daemon versions send single lines,
     which become batches of one.
     """
-    for block in daemon.stream(LOGS, request):
-        yield block if isinstance(block, tuple) else (block,)
+    try:
+        for block in daemon.stream(SEARCH_LOGS if request.grep or request.until_ns else LOGS, request):
+            yield block if isinstance(block, tuple) else (block,)
+    except StackdError as error:
+        if error.code != "api.method.unknown":
+            raise
+        hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
+        raise Refused("cluster.upgrading", "cannot use --grep or --until: a manager runs an older version", hint=hint) from None
 
 
 def _follow_batches(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLineView]]:
@@ -100,6 +141,11 @@ def _remove_one(lines: Counter[LogLineView], line: LogLineView) -> bool:
     return True
 
 
+@lru_cache(1024)
+def _origin(task: str, node: str) -> str:
+    return escape_line(f"{task}@{node}" if node else task)
+
+
 class _JsonFormatter:
     """Formats each log line, including warnings, as one line of JSON."""
 
@@ -123,7 +169,7 @@ class _TextFormatter:
         return bool(line.warning) or line.stream == "stderr"
 
     def text(self, line: LogLineView) -> str:
-        origin = escape_line(f"{line.task}@{line.node}" if line.node else line.task)
+        origin = _origin(line.task, line.node)
         self._width = max(self._width, len(origin))
         if line.warning:
             return f"warning: {origin}: {escape_line(line.warning)}"

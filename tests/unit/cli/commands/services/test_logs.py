@@ -1,0 +1,29 @@
+"""Tests of the options that filter `stackd logs`."""
+
+import pytest
+
+from stackd.api.control.service import SEARCH_LOGS, LogsRequest
+from stackd.base.errors import StackdError
+from stackd.base.time import DAY
+from tests.support.fakes.cli_runner import NOW
+
+
+def test_filters_are_sent_with_a_method_that_older_managers_refuse(stackd):
+    def unknown(_request):
+        raise StackdError("api.method.unknown", "no such method")
+
+    stackd.control.handlers[SEARCH_LOGS] = unknown
+    done = stackd("logs", "shop", "--since", "2d", "--until", "1d", "--grep", "oops", "-i")
+    assert stackd.control.requests == [
+        LogsRequest(name="shop", since_ns=NOW - 2 * DAY, until_ns=NOW - DAY, grep="(?i)oops", blocks=True)
+    ]
+    assert (done.code, "a manager runs an older version" in done.err) == (3, True)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [(("--grep", "a("), "missing )"), (("-i",), "requires --grep"), (("--since", "1h", "--until", "2h"), "earlier than")],
+)
+def test_invalid_filter_is_a_usage_error(stackd, options, message):
+    done = stackd("logs", "shop", *options)
+    assert (done.code, message in done.err, stackd.control.requests) == (64, True, [])

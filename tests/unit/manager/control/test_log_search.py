@@ -1,0 +1,195 @@
+"""Tests of requests for logs, from the handler to the files of two nodes."""
+
+import asyncio
+from contextlib import aclosing, asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from stackd.agent.logs.archive import LogArchive
+from stackd.agent.logs.search import NodeLogs
+from stackd.agent.logs.streams import LogStreams
+from stackd.api.control.service import LogsRequest
+from stackd.api.rpc.method import Caller
+from stackd.base.errors import NotFound, Refused, Unavailable
+from stackd.base.time import SECOND
+from stackd.engine.schedule.filters import LEVEL_6_SPECS
+from stackd.manager.control.log_handlers import LogHandlers
+from stackd.manager.control.logs import TOO_OLD
+from stackd.manager.core.watermark import Watermark
+from stackd.manager.dispatcher.log_streams import LogStreamTable
+from tests.support.builders.engine import TEST_USER, ToyCluster, settings
+from tests.support.builders.task_logs import LoggedTask, WallClock, write_log
+
+
+class LogNode:
+    """The log streams of a node's agent, connected to the manager's end."""
+
+    def __init__(self, directory, group):
+        self.present = {}
+        self.received = []
+        self.is_connected = True
+        self.archive = LogArchive(directory, WallClock())
+        self.logs = LogStreamTable(LogStreams(NodeLogs(self, self.archive), self, group).handle)
+
+    def runner(self, task_id):
+        return self.present.get(task_id)
+
+    def runners(self):
+        return list(self.present.values())
+
+    async def send(self, message):
+        self.received.append(message)
+        self.logs.on_message(message)
+
+    async def remove(self, task):
+        await self.archive.add(task.assignment, task)
+
+
+class Shop:
+    """A service with one task on each of two nodes, and two removed tasks on the first."""
+
+    def __init__(self, directory, group):
+        self.cluster = cluster = ToyCluster(nodes=2)
+        for number in (1, 2):
+            cluster.describe_node(number, features=(LEVEL_6_SPECS,))
+        cluster.run(wanted=settings(2))
+        cluster.settle()
+        self.nodes = {node: LogNode(directory / node, group) for node in ("node1", "node2")}
+        self.first, self.second = self.nodes.values()
+        for task in cluster.tasks():
+            at = 5 if task.node_id == "node1" else 6
+            lines = [(at, f"now {at}"), (at + 2, f"error {at + 2}")]
+            self.nodes[task.node_id].present[task.id] = LoggedTask(task.id, write_log(directory / task.id, lines), lines)
+        self.handlers = LogHandlers(SimpleNamespace(view=cluster.view, now=100 * SECOND, applied=Watermark(0)), self.session)
+
+    def session(self, node_id):
+        if not self.nodes[node_id].is_connected:
+            raise Unavailable("manager.node.silent", "the node is not connected")
+        return self.nodes[node_id]
+
+    async def lines(self, name, caller=None, **options):
+        responses = self.handlers.logs(LogsRequest(name=name, **options), caller or Caller(principal=TEST_USER))
+        return [line async for line in responses]
+
+    async def texts(self, name, caller=None, **options):
+        return [line.line or line.warning for line in await self.lines(name, caller, **options)]
+
+
+@asynccontextmanager
+async def a_shop(directory):
+    async with asyncio.TaskGroup() as group:
+        shop = Shop(directory, group)
+        await shop.first.remove(LoggedTask("oldest", lines=[(1, "error 1"), (2, "old 2")]))
+        await shop.first.remove(LoggedTask("older", lines=[(3, "old 3")]))
+        await shop.second.remove(LoggedTask("renamed", lines=[(4, "api 4")], service="shop_api", slot=0))
+        yield shop
+
+
+def story(test):
+    """Run a coroutine as a test, with a `Shop`."""
+
+    def run(tmp_path):
+        async def main():
+            async with a_shop(tmp_path) as shop:
+                await test(shop)
+
+        asyncio.run(main())
+
+    return run
+
+
+@story
+async def test_service_logs_include_removed_tasks_in_time_order(shop):
+    assert await shop.texts("shop_web") == ["error 1", "old 2", "old 3", "now 5", "now 6", "error 7", "error 8"]
+    assert await shop.texts("shop_web", by_id=True) == ["now 5", "now 6", "error 7", "error 8"]
+
+
+@story
+async def test_name_may_be_a_stack_or_something_removed(shop):
+    assert await shop.texts("shop", since_ns=3 * SECOND, until_ns=5 * SECOND) == ["old 3", "api 4", "now 5"]
+    assert [(line.task, line.node, line.line) for line in await shop.lines("shop_api")] == [
+        ("shop_api.host2", "host2", "api 4")
+    ]
+    assert await shop.texts("oldes") == ["error 1", "old 2"]
+    assert await shop.texts("shop_api", follow=True) == ["api 4", "the service or task was removed"]
+    for name in ("olde", "nobody", "", "../node1"):
+        with pytest.raises(NotFound):
+            await shop.texts(name)
+
+
+@story
+async def test_name_of_a_removed_service_wins_over_that_of_a_removed_stack(shop):
+    await shop.first.remove(LoggedTask("t1", lines=[(1, "in the stack")], service="blog_db"))
+    assert await shop.texts("blog") == ["in the stack"]
+    await shop.second.remove(LoggedTask("t2", lines=[(1, "the service")], service="blog"))
+    assert await shop.texts("blog") == ["the service"]
+
+
+@story
+async def test_nodes_send_only_matching_lines(shop):
+    assert await shop.texts("shop", grep="^err") == ["error 1", "error 7", "error 8"]
+    sent = [line[3] for one in (*shop.first.received, *shop.second.received) for line in getattr(one, "lines", ())]
+    assert sorted(sent) == [b"error 1", b"error 7", b"error 8"]
+    with pytest.raises(Refused, match="invalid search pattern"):
+        await shop.texts("shop", grep="(")
+
+
+@story
+async def test_removed_tasks_of_a_slot_share_one_tail(shop):
+    assert await shop.texts("shop_web", tail=2, until_ns=4 * SECOND) == ["old 2", "old 3"]
+    assert await shop.texts("shop_web", tail=1) == ["old 3", "error 7", "error 8"]
+    assert await shop.texts("shop_web", tail=1, grep="error|now 6") == ["error 1", "error 7", "error 8"]
+
+
+@story
+async def test_logs_of_an_older_node_are_filtered_by_the_manager_with_a_warning(shop):
+    shop.cluster.describe_node(2, features=())
+    assert await shop.texts("shop_web", grep="now|error", until_ns=6 * SECOND, tail=1) == [TOO_OLD, "error 1", "now 5", "now 6"]
+    assert len(shop.second.received[0].lines) == 1
+    assert TOO_OLD not in await shop.texts("shop_web")
+
+
+@story
+async def test_disconnected_node_is_named_because_it_may_have_logs(shop):
+    shop.second.is_connected = False
+    assert await shop.texts("oldest") == ["node node2 is not connected", "error 1", "old 2"]
+    with pytest.raises(NotFound) as caught:
+        await shop.texts("shop_api")
+    assert caught.value.hint.endswith("doesn't respond: host2")
+
+
+@story
+async def test_unreadable_log_gives_a_warning_and_hides_no_other(shop):
+    (task,) = shop.second.present.values()
+    task.files, task.lines = None, [OSError(5, "Input/output error")]
+    assert await shop.texts("shop_web", grep="now") == ["cannot read the log: Input/output error", "now 5"]
+
+
+@story
+async def test_task_that_is_archived_but_still_present_is_read_once(shop):
+    (task,) = shop.second.present.values()
+    await shop.second.remove(task)
+    assert await shop.texts("shop_web", grep="now") == ["now 5", "now 6"]
+
+
+@story
+async def test_following_shows_removed_tasks_first_and_filters_new_lines(shop):
+    request = LogsRequest(name="shop_web", follow=True, grep="error", tail=5)
+    async with aclosing(shop.handlers.logs(request, Caller(principal=TEST_USER))) as lines:
+        first, *others = [(await anext(lines)).line for _ in range(3)]
+    assert (first, sorted(others)) == ("error 1", ["error 7", "error 8"])
+
+
+@story
+async def test_following_ends_with_the_time_range(shop):
+    assert await shop.texts("shop_web", follow=True, grep="old 3", until_ns=100 * SECOND + 1) == ["old 3"]
+
+
+@story
+async def test_search_of_more_tasks_and_lines_than_any_window_is_complete(shop):
+    for number in range(130):
+        lines = [(10 + number + 200 * round_, "many") for round_ in range(10)]
+        shop.first.present[f"t{number}"] = LoggedTask(f"t{number}", lines=lines)
+    times = [line.at for line in await shop.lines("shop", grep="many")]
+    assert (len(times), times) == (1300, sorted(times))
