@@ -29,7 +29,7 @@ from stackd.api.control.sources import SOURCE_METHODS
 from stackd.api.control.swarm_migration import SWARM_METHODS
 from stackd.api.control.why import WHY_METHODS
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
-from stackd.api.rpc.scope import CHECKED_ON_ADMISSION, FILTERED, NAMED_SERVICE, NAMED_STACK, PUBLIC
+from stackd.api.rpc.scope import CHECKED_BY_HANDLER, CHECKED_ON_ADMISSION, FILTERED, NAMED_SERVICE, NAMED_STACK, PUBLIC
 from stackd.api.views import (
     CallerView,
     ClusterView,
@@ -486,10 +486,10 @@ ADD_FILE_KEY = Unary("Control.AddFileKey", AddFileKeyRequest, FileKeys)
 OPEN_FILE_KEY = Unary("Control.OpenFileKey", OpenFileKeyRequest, OpenedFileKey)
 REMOVE_OBJECT = Unary("Control.RemoveObject", RemoveRequest, Empty, needs=DEPLOYER, scope=NAMED_OBJECT)
 LOGS: Streaming[LogsRequest, LogLines] = Streaming(
-    "Control.Logs", LogsRequest, cast(Any, LogLines), needs=VIEWER, scope=NAMED_SERVICE
+    "Control.Logs", LogsRequest, cast(Any, LogLines), needs=VIEWER, scope=CHECKED_BY_HANDLER
 )
 SEARCH_LOGS: Streaming[LogsRequest, LogLines] = Streaming(
-    "Control.SearchLogs", LogsRequest, cast(Any, LogLines), needs=VIEWER, scope=NAMED_SERVICE
+    "Control.SearchLogs", LogsRequest, cast(Any, LogLines), needs=VIEWER, scope=CHECKED_BY_HANDLER
 )
 DOWN = Streaming("Control.Down", DownRequest, DownProgress, local=True)
 

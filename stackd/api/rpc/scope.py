@@ -54,6 +54,9 @@ FILTERED = Scope(filtered=True)
 CHECKED_ON_ADMISSION = Scope()
 """For a method whose only effect is a command that `engine.admit.stack_limits` checks."""
 
+CHECKED_BY_HANDLER = Scope()
+"""For a method whose handler applies `Caller.limit`, because only it can tell which stack a request concerns."""
+
 NAMED_STACK = Scope(lambda request: Targets(stacks=(request.name,)))
 """For a method that concerns only the stack in the request's `name`."""
 

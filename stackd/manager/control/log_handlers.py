@@ -13,8 +13,9 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.time import SECOND
 from stackd.engine.state.store import View
+from stackd.manager.auth.scope_check import outside_limit
 from stackd.manager.control.follow_logs import follow_logs
-from stackd.manager.control.log_targets import LogTarget, MayRead, present_target, removed_target, unknown_target
+from stackd.manager.control.log_targets import LogTarget, present_target, removed_target, unknown_target
 from stackd.manager.control.logs import Block, NodeSearch, line_filter, merge_logs
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.session import SessionLookup
@@ -48,7 +49,7 @@ class LogHandlers:
 
     async def _responses(self, request: service.LogsRequest, caller: Caller) -> AsyncGenerator[service.LogLines, None]:
         LineMatcher(line_filter(request))  # refuse an invalid pattern once, instead of with a warning from each node
-        target = await self._find_target(request, lambda _stack: True)
+        target = await self._find_target(request, caller)
         async with aclosing(self._blocks(target, request)) as blocks:
             async for block in blocks:
                 if request.blocks:
@@ -57,10 +58,16 @@ class LogHandlers:
                 for line in block:
                     yield line
 
-    async def _find_target(self, request: service.LogsRequest, may_read: MayRead) -> LogTarget:
-        """Return what the request's name means. Raises NotFound."""
-        if (target := present_target(self._view, request.name, may_read)) is not None:
+    async def _find_target(self, request: service.LogsRequest, caller: Caller) -> LogTarget:
+        """Return what the request's name means, which always lies in one stack. Raises NotFound, or Refused if the caller is
+        limited to other stacks.
+        """
+        limit = caller.limit
+        if (target := present_target(self._view, request.name)) is not None:
+            if limit is not None and not limit.covers(target.selector.stack):
+                raise outside_limit(caller.principal.name, limit, f'read the logs of "{request.name}"')
             return target
+        may_read = limit.covers if limit is not None else lambda _stack: True
         found = await removed_target(self._view, self._session_of, request.name, may_read) if _wants_removed(request) else ()
         if not isinstance(found, LogTarget):
             raise unknown_target(self._view, request.name, found, may_read)

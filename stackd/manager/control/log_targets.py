@@ -48,14 +48,14 @@ class LogTarget:
         return [task for task in tasks if not task.node_id or task.node_id in view.nodes]
 
 
-def present_target(view: View, name: str, may_read: MayRead) -> LogTarget | None:
+def present_target(view: View, name: str) -> LogTarget | None:
     """Return the service, else the stack, else the only task whose ID starts with `name`, or None."""
-    if (service := known_service(view, name)) is not None and may_read(service.stack):
+    if (service := known_service(view, name)) is not None:
         return LogTarget(LogSelector(stack=service.stack, service=service.name))
-    if name in view.stacks and may_read(name):
+    if name in view.stacks:
         return LogTarget(LogSelector(stack=name))
     matches = [task for task in view.tasks.values() if task.id.startswith(name)] if len(name) >= PREFIX_LENGTH else []
-    if len(matches) == 1 and (service := view.services.get(matches[0].service_id)) is not None and may_read(service.stack):
+    if len(matches) == 1 and (service := view.services.get(matches[0].service_id)) is not None:
         return LogTarget(LogSelector(stack=service.stack, service=service.name, task=matches[0].id))
     return None
 

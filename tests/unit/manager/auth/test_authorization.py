@@ -102,7 +102,7 @@ DEPLOYER = f"""{VIEWER}
 """
 LIMITED = """
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
-    Control: Events Services Watch Tasks Inspect InspectConfig Logs Why Plan Snapshots
+    Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Plan Snapshots
     Control: Apply Sync Scale Update Pause Rollback RemoveService RemoveStack
     Control: CreateNetwork CreateConfig CreateSecret UpdateContent RemoveObject PushImages UnpushImage
     Control: ReleaseVolume RemoveVolume BackUpVolume RestoreVolume ResumeBackups MoveVolume

@@ -14,6 +14,7 @@ from stackd.api.rpc.method import Caller
 from stackd.base.errors import NotFound, Refused, Unavailable
 from stackd.base.time import SECOND
 from stackd.engine.schedule.filters import LEVEL_6_SPECS
+from stackd.engine.state.user_limits import StackLimit
 from stackd.manager.control.log_handlers import LogHandlers
 from stackd.manager.control.logs import TOO_OLD
 from stackd.manager.core.watermark import Watermark
@@ -193,3 +194,18 @@ async def test_search_of_more_tasks_and_lines_than_any_window_is_complete(shop):
         shop.first.present[f"t{number}"] = LoggedTask(f"t{number}", lines=lines)
     times = [line.at for line in await shop.lines("shop", grep="many")]
     assert (len(times), times) == (1300, sorted(times))
+
+
+@story
+async def test_limited_user_reads_only_its_own_stacks_even_after_their_removal(shop):
+    await shop.first.remove(LoggedTask("blog1", lines=[(1, "post")], service="blog_db"))
+    blogger = Caller(principal=TEST_USER, limit=StackLimit(stacks=("blog",)))
+    for name in ("blog", "blog_db", "blog1"):
+        assert await shop.texts(name, blogger) == ["post"]
+    for name in ("shop", "shop_web", shop.cluster.tasks()[0].id):
+        with pytest.raises(Refused, match="limited to the stacks"):
+            await shop.texts(name, blogger)
+    for name in ("shop_api", "oldest", "web"):
+        with pytest.raises(NotFound) as caught:
+            await shop.texts(name, blogger)
+        assert "shop" not in caught.value.hint
