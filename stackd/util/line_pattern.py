@@ -21,7 +21,7 @@ _WHOLE_TEXT_SYNTAX = (r"\A", r"\z", r"\C", "-m")
 
 
 class LinePattern:
-    """A regular expression in RE2's syntax. Raises Refused("logs.pattern") if it is invalid or too large."""
+    """A regular expression in RE2's syntax. Raises Refused("manager.logs.pattern") if it is invalid or too large."""
 
     def __init__(self, pattern: str) -> None:
         if len(pattern) > MAX_PATTERN_LENGTH:
@@ -65,4 +65,4 @@ def _compile(pattern: str) -> Any:
 
 def _invalid(reason: str) -> Refused:
     hint = "use RE2 syntax, which has no backreferences or lookarounds; put a backslash before a literal ( [ * + or ?"
-    return Refused("logs.pattern", f"invalid search pattern: {reason}", hint=hint)
+    return Refused("manager.logs.pattern", f"invalid search pattern: {reason}", hint=hint)

@@ -23,6 +23,7 @@ CORRECTED = {
     "call /stackd.v1.Control/Logs": "log lines are still streamed singly, unless the client requests batches",
     "error code demo.example.missing": "the demo's example is now shipped in the package",
     "error code net.nftables.missing": "ports can now be published without nftables",
+    "stackd service logs requires": "the same argument is now shown as SERVICE|STACK|TASK",
 }
 """Recorded facts that may change without breaking users, each with the reason, such as an error that can no longer occur."""
 

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from stackd.api.agent.logs import LogFilter
 from stackd.api.agent.messages import (
     LOG_WINDOW,
     Assignments,
@@ -31,7 +32,7 @@ from stackd.engine.admit.inputs import RegisterNode, Rejected, ReportNode, Repor
 from stackd.engine.state.model import Cluster, Node
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ManagerStatus, NodeDescription, NodeState
-from stackd.manager.control.logs import tail_logs
+from stackd.manager.control.logs import read_task_log
 from stackd.raft.consensus import NotLeader
 from stackd.simulation.loop import run
 from tests.support.builders.manager import (
@@ -395,10 +396,11 @@ def test_large_configs_and_secrets_are_split_over_several_assignment_messages() 
     scenario(main, a_service(), a_spec_row(spec), *blobs, a_task(spec=spec), a_task_status())
 
 
-async def _read(harness: DispatcherHarness, into: list[LogLine], **options: Any) -> None:
+async def _read(harness: DispatcherHarness, into: list[LogLine], follow: bool = False, tail: int = -1) -> None:
     assert harness.dispatcher is not None
-    wanted = {"follow": False, "tail": -1, "since": Instant(0), **options}
-    async for block in tail_logs(harness.dispatcher.session, a_task(), **wanted):
+    async for block in read_task_log(
+        harness.store.view, harness.dispatcher.session, a_task(), LogFilter(tail=tail), follow=follow
+    ):
         into.extend(block)
 
 
