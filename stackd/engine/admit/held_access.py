@@ -10,7 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from stackd.base.ids import NodeId
+import msgspec
+
+from stackd.base.ids import BlobDigest, NodeId
 from stackd.engine.slots.slots import node_matches
 from stackd.engine.state.executor_choice import PER_NODE, chosen_executor, has_command
 from stackd.engine.state.host_policy import HOST, HostAccess, host_access_of, weakened_protection
@@ -42,6 +44,16 @@ def granted_specs(view: View, service: Service, *, previous: bool = False, tasks
     for digest in dict.fromkeys(digests):
         if (row := view.specs.get(digest)) is not None:
             yield GrantedSpec(service, row.spec, allowed.get(digest, service.allowed))
+
+
+def unresolved_spec(spec: TaskSpec) -> TaskSpec:
+    """Return a task spec as the user wrote it, without the force-update counter, the choice of Docker socket, and the digests
+    and template drivers of its configs and secrets.
+    """
+    replace, container = msgspec.structs.replace, spec.container
+    configs = tuple(replace(ref, digest=BlobDigest(""), template="") for ref in container.configs)
+    secrets = tuple(replace(ref, digest=BlobDigest(""), template="") for ref in container.secrets)
+    return replace(spec, force=0, docker_socket="", container=replace(container, configs=configs, secrets=secrets))
 
 
 def held_access(view: View, granted: GrantedSpec, *, with_node_files: bool) -> Iterator[HostAccess]:

@@ -46,6 +46,9 @@ _NONE = RevisionId("")
 EVENTS_MAX = 1_000
 """Number of recent cluster events kept in the replicated state for `stackd events`."""
 
+RowChange = tuple[Row | None, Row | None]
+"""A record before and after a change. None means that it doesn't exist."""
+
 
 @dataclass(frozen=True, slots=True)
 class Savepoint:
@@ -229,6 +232,14 @@ class Draft(Tables):
     def overwritten_since(self, savepoint: Savepoint) -> Iterator[Row]:
         """Yield the previous value of each row that was changed or deleted after `savepoint`, in the order of the writes."""
         return (before for _, _, before, _ in self._undo[savepoint.writes :] if before is not None)
+
+    def changes_since(self, savepoint: Savepoint) -> list[RowChange]:
+        """Return the value at `savepoint` and the current value of each row that differs between the two."""
+        first: dict[tuple[str, str], Row | None] = {}
+        for name, key, before, _ in self._undo[savepoint.writes :]:
+            first.setdefault((name, key), before)
+        pairs = ((before, self.tables[name].get(key)) for (name, key), before in first.items())
+        return [(before, after) for before, after in pairs if before != after]
 
     # Rollback and completion.
 
