@@ -2,7 +2,8 @@
 privileges (host access) that the service uses.
 
 New task specs are checked in `host_policy`. This module checks every other way to influence a service: its settings and
-pre-backup command, the content of its configs and secrets, its image, and its volumes.
+pre-backup command, the content of its configs and secrets, its image, and its volumes. It also runs the checks of the other
+rights: a user's limit to some stacks (`stack_limits`, `image_limits`), and a source's secrets (`source_secrets`).
 """
 
 from __future__ import annotations
@@ -12,9 +13,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 import msgspec
 
 from stackd.base.errors import Refused, StackdError
-from stackd.base.ids import BlobDigest, SpecDigest
-from stackd.engine.admit.held_access import HOST_INTERFACE_DRIVERS, GrantedSpec, granted_specs, held_access
+from stackd.base.ids import SpecDigest
+from stackd.engine.admit.held_access import HOST_INTERFACE_DRIVERS, GrantedSpec, granted_specs, held_access, unresolved_spec
 from stackd.engine.admit.host_policy import HostAccessChecker
+from stackd.engine.admit.image_limits import check_image_users, has_limited_images
 from stackd.engine.admit.inputs import (
     Applied,
     CreateFile,
@@ -29,11 +31,15 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.objects import find_object
 from stackd.engine.admit.references import names_in
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.source_secrets import source_secret_refusal
+from stackd.engine.admit.stack_limits import check_stack_limit
+from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import HostAccess
+from stackd.engine.state.limited_access import LimitedAccess, limit_of
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Network, Service
 from stackd.engine.state.ownership import expand_volume_name, may_reach_volume
-from stackd.engine.state.values import Principal, UserRole
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
@@ -41,7 +47,21 @@ from stackd.spec.stack import ExternalKind, MountType, NetworkSpec, ServiceSetti
 _WITH_EFFECTS = (DeployRevision, SetSpec, CreateService, CreateFile, UpdateFile, CreateNetwork, SetImages)
 
 
-def with_checked_effects(view: View, given: Input, apply: Callable[[], Applied]) -> Applied:
+def with_checked_effects(draft: Draft, given: Input, apply: Callable[[], Applied]) -> Applied:
+    """Apply a command, then raise Refusal if its sender lacks the rights for one of its effects."""
+    principal: Principal = getattr(given, "principal", SYSTEM)
+    if isinstance(given, _WITH_EFFECTS) and principal.kind is PrincipalKind.CERTIFICATE and principal.name not in draft.users:
+        raise Refusal("api.access.denied", f"user {principal.name} was removed while the request was waiting")
+    limit, savepoint = limit_of(draft, principal), draft.savepoint()
+    applied = _with_checked_host_access(draft, given, apply)
+    if limit is not None:
+        check_stack_limit(LimitedAccess(draft, limit), principal.name, draft.changes_since(savepoint))
+    if principal != SYSTEM and has_limited_images(draft):
+        check_image_users(draft, draft.changes_since(savepoint))
+    return applied
+
+
+def _with_checked_host_access(view: View, given: Input, apply: Callable[[], Applied]) -> Applied:
     """Apply a command, then raise Refusal if it affects a service that uses host resources or privileges, such as bind mounts,
     which the sender is not allowed.
 
@@ -62,8 +82,11 @@ def with_checked_effects(view: View, given: Input, apply: Callable[[], Applied])
             effects.network(given.spec)
         case SetImages():
             effects.images((*(one.name for one in given.images), *given.removed, *given.archive_names))
+    refusal = None if rights.is_unrestricted() else source_secret_refusal(view, given)
     applied = apply()
     if applied.changed:
+        if refusal is not None:
+            raise refusal
         rights.check()
     return applied
 
@@ -120,7 +143,7 @@ class _Effects:
         before = [present.settings, present.submitted.settings] if present is not None else []
         if before and _unscaled(settings) not in map(_unscaled, before):
             expands = settings.labels != before[0].labels and any(_has_templates(one.spec) for one in known)
-            same = (one for one in known if _unresolved(one.spec) == _unresolved(row.spec))
+            same = (one for one in known if unresolved_spec(one.spec) == unresolved_spec(row.spec))
             self._require("change the service's settings", same, with_node_files=expands)
         named = (present.name, present.id) if present is not None else (name, "")
         writable = _volumes(row.spec, *named, writable=True)
@@ -196,16 +219,6 @@ class _Effects:
 
 def _unscaled(settings: ServiceSettings) -> ServiceSettings:
     return msgspec.structs.replace(settings, replicas=0, max_concurrent=0)
-
-
-def _unresolved(spec: TaskSpec) -> TaskSpec:
-    """Return a task spec as the user wrote it, without the force-update counter, the choice of Docker socket, and the digests
-    and template drivers of its configs and secrets.
-    """
-    replace, container = msgspec.structs.replace, spec.container
-    configs = tuple(replace(ref, digest=BlobDigest(""), template="") for ref in container.configs)
-    secrets = tuple(replace(ref, digest=BlobDigest(""), template="") for ref in container.secrets)
-    return replace(spec, force=0, docker_socket="", container=replace(container, configs=configs, secrets=secrets))
 
 
 def _has_templates(spec: TaskSpec) -> bool:

@@ -28,6 +28,7 @@ from stackd.engine.state.host_policy import (
     is_within,
     normalize_entry,
 )
+from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.engine.state.view import View
@@ -137,6 +138,8 @@ class HostAccessChecker:
     def _allowed(self, principal: Principal) -> tuple[str, ...]:
         """Return the allowlist of host paths and privileges that applies to a user or GitOps source."""
         match principal.kind:
+            case PrincipalKind.CERTIFICATE if (limit := limit_of(self._view, principal)) is not None:
+                return limit.allowed
             case PrincipalKind.CERTIFICATE:
                 is_unrestricted = self._role is UserRole.ADMIN
             case PrincipalKind.SOURCE:
@@ -176,6 +179,9 @@ class HostAccessChecker:
             )
         source = self._view.sources.get(principal.name) if principal.kind is PrincipalKind.SOURCE else None
         entry = shlex.quote(access.path or HOST)
+        if limit_of(self._view, principal) is not None:
+            or_allow = f", or to add `--allow {entry}` to the user" if access.path else ""
+            return f"the user is limited to some stacks; ask an admin to make this change{or_allow}"
         if source is not None and source.allowed is not None:
             return f"the source has its own allowlist; configure the source again on a manager and add `--allow {entry}`"
         what, or_else = "it" if access.path else "everything", "" if source else ", or to make this change"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from stackd.engine.admit.image_limits import limited_push
 from stackd.engine.admit.inputs import Applied, SetImages, SetLogin
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
@@ -46,6 +47,7 @@ def set_images(draft: Draft, given: SetImages) -> Applied:
     present = draft.cluster
     if present is None:
         raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
+    given = limited_push(draft, given)
     known = {one.name for one in present.images}
     for name in given.removed:
         if name not in known:

@@ -1,0 +1,91 @@
+"""Admission checks that keep the images which a limited user pushes to the cluster out of other stacks.
+
+A pushed image takes precedence over a registry's. So a limited user may not push under a name that other stacks run, and other
+stacks may not start to run a name that such a user has pushed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from stackd.base.errors import StackdError
+from stackd.engine.admit.held_access import granted_specs
+from stackd.engine.admit.inputs import SetImages
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.draft import RowChange
+from stackd.engine.state.limited_access import LimitedAccess, limit_of
+from stackd.engine.state.model import Service
+from stackd.engine.state.user_limits import matches_stack
+from stackd.engine.state.values import PushedImage
+from stackd.engine.state.view import View
+from stackd.spec.shorthand import image_with_tag
+from stackd.spec.stack import MountType
+
+
+def limited_push(view: View, given: SetImages) -> SetImages:
+    """Return a command that pushes or removes images, with the stacks that may run them if its sender is limited. Raises
+    Refusal if it would change an image of others.
+    """
+    limit = limit_of(view, given.principal)
+    if limit is None or view.cluster is None:
+        return given
+    access, present = LimitedAccess(view, limit), {image.name: image for image in view.cluster.images}
+    same = {one.name for one in given.images if one.ids and one.name in present and one.ids == present[one.name].ids}
+    of_others = _image_names(view, (service for service in view.services.values() if not limit.covers(service.stack)))
+    own = _image_names(view, access.own_services)
+    changed = [one.name for one in given.images if one.name not in same]
+    for name in (*changed, *given.removed, *(given.archive_names if changed else ())):
+        known = present.get(name)
+        is_own = known is None or _tagged(name) in own or not set(known.stacks).isdisjoint(limit.stacks)
+        if _tagged(name) in of_others or not is_own:
+            why = "other stacks run it" if is_own else "somebody else has pushed it"
+            message = f'cannot change the image "{name}": {why}, and {given.principal.name} is limited to the stacks {limit}'
+            raise Refusal("policy.limit", message, "give the image another name or tag")
+    images = (
+        _shared(present[one.name], limit.stacks) if one.name in same else replace(one, stacks=limit.stacks)
+        for one in given.images
+    )
+    return replace(given, images=tuple(images))
+
+
+def has_limited_images(view: View) -> bool:
+    """Return True if the cluster has an image that a limited user has pushed."""
+    return view.cluster is not None and any(image.stacks for image in view.cluster.images)
+
+
+def check_image_users(view: View, changes: Sequence[RowChange]) -> None:
+    """Raise Refusal if a service starts to run an image that a limited user has pushed for other stacks."""
+    limited = {_tagged(one.name): one for one in (view.cluster.images if view.cluster is not None else ()) if one.stacks}
+    for before, after in changes:
+        if not isinstance(after, Service) or after.removing:
+            continue
+        known = _image_names(view, [before] if isinstance(before, Service) else [], previous=False)
+        for name in sorted(_image_names(view, [after], previous=False) - known):
+            if name in limited and not matches_stack(limited[name].stacks, after.stack):
+                stacks = ", ".join(limited[name].stacks)
+                raise Refusal(
+                    "policy.limit",
+                    f'{after.name} may not run the image "{name}": a user who is limited to the stacks {stacks} has pushed it',
+                    "push the image again with `stackd image push`, or remove it with `stackd image rm --pushed`",
+                )
+
+
+def _shared(image: PushedImage, stacks: tuple[str, ...]) -> PushedImage:
+    """Return a pushed image that a second user has pushed with the same content, and whose stacks may now run it too."""
+    return replace(image, stacks=tuple(sorted({*image.stacks, *stacks}))) if image.stacks else image
+
+
+def _image_names(view: View, services: Iterable[Service], *, previous: bool = True) -> set[str]:
+    """Return the images that services run or mount. With `previous`, include those of old tasks and of a rollback."""
+    containers = [one.spec.container for row in services for one in granted_specs(view, row, previous=previous, tasks=previous)]
+    mounted = (mount.source for one in containers for mount in one.mounts if mount.type is MountType.IMAGE)
+    return {*map(_tagged, mounted), *(_tagged(one.image) for one in containers)}
+
+
+def _tagged(reference: str) -> str:
+    with suppress(StackdError):
+        return image_with_tag(reference.partition("@")[0])
+    return reference
