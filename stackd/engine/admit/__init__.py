@@ -21,7 +21,7 @@ from stackd.engine.admit.backups import (
 )
 from stackd.engine.admit.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.certificates import put_certificates
-from stackd.engine.admit.cluster import add_file_key, put_user, raise_level, remove_user, update_cluster
+from stackd.engine.admit.cluster import add_file_key, raise_level, update_cluster
 from stackd.engine.admit.content_updates import update_file
 from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.deploy import deploy_revision, stage_content
@@ -112,6 +112,7 @@ from stackd.engine.admit.sources import (
     report_source,
     suspend_source,
 )
+from stackd.engine.admit.users import put_user, remove_user
 from stackd.engine.admit.validation import validate
 from stackd.engine.admit.volumes import release_volume, remove_volume, report_volumes
 from stackd.engine.slots.rollout import reset_progress_deadlines

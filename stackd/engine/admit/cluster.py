@@ -1,9 +1,8 @@
-"""Admission of changes to cluster settings and remote users."""
+"""Admission of changes to cluster settings."""
 
 from __future__ import annotations
 
 import ipaddress
-import re
 from itertools import combinations
 
 import msgspec
@@ -12,7 +11,7 @@ from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.audit import with_audit_days
 from stackd.engine.admit.host_policy import update_allowlist
 from stackd.engine.admit.ingress_settings import with_ingress_settings
-from stackd.engine.admit.inputs import AddFileKey, Applied, PutUser, RaiseLevel, RemoveUser, UpdateCluster
+from stackd.engine.admit.inputs import AddFileKey, Applied, RaiseLevel, UpdateCluster
 from stackd.engine.admit.notifications import with_notification_targets
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.volumes import track_existing_volumes
@@ -20,7 +19,7 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist
 from stackd.engine.state.log_retention import MAX_AGE, MAX_BYTES, MIN_BYTES, LogRetention
-from stackd.engine.state.model import Cluster, User
+from stackd.engine.state.model import Cluster
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Acme
 
@@ -44,8 +43,6 @@ POOLS_MAX = 64
 SUBNET_BITS_MIN = 8
 SUBNET_BITS_MAX = 29
 """Longest subnet prefix that still has addresses for a gateway and a few tasks."""
-
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 
 
 def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
@@ -190,32 +187,6 @@ def add_file_key(draft: Draft, given: AddFileKey) -> Applied:
         raise Refusal("cluster.setting", f"a cluster can have at most {FILE_KEYS_MAX} keys for encrypted files")
     draft.put(msgspec.structs.replace(present, file_keys=(*others, given.key)))
     draft.event("cluster.file_key", given.key.recipient, "key for encrypted files added", principal=given.principal)
-    return Applied(changed=True, version=draft.next_version)
-
-
-def put_user(draft: Draft, given: PutUser) -> Applied:
-    """Add a remote user, or change an existing user's role."""
-    if not _NAME.fullmatch(given.name):
-        raise Refusal("cluster.user.name", f'invalid user name "{given.name}"', "use up to 64 letters, digits and . _ @ -")
-    present = draft.users.get(given.name)
-    if present is not None and present.role is given.role:
-        draft.event("cluster.user", given.name, f"issued another certificate with the role {given.role}")
-        return Applied(changed=True, version=present.version)
-    # The version makes the generation unique if the time hasn't advanced, and the time does so after a restore.
-    user = present or User(name=given.name, role=given.role, created_at=draft.now, generation=draft.now + draft.next_version)
-    draft.put(msgspec.structs.replace(user, role=given.role, version=draft.next_version))
-    draft.event("cluster.user", given.name, f"granted the role {given.role}", principal=given.principal)
-    return Applied(changed=True, version=draft.next_version)
-
-
-def remove_user(draft: Draft, given: RemoveUser) -> Applied:
-    """Remove a remote user, which revokes all of the user's certificates."""
-    if given.name not in draft.users:
-        raise Refusal(
-            "cluster.user.unknown", f'no user named "{given.name}"', "run `stackd cluster ca users` to list the users"
-        )
-    draft.delete(User, given.name)
-    draft.event("cluster.user", given.name, "removed", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 

@@ -16,6 +16,7 @@ from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Blob, Certificate, CertificateAuthority, CertificateOrder, Node, Source, SpecRow
 from stackd.engine.state.status import TaskStatus, VolumeBackup
+from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
     Acme,
     Availability,
@@ -529,11 +530,13 @@ class SetImages(Record):
 
 
 class PutUser(Record):
-    """Command to add a remote user or change a user's role."""
+    """Command to add a remote user or change a user's role, limit and OIDC login."""
 
     name: str
     role: UserRole
     principal: Principal
+    limit: Annotated[StackLimit | None, since(6)] = None
+    oidc: Annotated[OidcBinding | None, since(6)] = None
 
 
 class RemoveUser(Record):

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from fnmatch import fnmatchcase
 from typing import ClassVar
 
 from stackd.base.records import Pairs, Record
+
+_URL_LENGTH = 2000
+_SECURE_URL = re.compile(
+    r"(https://([A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])|http://(localhost|127\.0\.0\.\d{1,3}|\[::1\]))(:\d{1,5})?(/[!-~]*)?", re.ASCII
+)
 
 
 class StackLimit(Record):
@@ -50,3 +56,8 @@ class OidcBinding(Record):
 def matches_stack(patterns: tuple[str, ...], stack: str) -> bool:
     """Return True if one of the patterns matches the name of a stack."""
     return bool(stack) and any(fnmatchcase(stack, pattern) for pattern in patterns)
+
+
+def is_secure_url(url: str) -> bool:
+    """Return True if signing keys may be fetched from a URL: it uses HTTPS, or stays on the same machine."""
+    return len(url) <= _URL_LENGTH and _SECURE_URL.fullmatch(url) is not None

@@ -1,0 +1,78 @@
+"""Tests of the admission of users who are limited to some stacks, or who log in with OIDC tokens."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from stackd.engine.admit.inputs import PutUser, Rejected, RemoveUser
+from stackd.engine.state.user_limits import OidcBinding, StackLimit
+from stackd.engine.state.values import UserRole
+from tests.support.builders.engine import TEST_USER, ToyCluster
+
+SHOP = StackLimit(stacks=("shop",))
+
+
+def binding(issuer: str = "https://ci.test", *claims: tuple[str, str]) -> OidcBinding:
+    return OidcBinding(issuer=issuer, claims=claims or (("repository_id", "1"),))
+
+
+def put(cluster: ToyCluster, role: UserRole = UserRole.DEPLOYER, **fields: Any) -> str:
+    reply = cluster.submit(PutUser(name="ci", role=role, principal=TEST_USER, **fields))
+    return reply.code if isinstance(reply, Rejected) else ""
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"role": UserRole.ADMIN, "limit": SHOP},
+        {"role": UserRole.ADMIN, "oidc": binding()},
+        *({"limit": StackLimit(stacks=stacks)} for stacks in ((), ("",), ("a b",), ("[a-z]",), ("a",) * 101)),
+        {"limit": StackLimit(stacks=("shop",), hosts=("a..test",))},
+        *({"limit": StackLimit(stacks=("shop",), allowed=(entry,))} for entry in ("host", "/", "/srv/..", "env:A")),
+        {"oidc": OidcBinding(issuer="https://ci.test", claims=())},
+        *({"oidc": binding(url)} for url in ("http://ci.test", "http://localhost.ci.test", "https://a@ci.test", "ci.test")),
+        *({"oidc": binding("https://ci.test", *claims)} for claims in ([("aud", "c")], [("a", "")], [("a", "1"), ("a", "2")])),
+    ],
+    ids=str,
+)
+def test_invalid_restriction_is_refused(fields: dict[str, Any]) -> None:
+    cluster = ToyCluster()
+    assert put(cluster, **fields) == (
+        "cluster.user.oidc" if "oidc" in fields and "role" not in fields else "cluster.user.limit"
+    )
+    assert "ci" not in cluster.view.users
+
+
+def test_restrictions_are_refused_while_a_manager_cannot_enforce_them() -> None:
+    cluster = ToyCluster(level=5)
+    assert [put(cluster, limit=SHOP), put(cluster, oidc=binding()), put(cluster)] == [
+        "cluster.upgrading",
+        "cluster.upgrading",
+        "",
+    ]
+
+
+def test_forgotten_option_does_not_lift_a_restriction() -> None:
+    cluster = ToyCluster()
+    assert put(cluster, limit=SHOP, oidc=binding()) == ""
+    assert [put(cluster, oidc=binding()), put(cluster, limit=SHOP)] == ["cluster.user.limit", "cluster.user.oidc"]
+    cluster.submit(RemoveUser(name="ci", principal=TEST_USER))
+    assert put(cluster) == ""
+
+
+def test_new_way_to_log_in_revokes_earlier_certificates_and_a_new_limit_does_not() -> None:
+    cluster, generations = ToyCluster(), []
+    for fields in ({}, {"limit": SHOP}, {"limit": SHOP, "oidc": binding()}, {"limit": SHOP, "oidc": binding("https://b.test")}):
+        assert put(cluster, **fields) == ""
+        generations.append(cluster.view.users["ci"].generation)
+    assert [generations.index(one) for one in generations] == [0, 0, 2, 3]
+
+
+def test_patterns_match_whole_names() -> None:
+    limit = StackLimit(stacks=("shop", "shop-pr-*"), hosts=("pr-*.example.com",))
+    assert list(filter(limit.covers, ("shop", "shop-pr-7", "shop2", "my-shop", "Shop", "shop-pr", ""))) == ["shop", "shop-pr-7"]
+    hosts = ("pr-7.example.com", "pr-7.a.example.com", "*.example.com", "pr-7.example.com.test")
+    assert list(filter(limit.covers_host, hosts)) == ["pr-7.example.com"]
+    assert not StackLimit(stacks=("*",)).covers("")
