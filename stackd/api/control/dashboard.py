@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from stackd.api.rpc.method import Empty, Message, Streaming, methods_in
+from stackd.api.rpc.scope import CHECKED_BY_HANDLER
 from stackd.api.views import View
 from stackd.engine.state.values import UserRole
 
@@ -45,7 +46,7 @@ class DashboardDelta(Message, frozen=True, kw_only=True):
     news: bytes
 
 
-WATCH_DASHBOARD = Streaming("Control.Picture", Empty, DashboardDelta, needs=UserRole.VIEWER)
+WATCH_DASHBOARD = Streaming("Control.Picture", Empty, DashboardDelta, needs=UserRole.VIEWER, scope=CHECKED_BY_HANDLER)
 
 DASHBOARD_METHODS = methods_in(globals())
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
+from stackd.api.control.scopes import DOCKER_READ, DOCKER_WRITE
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.engine.state.values import UserRole
 
@@ -51,8 +52,8 @@ class EngineRequestRecord(Message, frozen=True, kw_only=True):
 
 
 RECORD_ENGINE_REQUEST = Unary("Control.RecordEngineRequest", EngineRequestRecord, Empty)
-READ_DOCKER = Unary("Control.ReadDocker", DockerRequest, DockerResponse, needs=UserRole.VIEWER)
-WRITE_DOCKER = Unary("Control.WriteDocker", DockerRequest, DockerResponse, needs=UserRole.DEPLOYER)
+READ_DOCKER = Unary("Control.ReadDocker", DockerRequest, DockerResponse, needs=UserRole.VIEWER, scope=DOCKER_READ)
+WRITE_DOCKER = Unary("Control.WriteDocker", DockerRequest, DockerResponse, needs=UserRole.DEPLOYER, scope=DOCKER_WRITE)
 FOLLOW_DOCKER = Streaming("Control.FollowDocker", DockerRequest, DockerResponse, needs=UserRole.VIEWER, local=True)
 """Streams the cluster's events, one per response. Any manager can serve it."""
 

@@ -29,6 +29,37 @@ def _object(request: Any) -> Targets:
     return Targets(objects=((request.kind, request.name),))
 
 
+def _docker_read(request: Any) -> Targets:
+    """Return the targets of a Docker API read. The leader answers it from a state that has only the caller's stacks."""
+    match request.path:
+        case ("info" | "services" | "tasks" | "containers" | "networks" | "configs" | "secrets" | "distribution", *_):
+            return Targets()
+        case _:
+            return _docker_refusal(request)
+
+
+def _docker_write(request: Any) -> Targets:
+    """Return the targets of a Docker API write. What a new object uses is checked on admission."""
+    match request.method, request.path:
+        case "POST", ("services" | "networks" | "configs" | "secrets", "create"):
+            return Targets()
+        case ("POST", ("services", name, "update")) | ("DELETE", ("services", name)):
+            return Targets(services=(name,))
+        case ("POST", ("configs" | "secrets" as table, name, "update")) | (
+            "DELETE",
+            ("networks" | "configs" | "secrets" as table, name),
+        ):
+            return Targets(objects=((ExternalKind(table.removesuffix("s")), name),))
+        case _:
+            return _docker_refusal(request)
+
+
+def _docker_refusal(request: Any) -> Targets:
+    return Targets(refused=f"request /{'/'.join(request.path)[:100]}, which is not specific to a stack")
+
+
+DOCKER_READ = Scope(_docker_read)
+DOCKER_WRITE = Scope(_docker_write)
 DEPLOYMENT = Scope(_deployment)
 SOURCE_SYNC = Scope(_sync, filtered=True)
 LISTING = Scope(lambda request: Targets(stacks=present(request.stack), services=present(request.service)), filtered=True)

@@ -40,6 +40,10 @@ class DockerAccess:
         """Raise Refused("api.access.denied") unless the caller is an admin."""
         self._check(caller, EXEC)
 
+    def check_events(self, caller: Caller) -> None:
+        """Raise Refused("api.access.denied") unless the caller may follow the events of the whole cluster."""
+        self._check(caller, FOLLOW_DOCKER)
+
     def while_admin(self, caller: Caller) -> AbstractAsyncContextManager[None]:
         """Return a context manager that raises Refused("api.access.denied") as soon as the caller is not an admin."""
         return self._guard(caller, EXEC)
@@ -71,7 +75,7 @@ class DockerAccess:
 
     async def guard_events(self, caller: Caller, events: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
         """Yield `docker events` items until the calling user is removed from the cluster or gets a less privileged role."""
-        with suppress(Refused):
+        with suppress(Refused, Unavailable):
             async with aclosing(events), self._guard(caller, FOLLOW_DOCKER):
                 async for event in events:
                     yield event

@@ -89,7 +89,7 @@ class NetworkHandlers:
 
     async def _list(self, request: Request, path: tuple[str, ...], caller: Caller) -> Response:
         ours: list[Any] = msgspec.json.decode((await self._send_to_leader(request, path)).body)
-        local = await self._local_networks(request)
+        local = await self._local_networks(request) if caller.limit is None else []
         return json_response([*ours, *(local if caller.sees_values else map(_redact_options, local))])
 
     async def _local_networks(self, request: Request) -> list[Any]:

@@ -325,6 +325,7 @@ class DockerApi:
         seconds = None if until is None else max(0.0, until / SECOND - time.time())
         rpc_request = DockerRequest(method="GET", path=path, query=request.head.parameters, seconds=seconds)
         calls, caller = self._role().calls, self._caller(request)
+        self._access.check_events(caller)
 
         async def ours() -> AsyncGenerator[bytes, None]:
             async with aclosing(calls.stream(FOLLOW_DOCKER, rpc_request, caller)) as responses:

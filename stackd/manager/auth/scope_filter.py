@@ -7,9 +7,10 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from stackd.api.control.dashboard import KEYS, DashboardSnapshot, build_table
 from stackd.api.control.images import PushedImageView
 from stackd.api.control.revisions import RevisionView
-from stackd.api.views import ConfigView, NetworkView, SecretView, SourceView, StatusView, VolumeView
+from stackd.api.views import ConfigView, NetworkView, SecretView, SourceView, StackView, StatusView, VolumeView
 from stackd.engine.slots.health import DEGRADED, FAILED, HEALTHY, PROGRESSING
 from stackd.engine.state.limited_access import LimitedAccess, NamedObject
 
@@ -25,6 +26,13 @@ def filter_response(access: LimitedAccess, response: Any) -> Any:
     return response if is_visible(access, response) else None
 
 
+def filter_dashboard(access: LimitedAccess, snapshot: DashboardSnapshot, before: DashboardSnapshot) -> DashboardSnapshot:
+    """Return the part of a dashboard snapshot that the limited user may see. `before` is the previous such part."""
+    statuses = [filter_response(access, status) for status in snapshot.get("clusters", {}).values()]
+    rows = {name: _visible(access, table.values()) for name, table in snapshot.items() if name in KEYS}
+    return {name: build_table(name, views, before) for name, views in {**rows, "clusters": statuses}.items()}
+
+
 def is_visible(access: LimitedAccess, item: object) -> bool:
     """Return True if the limited user may see one item of a response."""
     view, covers = access.view, access.limit.covers
@@ -36,6 +44,8 @@ def is_visible(access: LimitedAccess, item: object) -> bool:
             row = view.configs.get(item.name)
         case SecretView():
             row = view.secrets.get(item.name)
+        case StackView():
+            return covers(item.name)
         case VolumeView():
             return access.owns_volume(item.name)
         case SourceView():

@@ -7,14 +7,15 @@ from stackd.base.truncation import truncate_middle
 from stackd.engine.admit.inputs import RecordAction
 from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.model import Event
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
 
 
-def requested_events(view: View, request: EventsRequest, after: int) -> list[Event]:
-    """Return the events after sequence number `after` that the request selects, oldest first."""
+def requested_events(view: View, request: EventsRequest, after: int, limit: StackLimit | None = None) -> list[Event]:
+    """Return the events after sequence number `after` that the request selects within `limit`, oldest first."""
     events = audit_events_after(view, after) if request.audit else view.events_after(after)
-    return [event for event in events if request.stack in ("", event.stack)]
+    return [event for event in events if request.stack in ("", event.stack) and (limit is None or limit.covers(event.stack))]
 
 
 def sync_actions(view: View, request: SyncRequest, principal: Principal) -> list[RecordAction]:

@@ -28,11 +28,13 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskView
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.slots.health import ServiceCondition
+from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
 from stackd.manager import views
+from stackd.manager.auth.scope_filter import filter_dashboard
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 
@@ -106,9 +108,14 @@ class DashboardHandlers:
         message.
         """
         seen: DashboardSnapshot = {}
+        part: DashboardSnapshot = {}
         while True:
             shown = await self._next_snapshot(seen)
-            yield DashboardDelta(news=b"{}" if shown is seen else self._encode_delta(seen, shown))
+            if caller.limit is None:
+                yield DashboardDelta(news=b"{}" if shown is seen else self._encode_delta(seen, shown))
+            else:
+                before, part = part, filter_dashboard(LimitedAccess(self._writer.view, caller.limit), shown, part)
+                yield DashboardDelta(news=_encoded_delta(before, part))
             seen = shown
 
     async def _next_snapshot(self, seen: DashboardSnapshot) -> DashboardSnapshot:
@@ -145,8 +152,7 @@ class DashboardHandlers:
 
     def _encode_delta(self, seen: DashboardSnapshot, shown: DashboardSnapshot) -> bytes:
         if (delta := self._deltas.get(id(seen) if seen else 0)) is None:
-            whole = {} if seen else {"whole": True, "lost": ""}
-            delta = msgspec.json.encode(snapshot_delta(seen, shown) | whole)
+            delta = _encoded_delta(seen, shown)
             self._deltas[id(seen) if seen else 0] = delta
         return delta
 
@@ -240,3 +246,7 @@ class DashboardHandlers:
         for event in view.events_after(max(0, view.event_seq - EVENTS_SHOWN)):
             shown = known.get(str(event.seq))
             yield shown if isinstance(shown, EventView) else self._show.event(event, views.event_view)
+
+
+def _encoded_delta(seen: DashboardSnapshot, shown: DashboardSnapshot) -> bytes:
+    return msgspec.json.encode(snapshot_delta(seen, shown) | ({} if seen else {"whole": True, "lost": ""}))

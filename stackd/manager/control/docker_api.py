@@ -31,6 +31,7 @@ from stackd.engine.state.model import Row
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
+from stackd.manager.auth.limited_state import LimitedStates
 from stackd.manager.control.docker_api_writes import DockerWrites
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.faults import Work
@@ -61,6 +62,7 @@ class DockerApiHandlers:
         self._writes = DockerWrites(self._view, command, objects, tags)
         self._events = DockerEventLog(self._view)
         self._service_cache = ServiceListCache()
+        self._limited_states = LimitedStates()
         writer.listen(self._events.notice)
 
     def _view(self) -> View:
@@ -71,7 +73,10 @@ class DockerApiHandlers:
         try:
             if request.path[:1] == ("distribution",):
                 return _json_response(200, await self._image("/".join(request.path[1:-1]), caller))
-            return _json_response(200, read(self._view(), self._parse_request(request, caller), self._service_cache))
+            view, cache = self._view(), self._service_cache
+            if caller.limit is not None:
+                view, cache = self._limited_states.view(self._writer.store, caller.limit), ServiceListCache()
+            return _json_response(200, read(view, self._parse_request(request, caller), cache))
         except HttpError as error:
             return DockerResponse(status=error.status, body=error_body(error))
 

@@ -8,8 +8,10 @@ from stackd.api.rpc.router import handles
 from stackd.engine.admit.inputs import (
     RemoveStack,
 )
+from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.store import View
 from stackd.manager import views
+from stackd.manager.auth.scope_filter import is_visible
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 
@@ -30,7 +32,10 @@ class StackHandlers:
 
     @handles(service.HISTORY)
     async def history(self, request: service.HistoryRequest, caller: Caller) -> service.Revisions:
-        return service.Revisions(items=self._show.history(request.source, request.limit, passed=request.passed))
+        if caller.limit is None:
+            return service.Revisions(items=self._show.history(request.source, request.limit, passed=request.passed))
+        access, everything = LimitedAccess(self._view, caller.limit), self._show.history(request.source, passed=request.passed)
+        return service.Revisions(items=tuple(one for one in everything if is_visible(access, one))[: request.limit or None])
 
     @handles(service.STACKS)
     async def stacks(self, request: Empty, caller: Caller) -> service.Stacks:

@@ -110,12 +110,12 @@ class StatusHandlers:
         `request.follow`, keep streaming new events.
         """
         index, after = self._writer.applied.index, self._view.event_seq
-        wanted = requested_events(self._view, request, request.after)
+        wanted = requested_events(self._view, request, request.after, caller.limit)
         for event in wanted if request.after else wanted[-max(request.limit, 1) :]:
             yield self._show.event(event, views.event_view)
         while request.follow:
             index = await self._writer.applied.wait_past(index)
-            found, after = requested_events(self._view, request, after), self._view.event_seq
+            found, after = requested_events(self._view, request, after, caller.limit), self._view.event_seq
             for event in found:
                 yield self._show.event(event, views.event_view)
 

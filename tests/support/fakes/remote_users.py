@@ -11,10 +11,12 @@ from typing import Any
 
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.docker_api.router import DockerApi
 from stackd.daemon.listeners.dashboard import UserClient
 from stackd.daemon.roles.base import MANAGER
-from stackd.engine.admit.inputs import PutUser, RemoveUser
+from stackd.engine.admit.inputs import PutUser, RaiseLevel, RemoveUser
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.http.messages import Request
 from stackd.http.server import serve_unix
@@ -56,6 +58,13 @@ class RemoteUsers:
         """Add a user or change the role. None removes the user."""
         command = PutUser(name=name, role=role, principal=SYSTEM) if role else RemoveUser(name=name, principal=SYSTEM)
         await self.manager.submit(command)
+
+    async def add_limited(self, limit: StackLimit) -> None:
+        """Add the deployer "limited", who is limited to some stacks."""
+        command = PutUser(name="limited", role=UserRole.DEPLOYER, principal=SYSTEM, limit=limit)
+        await self.manager.submit(RaiseLevel(level=FEATURE_LEVEL), command)
+        principal = Principal(kind=PrincipalKind.CERTIFICATE, name="limited")
+        self.callers["limited"] = Caller(principal=principal, role=UserRole.DEPLOYER, limit=limit)
 
     def dashboard(self, name: str) -> UserClient:
         """Return the client of a new dashboard session."""

@@ -21,6 +21,7 @@ from stackd.api.rpc.method import Empty, Streaming
 from stackd.base.errors import StackdError
 from stackd.daemon.docker_api import networks, router, swarm
 from stackd.docker_api import get_routes
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import UserRole
 from stackd.http.messages import Hijack, Request, Response
 from stackd.manager.control import docker_api_writes
@@ -76,12 +77,25 @@ ROWS_OF = {
     "admin": ("anyone", "viewer", "deployer", "admin"),
     "removed": ("anyone",),
     "added again": ("anyone",),
+    "limited": ("anyone", "viewer", "deployer"),
 }
+NOT_FOR_LIMITED = """
+    GET /events, GET /swarm, GET /nodes, GET /nodes/x, POST /networks/prune, GET /networks/net, DELETE /networks/net,
+    plan, node-loss, sync, prune, approve, follow, revision
+"""
+"""The operations of a deployer that are refused to one who is limited to the stack of TASK. The network `net` and the source
+`x` are not part of that stack.
+"""
 
 
 def operations(table: dict[str, str], *rows: str) -> list[str]:
     """Return the operations in the given rows of a table, or in all rows."""
     return [one.strip() for row, text in table.items() if not rows or row in rows for one in text.split(",")]
+
+
+def allowed_operations(table: dict[str, str], who: str) -> list[str]:
+    refused = operations({"": NOT_FOR_LIMITED}) if who == "limited" else []
+    return [one for one in operations(table, *ROWS_OF[who]) if one not in refused]
 
 
 async def revoke_if_asked(users: RemoteUsers, who: str) -> None:
@@ -94,6 +108,7 @@ async def revoke_if_asked(users: RemoteUsers, who: str) -> None:
 @pytest.mark.parametrize("who", ROWS_OF)
 def test_docker_api_allows_each_role_only_its_operations(who: str) -> None:
     async def scenario(users: RemoteUsers) -> None:
+        await users.add_limited(StackLimit(stacks=("shop",)))
         await users.manager.apply(a_stack("shop", a_service()))
         await users.manager.until(lambda: users.manager.running_tasks() == 1)
         await users.docker("admin", "POST /networks/create", {"Name": "net", "Driver": "overlay"})
@@ -112,7 +127,7 @@ def test_docker_api_allows_each_role_only_its_operations(who: str) -> None:
                 body = updates[operation]["Spec"]
             if (await users.open(name, request, body))[0] != 403:
                 allowed.append(operation)
-        assert allowed == operations(DOCKER, *ROWS_OF[who])
+        assert allowed == allowed_operations(DOCKER, who)
 
     with_users(scenario)
 
@@ -145,6 +160,7 @@ def test_every_docker_api_route_is_covered_by_the_table_of_required_roles(module
 @pytest.mark.parametrize("who", ROWS_OF)
 def test_dashboard_allows_each_role_only_its_operations(who: str) -> None:
     async def scenario(users: RemoteUsers) -> None:
+        await users.add_limited(StackLimit(stacks=("shop",)))
         session, allowed = users.dashboard(who if who in users.callers else "admin"), []
         await revoke_if_asked(users, who)
         for operation in operations(DASHBOARD):
@@ -159,7 +175,7 @@ def test_dashboard_allows_each_role_only_its_operations(who: str) -> None:
                 if error.code == "api.access.denied":
                     continue
             allowed.append(operation)
-        assert allowed == operations(DASHBOARD, *ROWS_OF[who])
+        assert allowed == allowed_operations(DASHBOARD, who)
 
     with_users(scenario)
 
