@@ -1,0 +1,99 @@
+"""Tests that a deployer can't get at a git source's secrets with `--override` or `--adopt`."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import msgspec
+
+from stackd.api.control import service as control
+from stackd.api.rpc.method import Caller
+from stackd.base.errors import StackdError
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import PutUser, RaiseLevel, UpdateCluster
+from stackd.engine.state.host_policy import EVERYTHING
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
+from stackd.simulation.loop import run
+from stackd.spec.stack import SecretSpec, StackSpec
+from tests.support.builders.live_manager import ANN, LiveManager
+from tests.unit.manager.auth.test_stack_limits import a_stack, docker, external
+
+DEPLOYER = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="dev"), role=UserRole.DEPLOYER)
+REFUSED = "policy.secret"
+
+Try = Callable[..., Awaitable[str]]
+
+
+def using_key(name: str, content: bytes = b"", **service: Any) -> StackSpec:
+    """Return a stack that mounts the secret `shop_key`, and defines it if there is `content`."""
+    stack = a_stack(name, **external("secrets", "shop_key"), **service)
+    secrets = (SecretSpec(name="shop_key", data=content),)
+    return msgspec.structs.replace(stack, externals=(), secrets=secrets) if content else stack
+
+
+def adopt(stack: StackSpec) -> tuple[Any, Any]:
+    return control.APPLY, control.ApplyRequest(stacks=(stack,), files=("x.yaml",), adopt=True)
+
+
+def with_source(scenario: Callable[[Try], Awaitable[None]]) -> None:
+    """Run a scenario on a source whose stack `shop` has a secret, which `api` uses too and `plain` doesn't."""
+
+    async def main() -> None:
+        async with LiveManager().running() as live:
+
+            async def code(method: Any, request: Any, caller: Caller = DEPLOYER) -> str:
+                try:
+                    response = await live.calls.call(method, request, caller)
+                except StackdError as error:
+                    return error.code
+                return response.body.decode() if getattr(response, "status", 200) >= 400 else ""
+
+            await live.submit(RaiseLevel(level=FEATURE_LEVEL), UpdateCluster(principal=SYSTEM, disallow=EVERYTHING))
+            await live.submit(PutUser(name="dev", role=UserRole.DEPLOYER, principal=SYSTEM))
+            await live.deploy_from_source(using_key("shop", b"s3cret"), using_key("api"), a_stack("plain"))
+            await scenario(code)
+
+    run(main())
+
+
+def test_override_cannot_change_the_code_that_gets_a_sources_secret() -> None:
+    async def scenario(code: Try) -> None:
+        def update(name: str) -> tuple[Any, Any]:
+            return control.UPDATE, control.UpdateRequest(name=name, image="other:1", override=True)
+
+        assert [await code(*update(name)) for name in ("shop_web", "api_web", "plain_web")] == [REFUSED, REFUSED, ""]
+        container = {"Image": "a", "Secrets": [{"SecretID": "shop_key", "SecretName": "shop_key", "File": {"Name": "key"}}]}
+        body = {
+            "Name": "shop_x",
+            "Labels": {"com.docker.stack.namespace": "shop"},
+            "TaskTemplate": {"ContainerSpec": container},
+        }
+        method, request = docker("POST", "services/create", body)
+        assert await code(method, msgspec.structs.replace(request, override=True)) == REFUSED
+        assert await code(control.SCALE, control.ScaleRequest(name="shop_web", replicas=2, override=True)) == ""
+        assert await code(control.UPDATE, control.UpdateRequest(name="shop_web", force=True)) == ""
+        assert await code(control.UPDATE, control.UpdateRequest(name="shop_web", parallelism=2, override=True)) == ""
+        assert await code(*update("shop_web"), ANN) == ""
+
+    with_source(scenario)
+
+
+def test_adoption_needs_the_content_of_the_sources_secrets() -> None:
+    async def scenario(code: Try) -> None:
+        guesses = (using_key("shop"), using_key("shop", b"guess"), a_stack("shop"), using_key("mine", b"guess"))
+        assert [await code(*adopt(stack)) for stack in guesses] == [REFUSED] * len(guesses)
+        assert await code(*adopt(using_key("shop", b"s3cret", command=["new"]))) == ""
+        assert await code(*adopt(using_key("shop", b"rotated"))) == ""
+
+    with_source(scenario)
+
+
+def test_adopted_service_keeps_the_secret_of_another_stack_only_while_it_is_unchanged() -> None:
+    async def scenario(code: Try) -> None:
+        changed = using_key("api", command=["cat", "/run/secrets/it"])
+        assert [await code(*adopt(stack)) for stack in (changed, using_key("api"), changed)] == [REFUSED, "", REFUSED]
+        assert await code(*adopt(using_key("plain"))) == REFUSED
+        assert await code(*adopt(a_stack("plain", command=["new"]))) == ""
+
+    with_source(scenario)
