@@ -174,6 +174,8 @@ class CertificateAuthority:
         now: Instant,
         life_ns: Duration = NODE_LIFE_NS,
         places: Sequence[str] = (),
+        *,
+        min_life_ns: Duration = MIN_LIFE_NS,
     ) -> bytes:
         """Sign a certificate request, and return a node or user certificate for `identity` as PEM. During a CA rotation, the
         cross-signed root follows it as an intermediate.
@@ -186,7 +188,7 @@ class CertificateAuthority:
         names += map(_subject_alt_name, places)
         usages = [ExtendedKeyUsageOID.CLIENT_AUTH, *([ExtendedKeyUsageOID.SERVER_AUTH] if names else [])]
         builder = _with_validity(
-            x509.CertificateBuilder(), now, max(life_ns, MIN_LIFE_NS), self._certificate.not_valid_after_utc
+            x509.CertificateBuilder(), now, max(life_ns, min_life_ns), self._certificate.not_valid_after_utc
         )
         builder = (
             builder.subject_name(subject_of(identity))
