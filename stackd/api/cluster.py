@@ -13,6 +13,7 @@ import msgspec
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.api.views import AttachmentView, ClusterInfoView, NodeView, UserView
 from stackd.base.errors import Refused
+from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import Availability, Role, UserRole
 
 
@@ -92,12 +93,27 @@ class IssueUserRequest(Message, frozen=True, kw_only=True):
     life_seconds: int = 0
 
 
+class IssueRestrictedUserRequest(IssueUserRequest, frozen=True, kw_only=True):
+    """Request to add a user who is limited to some stacks, or who logs in with OIDC tokens. The latter gets no certificate, and
+    `request` is ignored.
+
+    It has its own method, because an older manager would ignore the new fields and issue an unlimited certificate.
+    """
+
+    limit: StackLimit | None = None
+    oidc: OidcBinding | None = None
+
+
 class IssuedUser(Message, frozen=True, kw_only=True):
-    """A user's new certificate, the CA roots and the manager addresses. The private key stays with the client."""
+    """A user's new certificate, the CA roots and the manager addresses. The private key stays with the client.
+
+    `audience` is set instead of the certificate if the user logs in with OIDC tokens, which must name it.
+    """
 
     certificate: bytes
     roots: bytes
     managers: tuple[str, ...]
+    audience: str = ""
 
 
 class Users(Message, frozen=True, kw_only=True):
@@ -220,6 +236,7 @@ ROTATE_ROOT = Unary("Cluster.RotateRoot", RotateRootRequest, ClusterInfoView)
 SET_AUTOLOCK = Unary("Cluster.SetAutolock", AutolockRequest, UnlockKeyResponse)
 UNLOCK_KEY = Unary("Cluster.UnlockKey", Empty, UnlockKeyResponse)
 ISSUE_USER = Unary("Cluster.IssueUser", IssueUserRequest, IssuedUser)
+ISSUE_RESTRICTED_USER = Unary("Cluster.IssueRestrictedUser", IssueRestrictedUserRequest, IssuedUser)
 USERS = Unary("Cluster.Users", Empty, Users)
 REMOVE_USER = Unary("Cluster.RemoveUser", UserRequest, Empty)
 BACKUP = Streaming("Cluster.Backup", Empty, BackupPiece)

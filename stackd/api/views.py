@@ -341,11 +341,21 @@ class ClusterInfoView(View, frozen=True, kw_only=True):
 
 
 class UserView(View, frozen=True, kw_only=True):
-    """A remote user. `role` is viewer | deployer | admin."""
+    """A remote user. `role` is viewer | deployer | admin.
+
+    `stacks` is None unless the user is limited to some stacks, which may use the `hosts`, the `allowed` host paths and, with
+    `decrypts`, encrypted files. `issuer` and `claims` describe the OIDC tokens that may log in as the user.
+    """
 
     name: str
     role: str
     created_at: str | None
+    stacks: tuple[str, ...] | None = None
+    hosts: tuple[str, ...] = ()
+    allowed: tuple[str, ...] = ()
+    decrypts: bool = False
+    issuer: str = ""
+    claims: dict[str, str] = msgspec.field(default_factory=dict)
 
 
 class SubnetView(View, frozen=True, kw_only=True):

@@ -1,8 +1,9 @@
-"""The join protocol over TLS, for nodes that have no valid certificate. It has three requests:
+"""The join protocol over TLS, for nodes and CI jobs that have no valid certificate. It has four requests:
 
     1. RootRequest      over an unverified connection; the returned root CA must match the digest in the join token
     2. JoinRequest      a token and a CSR, over a connection verified with that root; returns a certificate
     3. RenewalRequest   replaces both for a node that already knows the root, but whose certificate has expired
+    4. OidcLoginRequest a CI job's OIDC token and a CSR, over a connection verified with the root in its context
 
 No secret is sent before the cluster has proved that it matches the token, so a man in the middle learns nothing. gRPC isn't
 used because its library can neither skip server verification nor make client certificates optional.
@@ -18,7 +19,7 @@ import logging
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 
@@ -87,6 +88,28 @@ class RenewalRequest(msgspec.Struct, frozen=True, kw_only=True, tag="renew"):
     request: bytes
 
 
+class OidcLoginRequest(msgspec.Struct, frozen=True, kw_only=True, tag="login"):
+    """A CI job's request to exchange its OIDC `token` for a certificate of `user`. `request` is a certificate signing request
+    (PEM). The listener fills in `peer`.
+    """
+
+    user: str
+    token: str
+    request: bytes
+    peer: str = ""
+
+    def __repr__(self) -> str:
+        return f"OidcLoginRequest(user={self.user!r})"
+
+
+class OidcLoginResponse(msgspec.Struct, frozen=True, kw_only=True, tag="logged-in"):
+    """A user certificate that is valid for `life_seconds`, and all currently trusted CA roots."""
+
+    certificate: bytes
+    roots: bytes
+    life_seconds: int
+
+
 class RootResponse(msgspec.Struct, frozen=True, kw_only=True, tag="root-is"):
     """All currently trusted CA roots, starting with the one that join tokens refer to."""
 
@@ -117,8 +140,10 @@ class Denied(msgspec.Struct, frozen=True, kw_only=True, tag="denied"):
     failure: Failure
 
 
-AnyJoinRequest = RootRequest | JoinRequest | RenewalRequest
-AnyJoinResponse = RootResponse | JoinResponse | Redirect | Denied
+AnyJoinRequest = RootRequest | JoinRequest | RenewalRequest | OidcLoginRequest
+AnyJoinResponse = RootResponse | JoinResponse | Redirect | Denied | OidcLoginResponse
+
+R = TypeVar("R", JoinResponse, OidcLoginResponse)
 
 _encode = msgspec.msgpack.Encoder().encode
 _request_decoder: msgspec.msgpack.Decoder[AnyJoinRequest] = msgspec.msgpack.Decoder(AnyJoinRequest)
@@ -136,6 +161,10 @@ class JoinHandler(Protocol):
 
     async def renew(self, request: RenewalRequest) -> JoinResponse | Redirect:
         """Renew a node's expired certificate. Raises StackdError, typically Refused("api.access.denied")."""
+        ...
+
+    async def log_in(self, request: OidcLoginRequest) -> OidcLoginResponse | Redirect:
+        """Exchange an OIDC token for a user certificate. Raises StackdError, typically Refused("login.refused")."""
         ...
 
 
@@ -204,6 +233,8 @@ class _Listener:
         try:
             if isinstance(request, RenewalRequest):
                 return await self._handler.renew(request)
+            if isinstance(request, OidcLoginRequest):
+                return await self._handler.log_in(msgspec.structs.replace(request, peer=peer))
             return await self._handler.join(msgspec.structs.replace(request, peer=peer))
         except StackdError as error:
             log.warning("join request rejected: peer=%s code=%s", peer, error.code)
@@ -220,34 +251,44 @@ async def join(address: str, token: JoinToken, request: JoinRequest) -> JoinResp
     Raises Unavailable("api.manager.unreachable"), StackdError("security.root.other") if the manager belongs to another cluster,
     or the manager's error.
     """
-    return await _request_from_leader(address, request, lambda at: _verified_roots(at, token))
+    return await _request_from_leader(address, request, lambda at: _verified_roots(at, token), JoinResponse)
 
 
 async def renew_expired(address: str, roots: bytes, request: RenewalRequest) -> JoinResponse:
     """Renew a node's expired certificate, verifying the manager with the known CA `roots`. Raises
     Unavailable("api.manager.unreachable") or the manager's error.
     """
+    return await _request_from_leader(address, request, _known(roots), JoinResponse)
 
-    async def known(_address: str) -> bytes:
+
+async def log_in(address: str, roots: bytes, request: OidcLoginRequest) -> OidcLoginResponse:
+    """Exchange an OIDC token for a user certificate, verifying the manager with the known CA `roots`. Raises
+    Unavailable("api.manager.unreachable") or the manager's error.
+    """
+    return await _request_from_leader(address, request, _known(roots), OidcLoginResponse)
+
+
+def _known(roots: bytes) -> Callable[[str], Awaitable[bytes]]:
+    async def roots_at(_address: str) -> bytes:
         return roots
 
-    return await _request_from_leader(address, request, known)
+    return roots_at
 
 
 async def _request_from_leader(
-    address: str, request: AnyJoinRequest, roots_at: Callable[[str], Awaitable[bytes]]
-) -> JoinResponse:
+    address: str, request: AnyJoinRequest, roots_at: Callable[[str], Awaitable[bytes]], expected: type[R]
+) -> R:
     """Send a request to `address`, follow redirects to the leader, and return its response."""
     for _ in range(REDIRECTS_LIMIT):
         response = await _send_request(address, client_context(await roots_at(address)), AUTHORITY_NAME, request)
+        if isinstance(response, expected):
+            return response
         match response:
-            case JoinResponse():
-                return response
             case Redirect():
                 address = response.address
             case Denied():
                 raise codec.error_of(response.failure)
-            case RootResponse():
+            case _:
                 raise StackdError("api.message.malformed", f"{address} sent an unexpected response")
     raise Unavailable(
         "api.manager.unreachable", "the managers disagree about which one is the leader", hint="try again in a moment"

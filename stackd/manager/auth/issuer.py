@@ -15,9 +15,10 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.records import Record, decoder, encode
 from stackd.base.time import Clock, Duration, Instant
-from stackd.engine.state.model import CertificateAuthority
+from stackd.engine.state.model import CertificateAuthority, User
 from stackd.engine.state.values import Role, RootRotation, UserRole
 from stackd.engine.state.view import View
+from stackd.manager.auth.revocation import generation_of
 from stackd.raft.sealing import Sealer
 from stackd.security.authority import NODE_LIFE_NS, RootCertificate
 from stackd.security.authority import CertificateAuthority as Signer
@@ -96,13 +97,23 @@ class Issuer:
         identity = NodeIdentity(node_id, Role.MANAGER, row.cluster)
         return self._current_signer(row).issue(request, identity, self._clock.now(), life_ns, hosts)
 
-    def issue_user(self, request: bytes, name: str, role: UserRole, life_ns: Duration, generation: int = 0) -> bytes:
+    def issue_user(
+        self, request: bytes, name: str, role: UserRole, life_ns: Duration, generation: int = 0, *, is_limited: bool = False
+    ) -> bytes:
         """Issue a user's client certificate. `generation` ties it to the current user record, so that it stays revoked if the
         user is removed and added again. Raises StackdError for a bad signing request or a missing root key.
         """
         row = self.row
-        identity = UserIdentity(name, role, row.cluster, generation)
+        identity = UserIdentity(name, role, row.cluster, generation, is_limited)
         return self._current_signer(row).issue(request, identity, self._clock.now(), life_ns)
+
+    def issue_login(self, request: bytes, user: User, life_ns: Duration) -> bytes:
+        """Issue the certificate of a user who has logged in with an OIDC token. Unlike others, it may be valid for less than an
+        hour.
+        """
+        row = self.row
+        identity = UserIdentity(user.name, user.role, row.cluster, generation_of(user), user.limit is not None)
+        return self._current_signer(row).issue(request, identity, self._clock.now(), life_ns, min_life_ns=life_ns)
 
     # New values for the CA record.
 

@@ -33,6 +33,7 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
 )
 from stackd.engine.state.model import Source
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import PrincipalKind, Role, SourceKind
 from stackd.engine.state.view import View
 from stackd.manager import views
@@ -172,10 +173,26 @@ class ClusterHandlers:
     @handles(cluster.ISSUE_USER)
     async def issue_user(self, request: cluster.IssueUserRequest, caller: Caller) -> cluster.IssuedUser:
         """Add or update a user, and issue a certificate that is valid until that user is removed."""
+        return await self._issue_certificate(request, caller, None)
+
+    @handles(cluster.ISSUE_RESTRICTED_USER)
+    async def issue_restricted_user(self, request: cluster.IssueRestrictedUserRequest, caller: Caller) -> cluster.IssuedUser:
+        """Add or update a user who is limited to some stacks, or who logs in with OIDC tokens and gets no certificate now."""
+        if request.oidc is None:
+            return await self._issue_certificate(request, caller, request.limit)
+        audience = self._issuer.row.cluster
+        await self._execute(
+            PutUser(name=request.name, role=request.role, principal=caller.principal, limit=request.limit, oidc=request.oidc)
+        )
+        return cluster.IssuedUser(certificate=b"", roots=self._issuer.roots, managers=self._addresses(), audience=audience)
+
+    async def _issue_certificate(
+        self, request: cluster.IssueUserRequest, caller: Caller, limit: StackLimit | None
+    ) -> cluster.IssuedUser:
         life = Duration(request.life_seconds * SECOND) or USER_CERTIFICATE_LIFETIME
-        sign = partial(self._issuer.issue_user, request.request, request.name, request.role, life)
+        sign = partial(self._issuer.issue_user, request.request, request.name, request.role, life, is_limited=limit is not None)
         sign()  # a request that can't be signed must fail before the user changes
-        await self._execute(PutUser(name=request.name, role=request.role, principal=caller.principal))
+        await self._execute(PutUser(name=request.name, role=request.role, principal=caller.principal, limit=limit))
         if (user := self._view.users.get(request.name)) is None:
             raise Refused("cluster.user.unknown", f'cannot issue a certificate: user "{request.name}" has just been removed')
         certificate = sign(generation_of(user))

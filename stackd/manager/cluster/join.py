@@ -9,7 +9,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from stackd.api.transport.join_protocol import JoinRequest, JoinResponse, Redirect, RenewalRequest
+from stackd.api.transport.join_protocol import (
+    JoinRequest,
+    JoinResponse,
+    OidcLoginRequest,
+    OidcLoginResponse,
+    Redirect,
+    RenewalRequest,
+)
 from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
@@ -18,6 +25,7 @@ from stackd.engine.state.model import Node
 from stackd.engine.state.values import Availability, Role
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import Issuer, effective_role
+from stackd.manager.auth.oidc_login import OidcLogin
 from stackd.manager.core.interfaces import Submit
 from stackd.manager.core.peers import ManagerPeers
 from stackd.security.identity import node_id_of, read_certificate, request_matches_certificate, verify_certificate
@@ -35,6 +43,7 @@ class JoinHandlers:
         self._submit = submit
         self._issuer = issuer
         self._managers = managers
+        self._logins = OidcLogin(view, submit, issuer)
 
     def roots(self) -> bytes:
         """Return the trusted root certificates (PEM)."""
@@ -83,6 +92,12 @@ class JoinHandlers:
             )
         log.info("expired certificate renewed: node=%s role=%s", node_id, role)
         return self._response(node_id, self._issuer.issue_node(request.request, node_id, role))
+
+    async def log_in(self, request: OidcLoginRequest) -> OidcLoginResponse | Redirect:
+        """Exchange a CI job's OIDC token for a user certificate. Raises the errors of `OidcLogin.log_in`."""
+        if (leader := self._managers.remote_leader()) is not None:
+            return Redirect(address=leader.joiners)
+        return await self._logins.log_in(request)
 
     def _response(self, node_id: NodeId, certificate: bytes, peer: str = "") -> JoinResponse:
         return JoinResponse(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from stackd.api.views import ClusterInfoView, ClusterView, NodeView, RootRotationView, UserView, rfc3339
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
@@ -136,4 +138,7 @@ def cluster_info_view(
 
 
 def user_view(user: User) -> UserView:
-    return UserView(name=user.name, role=user.role.value, created_at=rfc3339(user.created_at))
+    shown = UserView(name=user.name, role=user.role.value, created_at=rfc3339(user.created_at))
+    if (limit := user.limit) is not None:
+        shown = replace(shown, stacks=limit.stacks, hosts=limit.hosts, allowed=limit.allowed, decrypts=limit.decrypts)
+    return shown if user.oidc is None else replace(shown, issuer=user.oidc.issuer, claims=dict(user.oidc.claims))

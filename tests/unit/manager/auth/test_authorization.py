@@ -4,25 +4,30 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AsyncExitStack
+from types import SimpleNamespace
 
+import msgspec
 import pytest
+from cryptography.x509.oid import NameOID
 
 from stackd.api.cluster import BECOME_MANAGER, CLUSTER_METHODS, JOIN_TOKEN, RENEW
 from stackd.api.content import CONTENT_METHODS
 from stackd.api.control.service import APPLY, DOWN, EVENTS, METHODS, STATUS
 from stackd.api.rpc.method import AnyMethod, Caller
+from stackd.api.transport import forwarding
 from stackd.api.transport.mtls import Peer
-from stackd.base.errors import Refused
+from stackd.base.errors import Refused, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
-from stackd.base.time import DAY, Instant
+from stackd.base.time import DAY, SECOND, Instant
 from stackd.engine.state.model import CertificateAuthority, Node, Row, User
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
 from stackd.engine.state.view import TABLE_OF
 from stackd.manager.auth.authorization import MAX_STREAMS_PER_USER, Authorizer
-from stackd.security.identity import CertificateInfo, Identity, NodeIdentity, UserIdentity
+from stackd.security.identity import CertificateInfo, Identity, NodeIdentity, UserIdentity, subject_of
+from stackd.simulation.loop import run
 
 METHOD = {method.full_name: method for method in (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS)}
 
@@ -103,6 +108,7 @@ DEPLOYER = f"""{VIEWER}
 LIMITED = """
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Plan Snapshots
+    Control: Picture ReadDocker WriteDocker
     Control: Apply Sync Scale Update Pause Rollback RemoveService RemoveStack
     Control: CreateNetwork CreateConfig CreateSecret UpdateContent RemoveObject PushImages UnpushImage
     Control: ReleaseVolume RemoveVolume BackUpVolume RestoreVolume ResumeBackups MoveVolume
@@ -113,7 +119,7 @@ ADMIN = f"""{DEPLOYER}
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users
-    Cluster: RemoveUser Backup
+    Cluster: RemoveUser Backup IssueRestrictedUser
 """
 A_WORKER = """
     Cluster: Renew Leave FindNetwork AttachContainer DetachContainer
@@ -314,3 +320,55 @@ def test_limit_of_64_streams_per_user_does_not_affect_other_users_or_nodes(caplo
 
     asyncio.run(main())
     assert "who=certificate:ann from=10.0.0.1 method=Events" in caplog.text
+
+
+LIMIT = StackLimit(stacks=("shop",))
+LIMITED_CERTIFICATE = UserIdentity("ann", UserRole.DEPLOYER, "c1", is_limited=True)
+
+
+def test_certificate_of_a_limited_user_is_refused_if_the_record_has_lost_the_limit() -> None:
+    state, manager = State(), node("m1", Role.MANAGER)
+    state.write(msgspec.structs.replace(ANN, limit=LIMIT))
+    caller = state.caller(a_peer(LIMITED_CERTIFICATE), STATUS)
+    assert state.caller(manager, STATUS, caller).limit == LIMIT
+    state.write(ANN)
+    assert not state.allows(a_peer(LIMITED_CERTIFICATE), STATUS)
+    assert not state.allows(manager, STATUS, caller)
+
+
+def test_earlier_releases_can_read_neither_the_certificate_nor_the_forwarded_call_of_a_limited_user() -> None:
+    (unit,) = subject_of(LIMITED_CERTIFICATE).get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME)
+    assert unit.value not in [f"stackd-{role}" for role in (*UserRole, *Role)]
+    caller = msgspec.structs.replace(called_by(PrincipalKind.CERTIFICATE, "ann"), limit=LIMIT)
+    metadata = forwarding._metadata(caller)
+    with pytest.raises(msgspec.DecodeError):
+        msgspec.msgpack.decode(metadata[0][1])
+    context = SimpleNamespace(invocation_metadata=lambda: metadata)
+    assert forwarding.forwarded_caller(context, node("m1", Role.MANAGER)) == caller
+
+
+def test_open_stream_ends_when_its_user_becomes_limited() -> None:
+    async def scenario() -> None:
+        state = State()
+        async with state.access.scope(state.caller(user("ann", UserRole.DEPLOYER), EVENTS), EVENTS):
+            state.write(msgspec.structs.replace(ANN, limit=LIMIT))
+            await asyncio.sleep(60)
+
+    with pytest.raises(Refused, match="revoked or reduced"):
+        run(scenario())
+
+
+def test_calls_and_streams_on_an_open_connection_end_when_the_certificate_expires() -> None:
+    async def scenario() -> None:
+        state, time = State(), asyncio.get_running_loop().time
+        started = time()
+        state.access = Authorizer(lambda: state.store.view, lambda: Instant(round((time() - started) * SECOND)))
+        caller = state.caller(user("ann", UserRole.DEPLOYER), EVENTS)
+        with pytest.raises(Unavailable, match="has expired"):
+            async with state.access.scope(caller, EVENTS):
+                await asyncio.sleep(2 * DAY / SECOND)
+        await asyncio.sleep(1)
+        with pytest.raises(Unavailable, match="has expired"):
+            state.access.check(caller, STATUS)
+
+    run(scenario())
