@@ -23,14 +23,17 @@ from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc import codec
-from stackd.api.rpc.method import Empty, Unary
+from stackd.api.rpc.method import Caller, Empty, Unary
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.docker_api.errors import http_error
-from stackd.engine.admit.inputs import RaiseLevel, Rejected, ReportTasks, UpdateNode
+from stackd.engine.admit.inputs import PutUser, RaiseLevel, Rejected, ReportTasks, UpdateNode
 from stackd.engine.check import check_state
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.user_limits import OidcBinding, StackLimit
+from stackd.engine.state.values import Principal, PrincipalKind, UserRole
+from stackd.manager import views as manager_views
 from stackd.manager.core.reply import accepted
 from stackd.simulation.loop import run
 from stackd.spec.stack import NetworkSpec, Pool, StackSpec
@@ -120,6 +123,9 @@ NETWORK = {
 }
 CONFIG = {"Data": "YQ==", "Templating": {"Name": "golang"}}
 
+LIMIT = StackLimit(stacks=("shop", "shop-*"), hosts=("*.test", "*.*.test"), allowed=("/srv/shop",))
+LIMITED = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ci"), role=UserRole.DEPLOYER, limit=LIMIT)
+
 _LISTS = (control.STATUS, control.STACKS, control.NODES, control.NETWORKS, control.CONFIGS)
 _INTERNAL = ("engine.fault", "api.internal")
 REPLICAS_RUN = 50
@@ -139,6 +145,7 @@ class Round:
     async def play(self) -> None:
         async with self._live.running():
             await self._live.submit(RaiseLevel(level=FEATURE_LEVEL))
+            await self._live.submit(PutUser(name="ci", role=LIMITED.role, principal=ANN.principal, limit=LIMIT))
             await self._live.apply(self._stack)
             await self._docker("services/create", SERVICE)
             await self._live.submit(UpdateNode(id=NODE, principal=ANN.principal, labels=((ENTRY_LABEL, "80:443"),)))
@@ -152,6 +159,7 @@ class Round:
         entry_points: tuple[Callable[[], Awaitable[object]], ...] = (
             *(self._stack_file, self._apply, self._docker_update) * 3,
             *(self._docker_create, self._command, self._node_label),
+            *(self._user, self._limited_user),
         )
         before = self._objects()
         try:
@@ -223,6 +231,31 @@ class Round:
         method, request = self._random.choice(commands)
         self.last = request = odd_record(self._random, request)
         codec.encode(await self._live.calls.call(method, request, ANN))
+
+    async def _user(self) -> None:
+        oidc = OidcBinding(issuer="https://ci.test/api", claims=(("repository_id", "4711"),))
+        command = PutUser(name="job", role=UserRole.DEPLOYER, principal=ANN.principal, limit=LIMIT, oidc=oidc)
+        self.last = command = odd_record(self._random, command)
+        accepted(*await self._live.submit(command))
+        codec.encode([manager_views.user_view(user) for user in self._live.view.users.values()])
+
+    async def _limited_user(self) -> None:
+        """Send an odd request as the limited user, which must leave the service of the other stack as it is."""
+        requests: tuple[tuple[Unary[Any, Any], Any], ...] = (
+            (control.APPLY, control.ApplyRequest(stacks=(self._stack,), files=("shop.yaml",), adopt=True)),
+            (control.UPDATE, control.UpdateRequest(name="shop_web", image="web:2")),
+            (control.CREATE_SECRET, control.FileRequest(name=f"shop_{self.accepted}", data=b"1", stack="shop")),
+            (WRITE_DOCKER, DockerRequest(method="DELETE", path=("services", "hello"))),
+            (READ_DOCKER, DockerRequest(method="GET", path=("services",))),
+            (control.STATUS, Empty()),
+        )
+        method, request = self._random.choice(requests)
+        self.last = request = request if request == Empty() else odd_record(self._random, request)
+        if any(one.settings.replicas > REPLICAS_RUN for stack in getattr(request, "stacks", ()) for one in stack.services):
+            return
+        before = self._live.service("hello").spec_version
+        codec.encode(await self._live.calls.call(method, request, LIMITED))
+        assert self._live.service("hello").spec_version == before
 
     async def _node_label(self) -> None:
         self.last = labels = ((ENTRY_LABEL, odd_text(self._random, "80:443")),)
