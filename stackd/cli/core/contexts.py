@@ -5,6 +5,8 @@ PATH` loads the given file. The file authenticates its holder as that user, so o
 
 A *user token* is a context encoded as one line, for CI jobs: `STACKD_CONTEXT=STKU-1-...`. It isn't a separate authentication
 method: it is valid until its certificate expires or the user is removed.
+
+The context of a user who logs in with OIDC tokens has no certificate and no key (`oidc_login`), and may be public.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.views import API_VERSION
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.time import Duration, Instant
-from stackd.security.authority import BACKDATED_NS
+from stackd.security.authority import BACKDATED_NS, RootCertificate
 from stackd.security.identity import read_certificate
 from stackd.util.files import write_atomic
 
@@ -37,7 +39,8 @@ access. Certificates and keys take a few KiB.
 
 class Context(msgspec.Struct, frozen=True, kw_only=True):
     """The settings that the CLI needs to reach a cluster remotely as one user, like a kubeconfig. `managers` are `HOST:PORT`
-    addresses; the client `certificate`, its `key` and the CA certificates in `roots` are PEM.
+    addresses; the client `certificate`, its `key` and the CA certificates in `roots` are PEM. If the user logs in with OIDC
+    tokens, there is no certificate and no key, and `audience` is the one that the tokens must name.
     """
 
     api_version: str = msgspec.field(name="apiVersion", default=API_VERSION)
@@ -48,6 +51,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     certificate: str
     key: str
     roots: str
+    audience: str = ""
 
     def __repr__(self) -> str:
         return f"Context(name={self.name!r}, role={self.role!r}, managers={self.managers!r})"
@@ -111,8 +115,9 @@ def read_context(path: Path) -> Context:
     """Read manager addresses and credentials from a CLI context file. Raises the same errors as `load_context`."""
     try:
         with path.open("rb") as file:
-            _check_mode(path, os.fstat(file.fileno()).st_mode)
             context = msgspec.json.decode(file.read(), type=Context)
+            if context.key:
+                _check_mode(path, os.fstat(file.fileno()).st_mode)
     except OSError as error:
         hint = "run `stackd cluster ca user NAME --role ROLE --out FILE` to create a context"
         raise NotFound("cli.context.unknown", f"cannot read context file {path}: {error.strerror}", hint=hint) from error
@@ -126,6 +131,8 @@ def _validate_context(context: Context, origin: str) -> Context:
         raise StackdError("cli.context.damaged", f'{origin} is not a valid context: its kind is "{context.kind}", not "{KIND}"')
     if not context.managers:
         raise StackdError("cli.context.damaged", f"{origin} is not a valid context: it lists no managers")
+    if context.audience and not context.key:
+        RootCertificate(context.roots.encode())
     return context
 
 

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from stackd.api.rpc.method import A, Q, Streaming, Unary
     from stackd.api.transport.client import ResponseStream
     from stackd.api.transport.mtls import TlsMaterial
+    from stackd.cli.core.oidc_login import OidcSession
 
 TCP = "tcp://"
 
@@ -68,6 +69,7 @@ class Invocation:
     context: str = ""
     output: str = "table"
     attended: bool = False
+    _session: OidcSession | None = field(default=None, init=False)
 
     @contextmanager
     def daemon(self) -> Iterator[Daemon]:
@@ -130,6 +132,11 @@ class Invocation:
 
         found = load_context(context, self.environment)
         hosts = (host,) if host else tuple(f"{TCP}{address}" for address in found.managers)
+        if found.audience:
+            from stackd.cli.core.oidc_login import OidcSession, RenewingDaemon
+
+            self._session = self._session or OidcSession(found, [one.removeprefix(TCP) for one in hosts], self.environment)
+            return RenewingDaemon(self._session, lambda material: self.connect(*hosts, material=material))
         return self.connect(*hosts, material=found.material(self.now()))
 
     def _destination(self) -> tuple[str, str]:

@@ -6,23 +6,27 @@ import os
 from pathlib import Path
 
 import click
+import msgspec
 
 from stackd.api.cluster import (
     CLUSTER_INFO,
+    ISSUE_RESTRICTED_USER,
     ISSUE_USER,
     REMOVE_USER,
     ROTATE_ROOT,
     USERS,
     IssuedUser,
+    IssueRestrictedUserRequest,
     IssueUserRequest,
     RotateRootRequest,
     UserRequest,
 )
 from stackd.api.control.service import NODES
 from stackd.api.rpc.method import Empty
-from stackd.api.views import ClusterInfoView
-from stackd.base.errors import StackdError
+from stackd.api.views import ClusterInfoView, UserView
+from stackd.base.errors import Refused, StackdError
 from stackd.base.time import SECOND, Duration, Instant
+from stackd.cli.commands.cluster.user_options import Restrictions, restriction_options
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.core.contexts import Context, encode_context, encode_token, lifetime, load_context, store_context
 from stackd.cli.core.groups import Group
@@ -175,7 +179,8 @@ def _poll_rotation(daemon: Daemon) -> PollResult:
     epilog=example(
         "stackd cluster ca user ann --role deployer --out ann.json",
         "stackd cluster ca user ann --role viewer --out ~/.config/stackd/contexts/shop.json",
-        "stackd cluster ca user ci --role deployer --token --expiry 720h",
+        "stackd cluster ca user ci --role deployer --stacks 'shop,shop-pr-*' --token --expiry 720h",
+        "stackd cluster ca user ci --role deployer --stacks shop --issuer https://gitlab.com --claim project_id=4711",
         "stackd cluster ca user ann --role deployer --docker-certs ~/.docker",
         "stackd cluster ca user ann --rm",
     )
@@ -194,6 +199,7 @@ def _poll_rotation(daemon: Daemon) -> PollResult:
 )
 @click.option("--token", "as_token", is_flag=True, help="Print a one-line token for $STACKD_CONTEXT, for use in CI.")
 @click.option("--rm", "remove", is_flag=True, help="Revoke the user's access and close their open connections.")
+@restriction_options
 @host_option
 @pass_invocation
 def user(
@@ -205,17 +211,23 @@ def user(
     docker_certs: Path | None,
     as_token: bool,
     remove: bool,
+    restrictions: Restrictions,
 ) -> None:
     """Grant or revoke remote access for a user.
 
-    Prints a context for `--context`. Its private key is generated locally and is never sent to the cluster.
+    Prints a context for `--context`. Its private key is generated locally and is never sent to the cluster. With
+    --issuer, the context has no key and may be committed: a CI job logs in with its own OIDC token, for 15 minutes at a time.
+
+    Running the command again for a user replaces its --stacks and the related options, for all of its tokens.
     """
     if remove is (role is not None):
         raise click.UsageError("specify either --role or --rm")
     if docker_certs is not None and (as_token or out is not None):
         raise click.UsageError("--docker-certs cannot be combined with --out or --token")
-    if remove and (as_token or out is not None or docker_certs is not None or expiry):
+    if remove and (as_token or out is not None or docker_certs is not None or expiry or restrictions):
         raise click.UsageError("--rm cannot be combined with other options")
+    if restrictions.oidc is not None and (docker_certs is not None or expiry):
+        raise click.UsageError("--issuer cannot be combined with --expiry or --docker-certs: no certificate is issued now")
     docker_files = [docker_certs / file for file in ("ca.pem", "cert.pem", "key.pem")] if docker_certs is not None else []
     for path in docker_files if out is None else [out]:
         if os.path.lexists(path):
@@ -229,13 +241,27 @@ def user(
         request = IssueUserRequest(
             name=name, role=UserRole(role), request=key.request(), life_seconds=expiry // SECOND if expiry else 0
         )
-        issued = daemon.call(ISSUE_USER, request)
+        issued = _issue_restricted(daemon, request, restrictions) if restrictions else daemon.call(ISSUE_USER, request)
     context = _build_context(name, role, key, issued)
+    if context.audience:
+        click.echo(f"The context has no key and may be committed. OIDC tokens need the audience {context.audience}.", err=True)
     if docker_certs is not None:
         for path, text in zip(docker_files, (context.roots, context.certificate, context.key), strict=True):
             _print_or_write(text, path)
         return
     _print_or_write(f"{encode_token(context)}\n" if as_token else encode_context(context), out)
+
+
+def _issue_restricted(daemon: Daemon, request: IssueUserRequest, restrictions: Restrictions) -> IssuedUser:
+    restricted = IssueRestrictedUserRequest(**msgspec.structs.asdict(request), limit=restrictions.limit, oidc=restrictions.oidc)
+    try:
+        return daemon.call(ISSUE_RESTRICTED_USER, restricted)
+    except StackdError as error:
+        if error.code not in ("api.method.unknown", "cluster.upgrading") and "Method not found" not in error.message:
+            raise
+        message = "--stacks and --issuer need a version of stackd that not every manager has yet"
+        hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
+        raise Refused("cluster.upgrading", message, hint=hint) from error
 
 
 def _build_context(name: str, role: str, key: NodeKey, issued: IssuedUser) -> Context:
@@ -244,8 +270,9 @@ def _build_context(name: str, role: str, key: NodeKey, issued: IssuedUser) -> Co
         role=role,
         managers=issued.managers,
         certificate=issued.certificate.decode(),
-        key=key.pem().decode(),
+        key="" if issued.audience else key.pem().decode(),
         roots=issued.roots.decode(),
+        audience=issued.audience,
     )
 
 
@@ -283,4 +310,11 @@ def users(invocation: Invocation) -> None:
                 click.echo(one.name)
         case _:
             now: Instant = invocation.now()
-            click.echo(table(("NAME", "ROLE", "CREATED"), ((one.name, one.role, ago(one.created_at, now)) for one in found)))
+            rows = [(one.name, one.role, ago(one.created_at, now), *_restriction_cells(one)) for one in found]
+            width = 6 if any(one.stacks is not None or one.issuer for one in found) else 3
+            click.echo(table(("NAME", "ROLE", "CREATED", "STACKS", "HOSTS", "LOGIN")[:width], (row[:width] for row in rows)))
+
+
+def _restriction_cells(user: UserView) -> tuple[str, str, str]:
+    login = " ".join((user.issuer, *map("=".join, user.claims.items()))) if user.issuer else "key"
+    return ("all", "all", login) if user.stacks is None else (",".join(user.stacks), ",".join(user.hosts) or "none", login)

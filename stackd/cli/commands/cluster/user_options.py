@@ -1,0 +1,82 @@
+"""The options of `stackd cluster ca user` that restrict a user: the limit to some stacks, and the login with an OIDC token."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import wraps
+from typing import Any
+
+import click
+
+from stackd.engine.state.user_limits import OidcBinding, StackLimit
+
+
+@dataclass(frozen=True, slots=True)
+class Restrictions:
+    """The restrictions that the options ask for. None means that there is none of this kind."""
+
+    limit: StackLimit | None
+    oidc: OidcBinding | None
+
+    def __bool__(self) -> bool:
+        return self.limit is not None or self.oidc is not None
+
+
+_OPTIONS = (
+    click.option(
+        "--stacks", multiple=True, metavar="PATTERNS", help="Limit the user to these stacks, such as 'shop,shop-pr-*'."
+    ),
+    click.option(
+        "--hosts", multiple=True, metavar="PATTERNS", help="Host names that these stacks may take, such as '*.pr.example.com'."
+    ),
+    click.option("--allow", multiple=True, metavar="PATH", help="Host directory that these stacks may mount. Repeatable."),
+    click.option(
+        "--decrypt", is_flag=True, help="Let these stacks use files that are encrypted for the cluster, of any stack."
+    ),
+    click.option(
+        "--issuer", metavar="URL", help="Let CI jobs log in with an OIDC token of this issuer, instead of a stored key."
+    ),
+    click.option("--claim", multiple=True, metavar="NAME=VALUE", help="Claim that the OIDC token must have. Repeatable."),
+)
+
+
+def restriction_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options that restrict a user, and pass them to the command as `restrictions`."""
+
+    @wraps(command)
+    def with_restrictions(
+        *arguments: Any,
+        stacks: tuple[str, ...],
+        hosts: tuple[str, ...],
+        allow: tuple[str, ...],
+        decrypt: bool,
+        issuer: str | None,
+        claim: tuple[str, ...],
+        **others: Any,
+    ) -> None:
+        if (hosts or allow or decrypt) and not stacks:
+            raise click.UsageError("--hosts, --allow and --decrypt need --stacks")
+        limit = StackLimit(stacks=_split(stacks), hosts=_split(hosts), allowed=allow, decrypts=decrypt) if stacks else None
+        command(*arguments, restrictions=Restrictions(limit, _binding(issuer, claim)), **others)
+
+    decorated: Callable[..., None] = with_restrictions
+    for option in reversed(_OPTIONS):
+        decorated = option(decorated)
+    return decorated
+
+
+def _split(values: Iterable[str]) -> tuple[str, ...]:
+    return tuple(filter(None, (part.strip() for value in values for part in value.split(","))))
+
+
+def _binding(issuer: str | None, claims: tuple[str, ...]) -> OidcBinding | None:
+    if issuer is None:
+        if claims:
+            raise click.UsageError("--claim needs --issuer")
+        return None
+    if not claims:
+        raise click.UsageError("--issuer needs a --claim, such as repository_id=4711: otherwise all its users could log in")
+    if bad := [claim for claim in claims if "=" not in claim]:
+        raise click.BadParameter(f"{bad[0]!r} is not of the form NAME=VALUE", param_hint="--claim")
+    return OidcBinding(issuer=issuer, claims=tuple((name, value) for name, _, value in (one.partition("=") for one in claims)))
