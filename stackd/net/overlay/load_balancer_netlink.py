@@ -1,7 +1,7 @@
 """Fast path for backend changes: the rules of `load_balancer` as raw netlink messages, ten times faster than text.
 
-It handles only the frequent case, new backends for a virtual IP that is already loaded. pyroute2 encodes large maps too slowly
-(docs/design/020-netlink.md). Attribute numbers are from linux/netfilter/nf_tables.h.
+It handles only the frequent case, new backends for a virtual IP that is already loaded. Attribute numbers are from
+linux/netfilter/nf_tables.h.
 """
 
 from __future__ import annotations
@@ -9,10 +9,22 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from ipaddress import ip_address
-from typing import NamedTuple
+from socket import AF_INET, AF_INET6, inet_pton
 
-from stackd.net.kernel.codec import NESTED, raw_attribute, raw_message
+from stackd.net.kernel.codec import raw_attribute
+from stackd.net.kernel.nft_messages import (
+    CREATE,
+    DELETE_RULE,
+    NEW_ELEMENTS,
+    NEW_SET,
+    NftMessage,
+    expression,
+    nested,
+    new_rule,
+    number,
+    text,
+    transaction,
+)
 from stackd.net.overlay.load_balancer import TABLE, VipBackends, chain_of
 
 MAX_BACKENDS = 1000
@@ -20,11 +32,7 @@ MAX_BACKENDS = 1000
 limited to 64 KB. Larger services are updated with nft commands.
 """
 
-_SUBSYSTEM = 10
-_BATCH_BEGIN, _BATCH_END = 0x10, 0x11
-_NEW_RULE, _DELETE_RULE, _NEW_SET, _NEW_ELEMENTS = 6, 8, 9, 12
-_REQUEST, _ACKNOWLEDGED, _CREATE, _APPEND = 0x1, 0x4, 0x400, 0x800
-_BATCH_HEAD, _INET_HEAD = struct.pack("!BBH", 0, 0, _SUBSYSTEM), struct.pack("!BBH", 1, 0, 0)
+_TABLE_NAME = TABLE.split()[1]
 
 _MAP = "__map%d"
 """Name template for an anonymous nftables map. The kernel replaces `%d` with a number."""
@@ -36,12 +44,6 @@ list`.
 """
 
 _REGISTER, _RANDOM, _DESTINATION = 1, 1, 1
-
-
-class _Message(NamedTuple):
-    kind: int
-    flags: int
-    body: bytes
 
 
 def encode_backend_update(before: VipBackends, after: VipBackends) -> bytes:
@@ -60,71 +62,48 @@ def encode_backend_update(before: VipBackends, after: VipBackends) -> bytes:
 def _batch(changed: tuple[tuple[str, tuple[str, ...]], ...]) -> bytes:
     """Encode the nftables transaction that sets the backends of the `changed` virtual IPs. It is cached, because every task
     that uses these virtual IPs gets the same one.
-
-    Only the last message requests an acknowledgement, which arrives after any errors.
     """
-    *parts, last = (part for number, one in enumerate(changed, 1) for part in _chain_messages(number, *one))
-    parts.append(last._replace(flags=last.flags | _ACKNOWLEDGED))
-    return b"".join(
-        (
-            raw_message(_BATCH_BEGIN, _REQUEST, _BATCH_HEAD),
-            *(raw_message(_SUBSYSTEM << 8 | kind, _REQUEST | flags, _INET_HEAD + body) for kind, flags, body in parts),
-            raw_message(_BATCH_END, _REQUEST, _BATCH_HEAD),
-        )
-    )
+    return transaction(part for map_id, one in enumerate(changed, 1) for part in _chain_messages(map_id, *one))
 
 
-def _chain_messages(number: int, address: str, tasks: Sequence[str]) -> Iterator[_Message]:
-    """Yield the netlink messages that rewrite a virtual IP's nftables chain to DNAT to the addresses in `tasks`. `number`
+def _chain_messages(map_id: int, address: str, tasks: Sequence[str]) -> Iterator[NftMessage]:
+    """Yield the netlink messages that rewrite a virtual IP's nftables chain to DNAT to the addresses in `tasks`. `map_id`
     identifies the chain's map of backends within the transaction.
     """
-    table, chain = _text(1, TABLE.split()[1]), _text(2, chain_of(address))
-    family = 10 if ":" in address else 2
-    nat = _expression("nat", _number(1, _DESTINATION), _number(2, family), _number(3, _REGISTER))
-    yield _Message(_DELETE_RULE, 0, table + chain)
-    if len(tasks) > 1:
-        yield from _map(number, table, [ip_address(task).packed for task in tasks])
-        choice = _expression("numgen", _number(1, _REGISTER), _number(2, len(tasks)), _number(3, _RANDOM), _number(4, 0))
-        choice += _expression("lookup", _text(1, _MAP), _number(2, _REGISTER), _number(3, _REGISTER), _number(4, number))
-        yield _Message(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, choice, nat))
-    first = _expression("immediate", _number(1, _REGISTER), _nested(2, raw_attribute(1, ip_address(tasks[0]).packed)))
-    yield _Message(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, first, nat))
+    chain, family = chain_of(address), AF_INET6 if ":" in address else AF_INET
+    targets = [inet_pton(family, task) for task in tasks]
+    nat = expression("nat", number(1, _DESTINATION), number(2, family), number(3, _REGISTER))
+    yield NftMessage(DELETE_RULE, 0, text(1, _TABLE_NAME) + text(2, chain))
+    if len(targets) > 1:
+        yield from _map(map_id, targets)
+        choice = expression("numgen", number(1, _REGISTER), number(2, len(targets)), number(3, _RANDOM), number(4, 0))
+        choice += expression("lookup", text(1, _MAP), number(2, _REGISTER), number(3, _REGISTER), number(4, map_id))
+        yield new_rule(_TABLE_NAME, chain, choice, nat)
+    first = expression("immediate", number(1, _REGISTER), nested(2, raw_attribute(1, targets[0])))
+    yield new_rule(_TABLE_NAME, chain, first, nat)
 
 
-def _map(number: int, table: bytes, targets: Sequence[bytes]) -> Iterator[_Message]:
+def _map(map_id: int, targets: Sequence[bytes]) -> Iterator[NftMessage]:
     """Yield the netlink messages that create an anonymous nftables map from 0, 1, 2, ... to the backend addresses `targets`,
     from which a rule picks at random.
     """
-    length = len(targets[0])
+    name, length = text(1, _TABLE_NAME) + text(2, _MAP), len(targets[0])
     settings = (
-        _number(3, _ANONYMOUS_CONSTANT_MAP),
-        _number(4, _INTEGER),
-        _number(5, 4),
-        _number(6, _V4 if length == 4 else _V6),
-        _number(7, length),
-        _nested(9, _number(1, len(targets))),
-        _number(10, number),
+        number(3, _ANONYMOUS_CONSTANT_MAP),
+        number(4, _INTEGER),
+        number(5, 4),
+        number(6, _V4 if length == 4 else _V6),
+        number(7, length),
+        nested(9, number(1, len(targets))),
+        number(10, map_id),
         raw_attribute(13, _BYTE_ORDER),
     )
-    yield _Message(_NEW_SET, _CREATE, table + _text(2, _MAP) + b"".join(settings))
-    elements = (
-        _nested(1, _nested(1, raw_attribute(1, struct.pack("=I", key))), _nested(2, raw_attribute(1, target)))
-        for key, target in enumerate(targets)
-    )
-    yield _Message(_NEW_ELEMENTS, _CREATE, table + _text(2, _MAP) + _number(4, number) + _nested(3, *elements))
+    yield NftMessage(NEW_SET, CREATE, name + b"".join(settings))
+    elements = (_element_head(key, length) + target for key, target in enumerate(targets))
+    yield NftMessage(NEW_ELEMENTS, CREATE, name + number(4, map_id) + nested(3, *elements))
 
 
-def _expression(name: str, *settings: bytes) -> bytes:
-    return _nested(1, _text(1, name), _nested(2, *settings))
-
-
-def _nested(kind: int, *attributes: bytes) -> bytes:
-    return raw_attribute(NESTED | kind, b"".join(attributes))
-
-
-def _text(kind: int, text: str) -> bytes:
-    return raw_attribute(kind, text.encode() + b"\0")
-
-
-def _number(kind: int, number: int) -> bytes:
-    return raw_attribute(kind, struct.pack("!I", number))
+@lru_cache(2 * MAX_BACKENDS)
+def _element_head(key: int, length: int) -> bytes:
+    """Encode a map element up to its value, an address of `length` bytes that ends the element."""
+    return nested(1, nested(1, raw_attribute(1, struct.pack("=I", key))), nested(2, raw_attribute(1, bytes(length))))[:-length]
