@@ -266,7 +266,7 @@ class TaskSet:
         if spec is None:
             raise OutOfSequence(f"the manager has not sent spec {assignment.spec_digest} for task {assignment.id}")
         offered = (*assignment.ports, *assignment.status.ports)
-        spec, ports = choose_ports(spec, offered, *self._listeners(assignment), self._is_free)
+        spec, ports = choose_ports(spec, offered, *self._listeners(assignment), self._is_free) if spec.ports else (spec, ())
         status = msgspec.structs.replace(assignment.status, ports=ports)
         self._start_runner(StoredTask(assignment=assignment, spec=spec, status=status))
 
@@ -320,13 +320,15 @@ class TaskSet:
 
         The manager normally orders this itself, except for tasks that it has given up on, as when a removed node joins again.
         """
-        slot = assignment.stack, assignment.service, assignment.slot
+        service = assignment.stack, assignment.service
         stopping = (
             runner.assignment
             for runner in self._runners.values()
-            if runner.assignment.desired > TaskState.COMPLETE and not is_terminal(runner.status.state)
+            if runner.assignment.slot == assignment.slot
+            and runner.assignment.desired > TaskState.COMPLETE
+            and not is_terminal(runner.status.state)
         )
-        return any((other.stack, other.service, other.slot) == slot for other in stopping)
+        return any((other.stack, other.service) == service for other in stopping)
 
     def _uses_locked_volume(self, spec: TaskSpec) -> bool:
         return self._volume_locks.total() > 0 and any(self._volume_locks[volume] for volume in persistent_volumes(spec))
@@ -335,7 +337,13 @@ class TaskSet:
         self._status_changed.set()
         self._report(status)
         if is_terminal(status.state):
-            self._wake_runners()  # the next task in its slot may be waiting for this
+            self._wake_slot(self._runners[status.id].assignment)
+
+    def _wake_slot(self, ended: Assignment) -> None:
+        """Make the tasks that may be waiting for a task to end check whether they can start now."""
+        for runner in self._runners.values():
+            if runner.assignment.slot == ended.slot:
+                runner.reconsider()
 
     async def _run(self, runner: TaskRunner) -> None:
         await runner.run()

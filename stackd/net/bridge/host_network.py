@@ -330,7 +330,7 @@ class BridgeNetwork:
         subnet.
         """
         if self._bridge is not None and self._subnet is not None:
-            if self._bridge not in self._netlink.links():
+            if not self._has_bridge(self._bridge):
                 for what in self._repair_bridge():
                     log.warning("repaired an external change to the network: what=%s", what)
             return self._subnet
@@ -338,6 +338,10 @@ class BridgeNetwork:
         subnet = ipam.choose_subnet(self._netlink.routes(), self._pools)
         self._make_bridge(subnet)
         return subnet
+
+    def _has_bridge(self, bridge: Link) -> bool:
+        """Return True if the bridge still exists. Listing all interfaces would take longer with every task."""
+        return self._netlink.has(bridge.name) and self._netlink.index(bridge.name) == bridge.index
 
     def _make_bridge(self, subnet: IPv4Network) -> None:
         self._bridge = self._new_bridge(ipam.hardware_address(ipam.gateway(subnet)))

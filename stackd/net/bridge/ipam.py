@@ -42,11 +42,10 @@ def prefix_length(pool: IPv4Network) -> int:
 
 def choose_address(subnet: IPv4Network, taken: Collection[IPv4Address]) -> IPv4Address:
     """Return the lowest free address after the gateway. Raises TaskFault if the subnet is full."""
-    hosts = iter(subnet.hosts())
-    next(hosts)
-    for address in hosts:
-        if address not in taken:
-            return address
+    numbers = set(map(int, taken))
+    for number in range(int(gateway(subnet)) + 1, int(subnet.broadcast_address)):
+        if number not in numbers:
+            return IPv4Address(number)
     raise TaskFault("net.pool.exhausted", f"no free IP address in subnet {subnet}", retry=Retry.LATER)
 
 

@@ -7,7 +7,8 @@ in Docker, any name may be qualified with the network's name.
 Stacks that share a network may use the same service name. A task then resolves it to its own stack's service, even while that
 has no running tasks, because reaching the wrong service is worse than reaching none.
 
-Names are in DNS wire format. The cost of updating a service doesn't depend on the number of other services.
+Names are in DNS wire format. The cost of updating a service doesn't depend on the number of other services, and only the
+entries of its changed tasks are encoded again.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from socket import AF_INET, AF_INET6, inet_pton
 from typing import NamedTuple
 
 from stackd.base.ids import NetworkId, ServiceId
-from stackd.net.desired_state import DesiredNetwork, NetworkService, NodeNetworks
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
 from stackd.net.dns.message import address_record, wire_name
 
 SERVICE_TTL_SECONDS = 30
@@ -56,6 +57,24 @@ class DnsEntry(NamedTuple):
     v6: tuple[bytes, ...]
 
 
+class _TaskNames(NamedTuple):
+    """One task's own DNS entry, with its host name in wire format."""
+
+    member: NetworkMember
+    hostname: bytes
+    target: DnsTarget
+    entry: DnsEntry
+
+
+class _ServiceNames(NamedTuple):
+    """A service with its DNS entries, and with its tasks' entries for reuse after the next change."""
+
+    service: NetworkService
+    virtual: DnsTarget
+    entries: Mapping[bytes, DnsEntry]
+    tasks: Sequence[_TaskNames]
+
+
 class DnsTable:
     """The DNS names on one network."""
 
@@ -66,7 +85,7 @@ class DnsTable:
         self._subnets: tuple[IPv4Network | IPv6Network, ...] = ()
         self._entries: dict[bytes, tuple[DnsEntry, ...]] = {}
         self._owners: dict[bytes, DnsTarget] = {}
-        self._services: dict[ServiceId, tuple[NetworkService, Mapping[bytes, DnsEntry]]] = {}
+        self._services: dict[ServiceId, _ServiceNames] = {}
 
     def apply(self, update: DesiredNetwork) -> None:
         """Apply a full or partial update of the network to its DNS table. Only the entries of changed services are rebuilt."""
@@ -81,39 +100,44 @@ class DnsTable:
     def put(self, service: NetworkService) -> None:
         """Add or replace the DNS entries of one service."""
         known = self._services.get(service.id)
-        if known is None or (known[0] is not service and known[0] != service):
-            entries = {name: entry for name, entry in _entries(service) if name}
-            self._change(service.id, known[1] if known else {}, entries)
-            self._services[service.id] = (service, entries)
+        if known is None or (known.service is not service and known.service != service):
+            self._services[service.id] = names = _service_names(service, known)
+            self._change_entries(service.id, known.entries if known else {}, names.entries)
+            self._change_owners(known, names)
 
     def remove(self, id: ServiceId) -> None:
         """Remove a service from the DNS table, if it is present."""
-        _, entries = self._services.pop(id, (None, {}))
-        self._change(id, entries, {})
+        if known := self._services.pop(id, None):
+            self._change_entries(id, known.entries, {})
+            self._change_owners(known, None)
 
-    def _change(self, id: ServiceId, before: Mapping[bytes, DnsEntry], after: Mapping[bytes, DnsEntry]) -> None:
+    def _change_entries(self, id: ServiceId, before: Mapping[bytes, DnsEntry], after: Mapping[bytes, DnsEntry]) -> None:
         """Replace a service's DNS names `before` with `after`. Each name is swapped atomically, so a concurrent lookup sees
         either its old or its new addresses.
         """
-        self.version += before != after
-        for name in before.keys() | after.keys():
+        changed = [*(name for name, entry in after.items() if before.get(name) != entry), *before.keys() - after.keys()]
+        self.version += bool(changed)
+        for name in changed:
             entries = [entry for entry in self._entries.get(name, ()) if entry.service != id]
             entries += [after[name]] if name in after else []
             if entries:
                 self._entries[name] = tuple(entries)
             else:
                 del self._entries[name]
-        owned = {address: target for entry in after.values() for target in entry.targets for address in target.addresses}
-        for entry in before.values():
-            for target in entry.targets:
-                for address in target.addresses:
-                    if address not in owned and self._owners.get(address) is target:
-                        del self._owners[address]
-        self._owners.update(owned)
+
+    def _change_owners(self, before: _ServiceNames | None, after: _ServiceNames | None) -> None:
+        """Update the table for reverse lookups. An address that another task has been given in the meantime is kept."""
+        old, new = _targets(before), _targets(after)
+        for target in new - old:
+            self._owners.update(dict.fromkeys(target.addresses, target))
+        for target in old - new:
+            for address in target.addresses:
+                if self._owners.get(address) == target:
+                    del self._owners[address]
 
     @property
     def services(self) -> Iterator[NetworkService]:
-        return (service for service, _ in self._services.values())
+        return (names.service for names in self._services.values())
 
     def find(self, name: bytes) -> Sequence[DnsEntry]:
         return self._entries.get(name, ())
@@ -199,33 +223,60 @@ class TaskDnsView:
         return b"" if any(network.covers(address) for network in self.networks) else None
 
 
-def _entries(service: NetworkService) -> Iterator[tuple[bytes, DnsEntry]]:
-    """Yield each DNS name of a service and of its tasks, with the addresses that it resolves to. If a name occurs twice, the
-    last one wins.
+def _service_names(service: NetworkService, known: _ServiceNames | None) -> _ServiceNames:
+    """Return each DNS name of a service and of its tasks, with the addresses that it resolves to. If a name occurs twice, the
+    last one wins. The entries of unchanged tasks are taken from `known`.
     """
-    own = [(member, _target(service.task_name(member), member.v4, member.v6)) for member in service.members]
-    ready = _entry(service, [target for member, target in own if member.balanced], TASK_TTL_SECONDS)
+    is_same_service = known is not None and (known.service.name, known.service.stack) == (service.name, service.stack)
+    reusable = {task.member: task for task in known.tasks} if known and is_same_service else {}
+    tasks = [reusable.get(member) or _task_names(service, member) for member in service.members]
+    entries = {task.target.name: task.entry for task in tasks}
+    by_hostname: dict[bytes, list[DnsEntry]] = {}
+    for task in tasks:
+        by_hostname.setdefault(task.hostname, []).append(task.entry)
+    entries |= {name: own[0] if len(own) == 1 else _combined(service, own) for name, own in by_hostname.items()}
+    ready = _combined(service, [task.entry for task in tasks if task.member.balanced])
     virtual = _target(service.name, service.v4, service.v6)
-    found = _entry(service, [virtual], SERVICE_TTL_SECONDS) if service.v4 or service.v6 else ready
-    hosts: dict[str, list[DnsTarget]] = {}
-    for member, target in own:
-        hosts.setdefault(member.hostname or member.task_id[:12], []).append(target)
-        yield target.name, _entry(service, [target], TASK_TTL_SECONDS)
-    for name, targets in hosts.items():
-        yield _wire_name_or_empty(name), _entry(service, targets, TASK_TTL_SECONDS)
+    found = _entry(service, virtual, SERVICE_TTL_SECONDS) if virtual.addresses else ready
     for name in (*service.aliases, service.name):
-        yield _wire_name_or_empty(f"tasks.{name}"), ready
-        yield _wire_name_or_empty(name), found
+        entries[_wire_name_or_empty(f"tasks.{name}")] = ready
+        entries[_wire_name_or_empty(name)] = found
+    entries.pop(b"", None)
+    return _ServiceNames(service, virtual, entries, tasks)
 
 
-def _entry(service: NetworkService, targets: list[DnsTarget], seconds: int) -> DnsEntry:
+def _task_names(service: NetworkService, member: NetworkMember) -> _TaskNames:
+    target = _target(service.task_name(member), member.v4, member.v6)
+    hostname = _wire_name_or_empty(member.hostname or member.task_id[:12])
+    return _TaskNames(member, hostname, target, _entry(service, target, TASK_TTL_SECONDS))
+
+
+def _targets(names: _ServiceNames | None) -> set[DnsTarget]:
+    """Return a service's virtual IP and tasks, except those whose name is invalid."""
+    targets = [names.virtual, *(task.target for task in names.tasks)] if names else []
+    return {target for target in targets if target.name}
+
+
+def _combined(service: NetworkService, tasks: Sequence[DnsEntry]) -> DnsEntry:
+    """Return the entry for a name that resolves to several tasks, given their own entries."""
     return DnsEntry(
         service=service.id,
         stack=service.stack,
-        targets=tuple(targets),
+        targets=tuple(target for entry in tasks for target in entry.targets),
+        ttl_seconds=TASK_TTL_SECONDS,
+        v4=tuple(record for entry in tasks for record in entry.v4),
+        v6=tuple(record for entry in tasks for record in entry.v6),
+    )
+
+
+def _entry(service: NetworkService, target: DnsTarget, seconds: int) -> DnsEntry:
+    return DnsEntry(
+        service=service.id,
+        stack=service.stack,
+        targets=(target,),
         ttl_seconds=seconds,
-        v4=tuple(address_record(target.v4, seconds) for target in targets if target.v4),
-        v6=tuple(address_record(target.v6, seconds) for target in targets if target.v6),
+        v4=(address_record(target.v4, seconds),) if target.v4 else (),
+        v6=(address_record(target.v6, seconds),) if target.v6 else (),
     )
 
 

@@ -58,7 +58,8 @@ def _lines(service: NetworkService) -> Iterator[str]:
     yield _line(service.stack, [service.v4] if service.v4 or service.v6 else ready, *names)
     yield _line(service.stack, ready, *(f"tasks.{name}" for name in names))
     for member in service.members:
-        yield _line(service.stack, [member.v4], service.task_name(member), member.hostname or member.task_id[:12])
+        own_names = f"{service.task_name(member)} {member.hostname or member.task_id[:12]}"
+        yield f".{service.stack} {member.v4 or '-'} {own_names.lower()}\n"
 
 
 def _line(stack: str, addresses: list[str], *names: str) -> str:

@@ -86,7 +86,7 @@ def _message_types() -> dict[str, tuple[int, Any]]:
     """Return the number and class of each message type. pyroute2 is imported on first use, because it is slow to load."""
     with _import_lock:
         socket.inet_ntop = _socket.inet_ntop  # pysyncobj installs a Windows-only version, which pyroute2 would bind
-        from pyroute2.netlink import diag, rtnl
+        from pyroute2.netlink import rtnl
         from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_CTNETLINK, NFNL_SUBSYS_NFTABLES, nfctsocket, nfgen_msg, nftsocket
         from pyroute2.netlink.rtnl.marshal import MarshalRtnl
 
@@ -95,8 +95,6 @@ def _message_types() -> dict[str, tuple[int, Any]]:
     return {
         # The kernel numbers rtnetlink types in groups of four that share one format; the first of each is RTM_NEW*.
         **{name: (number, MarshalRtnl.msg_map.get(number & ~3)) for name, number in routing.items()},
-        "INET_DIAG_REQUEST": (diag.SOCK_DIAG_BY_FAMILY, diag.inet_diag_req),
-        "INET_DIAG_RESPONSE": (diag.SOCK_DIAG_BY_FAMILY, diag.inet_diag_msg),
         "IPCTNL_MSG_CT_GET": (conntrack | nfctsocket.IPCTNL_MSG_CT_GET, nfctsocket.nfct_msg),
         "NFNL_MSG_BATCH_BEGIN": (0x10, nfgen_msg),
         "NFNL_MSG_BATCH_END": (0x11, nfgen_msg),

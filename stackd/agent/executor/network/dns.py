@@ -40,6 +40,9 @@ class TaskResolver:
         self._cluster_files, self._node_files = DnsTableFiles(tables_dir / "cluster"), DnsTableFiles(tables_dir / "node")
         self._server = DnsServer()
         self._records: dict[TaskId, TaskRecord] = {}
+        self._visible: set[TaskId] = set()
+        self._local_networks: set[str] = set()
+        """The networks that have had a task without overlay addresses. Only such tasks read the node's own tables."""
         self._monitor_connections: dict[TaskId, socket.socket] = {}
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -62,6 +65,8 @@ class TaskResolver:
         )
         with self._lock:
             self._records[task_id] = record
+            for network in () if record.attachments else record.networks:
+                self._start_local_table(network.network)
         self._set_visible(task_id, present=False)
 
     def apply(self, known: DesiredNetworks) -> None:
@@ -94,7 +99,7 @@ class TaskResolver:
         self.withdraw(task_id)
         with self._lock:
             record = self._records.pop(task_id, None)
-            for network in record.networks if record else ():
+            for network in self._on_local_networks(record):
                 id = NetworkId(network.network)
                 self._node.table(id).remove(ServiceId(task_id))
                 self._node_files.save(id, self._node.table(id))
@@ -156,11 +161,28 @@ class TaskResolver:
     def _set_visible(self, task_id: TaskId, *, present: bool) -> None:
         with self._lock:
             record = self._records.get(task_id)
-            for network in record.networks if record else ():
-                assert record is not None
+            if record is None:
+                return
+            if present:
+                self._visible.add(task_id)
+            else:
+                self._visible.discard(task_id)
+            for network in self._on_local_networks(record):
                 id = NetworkId(network.network)
                 self._node.table(id).put(_entry(task_id, record, network, present=present))
                 self._node_files.save(id, self._node.table(id))
+
+    def _on_local_networks(self, record: TaskRecord | None) -> list[NetworkRecord]:
+        return [one for one in record.networks if one.network in self._local_networks] if record else []
+
+    def _start_local_table(self, name: str) -> None:
+        """Fill the node's own table of a network with the tasks that are on it, unless that table is maintained already."""
+        if name in self._local_networks:
+            return
+        self._local_networks.add(name)
+        for task_id, record in self._records.items():
+            for network in (one for one in record.networks if one.network == name):
+                self._node.table(NetworkId(name)).put(_entry(task_id, record, network, present=task_id in self._visible))
 
 
 def _networks(record: TaskRecord) -> list[NetworkId]:

@@ -15,7 +15,8 @@ from __future__ import annotations
 import errno
 import os
 import threading
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -111,6 +112,8 @@ class HostsFiles:
 
     def __init__(self) -> None:
         self._members: dict[TaskId, HostsEntry] = {}
+        self._readers: dict[TaskId, HostsEntry] = {}
+        """The members that have a file. Usually there are none, and then a change costs nothing."""
         self._lock = threading.Lock()
 
     def register(self, task_id: TaskId, member: HostsEntry) -> None:
@@ -118,10 +121,11 @@ class HostsFiles:
         and write that file.
         """
         with self._lock:
-            before = self._own_names(member.stack)
-            self._members[task_id] = member
-            self._write(member)
-            self._mark_shadowed(member.stack, before)
+            self._readers.pop(task_id, None)
+            with self._marking_shadowed(member.stack):
+                self._members[task_id] = member
+            if member.file is not None:
+                self._readers[task_id], member.stale = member, True
             self._write_stale()
 
     def announce(self, task_id: TaskId) -> None:
@@ -138,9 +142,9 @@ class HostsFiles:
         with self._lock:
             member = self._members.get(task_id)
             if member is not None:
-                before = self._own_names(member.stack)
-                del self._members[task_id]
-                self._mark_shadowed(member.stack, before)
+                self._readers.pop(task_id, None)
+                with self._marking_shadowed(member.stack):
+                    del self._members[task_id]
             self._write_stale()
 
     def _own_names(self, stack: str) -> set[tuple[str, str]]:
@@ -148,15 +152,19 @@ class HostsFiles:
         own = (member.names for member in self._members.values() if member.stack == stack)
         return {(network, name) for networks in own for network, names in networks.items() for name in names}
 
-    def _mark_shadowed(self, stack: str, before: set[tuple[str, str]]) -> None:
-        """Mark a stack's /etc/hosts files for rewriting if it has gained or lost a service name that another stack also uses.
-        `before` holds the stack's earlier (network, name) pairs.
+    @contextmanager
+    def _marking_shadowed(self, stack: str) -> Iterator[None]:
+        """Mark a stack's /etc/hosts files for rewriting if, in the block, the stack gains or loses a service name that another
+        stack also uses.
         """
-        changed = self._own_names(stack) ^ before
-        others = [member.names for member in self._members.values() if member.stack != stack]
-        if any(name in names.get(network, ()) for network, name in changed for names in others):
-            for member in self._members.values():
-                member.stale = member.stale or member.stack == stack
+        readers = [member for member in self._readers.values() if member.stack == stack]
+        before = self._own_names(stack) if readers else set()
+        yield
+        changed = self._own_names(stack) ^ before if readers else set()
+        others = (member.names for member in self._members.values() if member.stack != stack)
+        if changed and any(name in names.get(network, ()) for names in others for network, name in changed):
+            for member in readers:
+                member.stale = True
 
     def _set_visible(self, task_id: TaskId, *, present: bool) -> None:
         with self._lock:
@@ -165,20 +173,18 @@ class HostsFiles:
                 return
             if member.present != present:
                 member.present = present
-                for other in self._members.values():
+                for other in self._readers.values():
                     other.stale = other.stale or bool(other.names.keys() & member.names.keys())
             self._write_stale()
 
     def _write_stale(self) -> None:
-        for member in self._members.values():
+        for member in self._readers.values():
             if member.stale:
                 self._write(member)
 
     def _write(self, member: HostsEntry) -> None:
         """Rewrite a hosts file in place, because it is bind-mounted. A single write keeps partial lines short-lived."""
-        if member.file is None:
-            member.stale = False
-            return
+        assert member.file is not None
         claims = {name for network, name in self._own_names(member.stack) if network in member.names}
         present = (other for other in self._members.values() if other.present)
         lines = [line for other in present for line in _lines(other, member, claims if other.stack != member.stack else ())]

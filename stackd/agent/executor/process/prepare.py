@@ -86,9 +86,9 @@ async def prepare_task(
     if host.isolated:
         await in_thread(lambda: _attach_network(host, context, endpoint, f"/proc/{pid}/ns/net"))
         record = msgspec.structs.replace(record, init=process_identity(int(pid)))
+        if resolver is not None:  # first, or its rules would look like another program's change, and cause a reload
+            await _serve_dns(host, context, record, f"/proc/{pid}/ns/net")
         await in_thread(lambda: host.networks.join(context.id, record))
-    if resolver is not None:
-        await _serve_dns(host, context, record, f"/proc/{pid}/ns/net")
     directory.write_record(record)
     return monitor
 

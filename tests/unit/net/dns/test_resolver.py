@@ -7,8 +7,10 @@ from collections import Counter
 import dns.flags
 import dns.message
 import dns.rcode
+import msgspec
 import pytest
 
+from stackd.net.dns import table as table_module
 from stackd.net.dns.resolver import resolve_query
 from stackd.net.dns.table import DnsTable, TaskDnsView
 from tests.support.builders.dns import AAAA, ANY, PTR, SRV, TXT, A, a_member, a_network, a_query, a_service, a_table
@@ -204,3 +206,13 @@ def test_ptr_record_follows_an_address_that_moves_between_services() -> None:
     table.apply(a_network(a_service("shop", "a", "10.0.0.3"), a_service("shop", "b", "10.0.0.2")))
     assert records_for("2.0.0.10.in-addr.arpa", PTR, table) == [f"shop_b.1.{'b1'.ljust(25, '0')}.front."]
     assert records_for("3.0.0.10.in-addr.arpa", PTR, table) == [f"shop_a.1.{'a1'.ljust(25, '0')}.front."]
+
+
+def test_change_of_a_large_service_encodes_only_its_changed_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    before = a_service("shop", "db", *(f"10.0.1.{number}" for number in range(100)))
+    table, encoded, encode = a_table(before), [], table_module._task_names
+    monkeypatch.setattr(table_module, "_task_names", lambda service, task: encoded.append(task) or encode(service, task))
+    moved = msgspec.structs.replace(before.members[0], v4="10.0.2.1")
+    table.put(msgspec.structs.replace(before, members=(moved, *before.members[1:])))
+    assert encoded == [moved]
+    assert (bool(table.owner(bytes((10, 0, 2, 1)))), table.owner(bytes((10, 0, 1, 0)))) == (True, b"")
