@@ -28,11 +28,11 @@ from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
 from stackd.net.overlay import reconciler
-from stackd.net.overlay.endpoint import OverlayEndpoint
 from stackd.net.overlay.isolation import IsolationFilter
 from stackd.net.overlay.load_balancer import VipBackends
 from stackd.net.overlay.plan import veths_of
 from stackd.net.overlay.reconciler import OverlayReconciler
+from stackd.net.overlay.task_rules import Ruleset, TaskRules
 
 FRONT = NetworkId("front")
 TASKS = 100
@@ -111,11 +111,11 @@ def measure() -> dict[str, float]:
             began = time.perf_counter()
             networks.set_serving(TaskId(f"t{number}"), serves=True)
             changes.append(time.perf_counter() - began)
-        cold = OverlayEndpoint(stack.enter_context(namespace()))
+        cold = TaskRules(stack.enter_context(namespace()))
         stack.callback(cold.close)
         many: VipBackends = {address(5_000 + one): tuple(address(10 * one + two) for two in range(10)) for one in range(1_000)}
         began = time.perf_counter()
-        cold.load_rules(many)
+        cold.load(Ruleset(many))
         cold_seconds = time.perf_counter() - began
         for number in range(1, 5):
             networks.set_serving(TaskId(f"t{number}"), serves=False)

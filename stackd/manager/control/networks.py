@@ -23,7 +23,8 @@ from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.networks.endpoints import host_of, is_running
 from stackd.manager.networks.probe_peers import blocked_paths
 from stackd.net.desired_state import DesiredNetwork, NetworkObservation
-from stackd.net.overlay.load_balancer import LocalTaskStatus, vip_backends, with_local_status
+from stackd.net.overlay.load_balancer import vip_backends
+from stackd.net.overlay.local_status import LocalTaskStatus, with_local_status
 from stackd.net.probes.advice import port_of
 from stackd.net.probes.paths import ENCRYPTED, OVERLAY
 

@@ -10,7 +10,7 @@ import errno
 import hashlib
 import os
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from ipaddress import ip_interface
 from pathlib import Path
 from typing import assert_never
@@ -36,6 +36,7 @@ from stackd.net.overlay.plan import (
     RemovePort,
     Veth,
 )
+from stackd.net.overlay.task_rules import Ruleset, TaskRules
 from stackd.net.overlay.tunnel import Tunnel, hardware_address, inner_mtu
 
 NAMESPACES = Path("/run/stackd/networks")
@@ -83,12 +84,9 @@ class OverlayKernel:
         probe = self.directory / "probe"
         try:
             namespaces.make(probe)
-            endpoint = OverlayEndpoint(str(probe))
-            try:
-                endpoint.load_rules({"192.0.2.1": (), "192.0.2.2": ("192.0.2.3", "192.0.2.4"), "2001:db8::1": ("2001:db8::2",)})
+            with closing(OverlayEndpoint(str(probe))) as endpoint, closing(TaskRules(endpoint.path)) as rules:
+                rules.load(Ruleset({"192.0.2.1": (), "192.0.2.2": ("192.0.2.3", "192.0.2.4"), "2001:db8::1": ("2001:db8::2",)}))
                 self.has_tunnels = _supports_vxlan(endpoint.descriptor)
-            finally:
-                endpoint.close()
         finally:
             namespaces.remove(probe)
             if os.listdir(self.directory) in ([], [_OWNER]):

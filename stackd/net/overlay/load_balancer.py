@@ -8,13 +8,9 @@ Existing connections keep their backend. A virtual IP without backends rejects c
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from ipaddress import ip_address
 
-import msgspec
-
-from stackd.base.ids import NetworkId, TaskId
-from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
+from stackd.net.desired_state import DesiredNetwork, NetworkService
 
 VipBackends = Mapping[str, tuple[str, ...]]
 """The backend addresses of each virtual IP."""
@@ -22,64 +18,19 @@ VipBackends = Mapping[str, tuple[str, ...]]
 TABLE = "inet stackd"
 
 
-@dataclass(frozen=True, slots=True)
-class LocalTaskStatus:
-    """The health and network interfaces of a task on this node, as the node observes them, without waiting for the managers.
-
-    `serves`: it is running and healthy. `networks`: those on which it has an interface. `address`: its address on the
-    node-local bridge, or "". `hostname`: its host name, if managers don't know it.
-    """
-
-    serves: bool
-    networks: frozenset[NetworkId]
-    address: str = ""
-    hostname: str = ""
-
-
-ABSENT = LocalTaskStatus(serves=False, networks=frozenset())
-
-
-def with_local_status(network: DesiredNetwork, local: Mapping[TaskId, LocalTaskStatus]) -> DesiredNetwork:
-    """Return the managers' description of a network, corrected with this node's own knowledge of its tasks' health and
-    addresses. DNS and load balancing use the result.
-    """
-    services = tuple(_service_with_status(network.id, service, local) for service in network.services)
-    return msgspec.structs.replace(network, services=services)
-
-
-def _service_with_status(
-    network: NetworkId, service: NetworkService, local: Mapping[TaskId, LocalTaskStatus]
-) -> NetworkService:
-    members = tuple(_member_with_status(network, member, local.get(member.task_id, ABSENT)) for member in service.members)
-    return msgspec.structs.replace(service, members=members) if members != service.members else service
-
-
-def _member_with_status(network: NetworkId, member: NetworkMember, status: LocalTaskStatus) -> NetworkMember:
-    """Correct the managers' record of a task on a network with the health and interfaces that this node observes. Tasks on
-    other nodes are returned unchanged.
-
-    A task without an interface on the network, like one started by an earlier version of stackd, is reached over the node-local
-    bridge.
-    """
-    if member.host:
-        return member
-    balanced = member.balanced and status.serves
-    if status.hostname and not member.hostname:
-        member = msgspec.structs.replace(member, hostname=status.hostname)
-    if network not in status.networks:
-        return msgspec.structs.replace(member, v4=status.address, v6="", balanced=balanced)
-    return msgspec.structs.replace(member, balanced=balanced) if balanced != member.balanced else member
-
-
 def vip_backends(network: DesiredNetwork) -> VipBackends:
     """Return the backend addresses of each virtual IP on a network."""
+    return {address: tasks for service in network.services for address, tasks in service_backends(service).items()}
+
+
+def service_backends(service: NetworkService) -> VipBackends:
+    """Return the backend addresses of a service's virtual IPs on one network."""
     vips: dict[str, tuple[str, ...]] = {}
-    for service in network.services:
-        serving = [member for member in service.members if member.balanced]
-        if service.v4:
-            vips[service.v4] = tuple(sorted(member.v4 for member in serving if member.v4))
-        if service.v6:
-            vips[service.v6] = tuple(sorted(member.v6 for member in serving if member.v6))
+    serving = [member for member in service.members if member.balanced]
+    if service.v4:
+        vips[service.v4] = tuple(sorted(member.v4 for member in serving if member.v4))
+    if service.v6:
+        vips[service.v6] = tuple(sorted(member.v6 for member in serving if member.v6))
     return vips
 
 

@@ -11,7 +11,7 @@ import logging
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -19,16 +19,24 @@ from pathlib import Path
 
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import NetworkId, TaskId
-from stackd.net.desired_state import DesiredNetworks, NetworkObservation, NodeNetworks, WireGuardPeer, merge_update
+from stackd.net.desired_state import (
+    DesiredNetworks,
+    NetworkMember,
+    NetworkObservation,
+    NodeNetworks,
+    WireGuardPeer,
+    merge_update,
+)
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU, HostInterfaces
 from stackd.net.kernel.nftables import NftFailed
 from stackd.net.kernel.programs import find_program
 from stackd.net.overlay import isolation
 from stackd.net.overlay.apply import OverlayKernel, remove_orphans
+from stackd.net.overlay.balancer import LoadBalancer
 from stackd.net.overlay.endpoint import GATEWAY_INTERFACE, OverlayEndpoint
 from stackd.net.overlay.host_filter import HostFilter
 from stackd.net.overlay.isolation import IsolationFilter
-from stackd.net.overlay.load_balancer import LocalTaskStatus, VipBackends, vip_backends, with_local_status
+from stackd.net.overlay.local_status import EffectiveNetworks, LocalTaskStatus
 from stackd.net.overlay.peers import VxlanPeers
 from stackd.net.overlay.plan import (
     AddTunnel,
@@ -57,6 +65,8 @@ CHECK_PAUSE_RATIO = 50
 2 % of a core. Time spent waiting, mostly for a core on a busy host, doesn't count.
 """
 
+_AllowedPeers = Mapping[TaskId, tuple[str, ...]]
+
 
 @dataclass(frozen=True, slots=True)
 class OverlayMember:
@@ -80,6 +90,10 @@ class OverlayMember:
     isolation: IsolationFilter | None = None
     hostname: str = ""
     uses_vips: bool = True
+
+    @property
+    def status(self) -> LocalTaskStatus:
+        return LocalTaskStatus(self.serves, frozenset(veth.network for veth in self.veths), self.address, self.hostname)
 
 
 class OverlayReconciler:
@@ -114,7 +128,8 @@ class OverlayReconciler:
         self._members: dict[TaskId, OverlayMember] = {}
         self._endpoints: dict[str, OverlayEndpoint] = {}
         self._desired: DesiredNetworks = {}
-        self._effective: DesiredNetworks = {}
+        self._effective = EffectiveNetworks()
+        self._balancer = LoadBalancer()
         self._next_check_at = 0.0
         self._host_mtu = 0
         self._thread = ReconcilerThread[NodeNetworks]("networks", self._reconcile, self._idle)
@@ -145,9 +160,11 @@ class OverlayReconciler:
             self._vxlan.set_desired(self._desired)
             self._filter.set_networks(self._desired)
             for member, namespace in members:
-                self._members[member.id] = member
+                self._set_member(member)
                 if member.veths or member.isolation:
                     self._open_endpoint(member, namespace)
+            self._update_backends()
+            self._restore_rules()
             remove_orphans()
             self._filter.remove_orphans()
             self._filter.load()
@@ -173,6 +190,7 @@ class OverlayReconciler:
         """Stop the reconciler and leave the kernel state unchanged."""
         self._thread.close()
         with self._lock:
+            self._balancer.close()
             for endpoint in self._endpoints.values():
                 endpoint.close()
             self._endpoints.clear()
@@ -187,11 +205,8 @@ class OverlayReconciler:
         """Return True if another task of the same service accepts connections, on any node."""
         with self._lock:
             self._merge_updates()
-            services = (service for network in self._desired.values() for service in network.services)
-            own = next((one for one in services if any(member.task_id == task_id for member in one.members)), None)
-            others = [member for member in own.members if member.task_id != task_id] if own is not None else []
             serving = {id for id, member in self._members.items() if member.serves}
-            return any(one.balanced if one.host else one.task_id in serving for one in others)
+            return any(one.balanced if one.host else one.task_id in serving for one in self._siblings(task_id))
 
     def barrier(self) -> Future[None]:
         """Return a future that completes when all overlay network updates received from managers so far have been applied to
@@ -207,7 +222,7 @@ class OverlayReconciler:
         """
         with self._lock:
             previous = self._members.get(member.id)
-            self._members[member.id] = member
+            self._set_member(member)
             self._merge_updates()
             if not (member.veths or member.isolation):
                 return
@@ -221,9 +236,9 @@ class OverlayReconciler:
                 else:
                     self._apply_differences()
                 self._vxlan.sync(self._used())
-                self._update_load_balancers([member])
-                if member.isolation and member.isolation.unaddressed:
-                    self._update_load_balancers()  # the other tasks' isolation filters must allow this one
+                self._update_backends()
+                self._load_rules(member, self._allowed_peers())
+                self._update_isolation()
             except (OSError, NftFailed) as error:
                 self.detach(member.id)
                 reason = error.message if isinstance(error, NftFailed) else error.strerror or str(error)
@@ -238,7 +253,7 @@ class OverlayReconciler:
             if not member.veths:
                 self.detach(member.id)
                 return
-            self._members[member.id] = member
+            self._set_member(member)
             if member.name not in self._endpoints:
                 self._endpoints[member.name] = OverlayEndpoint(namespace)
             self._apply_differences()
@@ -248,8 +263,7 @@ class OverlayReconciler:
         """Add a local task to, or remove it from, the backends of its service's virtual IPs on this node. The change is in
         effect when this returns.
 
-        Every change updates every task's rules, so the caller that gets the lock applies the changes of all waiting callers at
-        once.
+        The caller that gets the lock applies the changes of all waiting callers at once.
         """
         self._serving_changes.append((task_id, serves))
         with self._lock:
@@ -257,7 +271,7 @@ class OverlayReconciler:
             while self._serving_changes:
                 has_changed |= self._record_serving(*self._serving_changes.popleft())
             if has_changed:
-                self._update_load_balancers()
+                self._update_backends()
 
     def _record_serving(self, task_id: TaskId, serves: bool) -> bool:
         """Record whether a local task should receive new connections. Return True if the load balancer rules need an update."""
@@ -267,19 +281,24 @@ class OverlayReconciler:
         if not member.is_alive():
             self.detach(task_id)
         elif member.serves != serves:
-            self._members[task_id] = replace(member, serves=serves)
+            self._set_member(replace(member, serves=serves))
         else:
             return False
         return True
 
-    def serving_siblings(self, task_id: TaskId) -> set[TaskId]:
-        """Return the other local tasks of this task's service that accept connections, including those that managers have
-        marked for shutdown but not yet told to stop.
+    def serving_siblings(self, task_id: TaskId) -> list[TaskId]:
+        """Return the other local tasks of this task's service that accept connections, oldest first, including those that
+        managers have marked for shutdown but not yet told to stop.
         """
         with self._lock:
-            groups = [service.members for network in self._desired.values() for service in network.services]
-            serving = {id for id, member in self._members.items() if member.serves and id != task_id}
-        return {one.task_id for group in groups if any(one.task_id == task_id for one in group) for one in group} & serving
+            siblings = {one.task_id for one in self._siblings(task_id)}
+            return [id for id, member in self._members.items() if member.serves and id in siblings]
+
+    def _siblings(self, task_id: TaskId) -> list[NetworkMember]:
+        """Return the other tasks of this task's service, on all nodes."""
+        groups = (service.members for network in self._desired.values() for service in network.services)
+        own = next((group for group in groups if any(one.task_id == task_id for one in group)), ())
+        return [one for one in own if one.task_id != task_id]
 
     def detach(self, task_id: TaskId) -> None:
         """Clean up the overlay networks after a task has stopped and its interfaces are gone: close the handle on its network
@@ -289,8 +308,9 @@ class OverlayReconciler:
             member = self._members.pop(task_id, None)
             if member is None:
                 return
-            if endpoint := self._endpoints.pop(member.name, None):
-                endpoint.close()
+            self._effective.set_status(task_id, None)
+            self._close_endpoint(member.name)
+            self._update_isolation(has_changed=bool(member.isolation and member.isolation.unaddressed))
             self._filter.remove_container(member.name)
             self._filter.load()
             used = self._used()
@@ -307,8 +327,7 @@ class OverlayReconciler:
             if member := self._members.get(task_id):
                 for veth in member.veths:
                     self._try_apply(RemovePort(veth.network, veth.endpoint))
-                if endpoint := self._endpoints.get(member.name):
-                    endpoint.clear()
+                self._balancer.remove(member.name, clear=True)
             self.detach(task_id)
 
     def differences(self) -> list[Operation]:
@@ -323,19 +342,19 @@ class OverlayReconciler:
         found in the kernel.
         """
         with self._lock:
-            self._update_load_balancers()
+            self._update_backends()
             used, names = self._used(), {member.name: str(member.id) for member in self._members.values()}
             faults = [(network_of(step), describe_drift(step, names)) for step in self.differences()]
             faults += [(id, text) for id in used for text in self._vxlan.faults([id])]
+            repaired = self._repair_rules()
             for member in self._members.values():
-                if member.veths and self._repair_rules(member.name):
+                if member.name in repaired:
                     text = f"the load balancer rules of task {member.id} were changed externally"
                     faults += [(veth.network, text) for veth in member.veths]
-            backends = {id: vip_backends(network) for id, network in self._effective.items()}
             return tuple(
                 NetworkObservation(
                     network=id,
-                    leads=tuple(sorted(backends.get(id, {}).items())),
+                    leads=tuple(sorted(self._effective.backends.get(id, {}).items())),
                     faults=tuple(text for where, text in faults if where == id),
                 )
                 for id in sorted(used)
@@ -348,9 +367,17 @@ class OverlayReconciler:
     def _veths(self) -> list[Veth]:
         return [veth for member in self._members.values() if member.name in self._endpoints for veth in member.veths]
 
+    def _set_member(self, member: OverlayMember) -> None:
+        self._members[member.id] = member
+        self._effective.set_status(member.id, member.status)
+
+    def _close_endpoint(self, name: str) -> None:
+        self._balancer.remove(name)
+        if endpoint := self._endpoints.pop(name, None):
+            endpoint.close()
+
     def _open_endpoint(self, member: OverlayMember, namespace: str) -> None:
-        if previous := self._endpoints.pop(member.name, None):
-            previous.close()
+        self._close_endpoint(member.name)
         try:
             self._endpoints[member.name] = OverlayEndpoint(namespace)
             if member.isolation and member.isolation.gateway:
@@ -392,7 +419,7 @@ class OverlayReconciler:
                 if is_requested:
                     self._merge_updates()
                     self._vxlan.sync(self._used())
-                    self._update_load_balancers()
+                    self._update_backends()
                 if is_check_due:
                     self._check_drift(count_repairs=not is_requested)
         finally:
@@ -434,23 +461,15 @@ class OverlayReconciler:
             self._follow_host_mtu(self._members.values())
         for what in self._repair_others():
             self._count_repair(what)
-        for name, endpoint in self._endpoints.items():
-            self._repair_rules(name)
-            endpoint.delete_stale_flows()
-        self._update_load_balancers()
+        self._update_backends()
+        self._repair_rules()
 
-    def _repair_rules(self, name: str) -> bool:
-        """Restore a task's nftables load balancer rules if another program has changed them. Return True if they were
-        repaired.
-        """
-        try:
-            if name not in self._endpoints or not self._endpoints[name].repair():
-                return False
-        except (OSError, NftFailed) as error:
-            log.warning("failed to check the load balancer rules: endpoint=%s error=%s", name, error)
-            return False
-        self._count_repair(f"load balancer rules of {name}")
-        return True
+    def _repair_rules(self) -> list[str]:
+        """Restore the tasks' load balancer rules that another program has changed, and return the names of those tasks."""
+        names = self._balancer.repair()
+        for name in names:
+            self._count_repair(f"load balancer rules of {name}")
+        return names
 
     def _count_repair(self, what: str) -> None:
         self.repairs += 1
@@ -518,33 +537,38 @@ class OverlayReconciler:
         except OSError as error:
             log.warning("failed to retry WireGuard handshakes after a key rotation: error=%s", error)
 
-    def _update_load_balancers(self, members: Iterable[OverlayMember] | None = None) -> None:
-        """Update the nftables rules that balance virtual IPs in the network namespaces of the tasks `members`, by default of
-        all local tasks.
+    # The rules in the tasks' namespaces
 
-        For explicit `members`, errors raise OSError or NftFailed. Otherwise they are logged, and the next update retries.
-        """
-        own = {
-            id: LocalTaskStatus(one.serves, frozenset(veth.network for veth in one.veths), one.address, one.hostname)
-            for id, one in self._members.items()
-        }
-        found = {id: with_local_status(network, own) for id, network in self._desired.items()}
-        if found != self._effective:
-            self._effective = found
-            self._on_change(found)
-        allowed = isolation.allowed_peers({one.id: one.isolation for one in self._members.values() if one.isolation})
-        backends_by_network: dict[NetworkId, VipBackends] = {}
-        for member in self._members.values() if members is None else members:
-            wanted: dict[str, tuple[str, ...]] = {}
-            for veth in member.veths if member.uses_vips else ():
-                if veth.network not in backends_by_network:
-                    backends_by_network[veth.network] = vip_backends(found[veth.network]) if veth.network in found else {}
-                wanted |= backends_by_network[veth.network]
-            if endpoint := self._endpoints.get(member.name):
-                chain = member.isolation and isolation.render_chain(member.isolation, GATEWAY_INTERFACE, allowed[member.id])
-                try:
-                    endpoint.load_rules(wanted, chain or "")
-                except (OSError, NftFailed) as error:
-                    if members is not None:
-                        raise
-                    log.warning("failed to update the load balancer rules: task=%s error=%s", member.id, error)
+    def _update_backends(self) -> None:
+        """Pass changes of the services and of the local tasks' health on to DNS and load balancing."""
+        if self._effective.refresh(self._desired):
+            self._on_change(self._effective.networks)
+            self._balancer.set_backends(self._effective.backends)
+
+    def _load_rules(self, member: OverlayMember, allowed: _AllowedPeers) -> None:
+        """Load a task's load balancer rules and isolation filter. Raises OSError or NftFailed."""
+        if member.uses_vips and (endpoint := self._endpoints.get(member.name)):
+            networks = [veth.network for veth in member.veths]
+            self._balancer.add(member.name, endpoint.path, networks, _isolation_chain(member, allowed))
+
+    def _restore_rules(self) -> None:
+        """Load the rules of the tasks that an earlier daemon has started."""
+        allowed = self._allowed_peers()
+        for member in self._members.values():
+            try:
+                self._load_rules(member, allowed)
+            except (OSError, NftFailed) as error:
+                log.warning("failed to load the load balancer rules: task=%s error=%s", member.id, error)
+
+    def _allowed_peers(self) -> _AllowedPeers:
+        return isolation.allowed_peers({one.id: one.isolation for one in self._members.values() if one.isolation})
+
+    def _update_isolation(self, *, has_changed: bool = False) -> None:
+        """Update the tasks' isolation filters. They depend on other tasks only while some task has no address on a network."""
+        if has_changed or any(one.isolation and one.isolation.unaddressed for one in self._members.values()):
+            allowed = self._allowed_peers()
+            self._balancer.set_isolation({one.name: _isolation_chain(one, allowed) for one in self._members.values()})
+
+
+def _isolation_chain(member: OverlayMember, allowed: _AllowedPeers) -> str:
+    return isolation.render_chain(member.isolation, GATEWAY_INTERFACE, allowed[member.id]) if member.isolation else ""

@@ -39,6 +39,9 @@ log = logging.getLogger(__name__)
 
 KERNEL_HINT = "reboot if the kernel was updated; otherwise use a kernel with nftables, bridge, veth and vxlan"
 
+_SAMPLED_REPLICAS = 2
+"""Number of old, and of new, replicas whose listening ports are read. One of them may be exiting."""
+
 
 class OverlayNetworks:
     """Connects this node's tasks to the cluster's overlay networks, and keeps the kernel's configuration up to date. Implements
@@ -159,9 +162,12 @@ class OverlayNetworks:
         if self._reconciler is not None:
             self._reconciler.set_serving(task_id, serves=serves)
 
-    def local_replicas(self, task_id: TaskId) -> set[TaskId]:
-        """Return the other local tasks of this task's service that accept connections."""
-        return self._reconciler.serving_siblings(task_id) if self._reconciler is not None else set()
+    def sample_replicas(self, task_id: TaskId) -> set[TaskId]:
+        """Return a few of the other local tasks of this task's service that accept connections: the oldest and the newest,
+        which during an update run different versions.
+        """
+        replicas = self._reconciler.serving_siblings(task_id) if self._reconciler is not None else []
+        return {*replicas[:_SAMPLED_REPLICAS], *replicas[-_SAMPLED_REPLICAS:]}
 
     def release(self, task_id: TaskId) -> None:
         """Disconnect a container from its overlay networks while it keeps running."""

@@ -322,8 +322,8 @@ class ProcessHost:
         return here or self.networks.has_replicas(task_id)
 
     def replica_pids(self, task_id: TaskId) -> list[int]:
-        """Return the init PID of each other local task of the same service that accepts connections."""
-        records = (self.directory(other).record() for other in self.networks.local_replicas(task_id))
+        """Return the init PIDs of a few other local tasks of the same service that accept connections."""
+        records = (self.directory(other).record() for other in self.networks.sample_replicas(task_id))
         return [int(record.init.split()[0]) for record in records if record is not None and record.init]
 
     def close_ports(self, task_id: TaskId) -> None:

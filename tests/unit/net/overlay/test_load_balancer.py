@@ -7,14 +7,13 @@ from pathlib import Path
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
 from stackd.net.overlay.load_balancer import (
-    LocalTaskStatus,
     render_isolation_update,
     render_table,
     render_update,
     vip_backends,
-    with_local_status,
 )
 from stackd.net.overlay.load_balancer_netlink import MAX_BACKENDS, encode_backend_update
+from stackd.net.overlay.local_status import LocalTaskStatus, with_local_status
 
 FRONT = NetworkId("front")
 ATTACHED = LocalTaskStatus(serves=True, networks=frozenset({FRONT}), address="10.213.0.9")
@@ -75,7 +74,8 @@ def test_load_balancer_uses_raw_netlink_only_for_backend_changes_of_existing_vir
     assert not encode_backend_update(before, before | {"10.0.0.100": ()})
     assert not encode_backend_update(before, before | {"10.0.0.102": ("10.0.0.3",)})
     assert not encode_backend_update(before, before | {"10.0.0.101": ("10.0.0.3",) * (MAX_BACKENDS + 1)})
-    assert encode_backend_update(before, before | {"10.0.0.101": ("fd00::3",) * MAX_BACKENDS})
+    assert encode_backend_update(before, before | {"10.0.0.101": ("10.0.0.3",) * MAX_BACKENDS})
+    assert encode_backend_update({"fd00::100": ()}, {"fd00::100": ("fd00::3",) * MAX_BACKENDS})
 
 
 def test_firewall_chain_between_tasks_is_part_of_the_load_balancers_nftables_table() -> None:

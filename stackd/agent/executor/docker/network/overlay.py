@@ -312,7 +312,7 @@ class ContainerNetworks:
             await wait_listening(pid, extra_ports=wanted)
 
     def _awaited_ports(self, context: TaskContext) -> set[int]:
-        records = [self._directory(other).record() for other in self.overlay.local_replicas(context.id)]
+        records = [self._directory(other).record() for other in self.overlay.sample_replicas(context.id)]
         others = [open_ports(int(record.init.partition(" ")[0])) for record in records if record is not None]
         published = {port.target for port in context.spec.ports if port.protocol == "tcp"}
         before = self.overlay.previous_ports(context.assignment.service)

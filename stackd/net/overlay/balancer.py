@@ -1,0 +1,244 @@
+"""Decides which tasks' load balancer rules are updated when the backends of a virtual IP change (docs/design/036).
+
+Invariant: while the daemon runs, no packet is balanced by outdated rules. A change is applied at once in the tasks that use the
+virtual IP. In the others, a rule holds the first packet to that address until their rules are current. They also catch up in
+the background, because nothing is held while the daemon is down.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import select
+import threading
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from stackd.base.ids import NetworkId
+from stackd.net.kernel.nftables import NftFailed
+from stackd.net.kernel.packet_queue import PacketQueue, queue_expression
+from stackd.net.overlay.load_balancer import VipBackends
+from stackd.net.overlay.task_rules import Ruleset, TaskRules
+
+log = logging.getLogger(__name__)
+
+EAGER_TASKS = 8
+"""A task gets every change at once if it joins networks with fewer local tasks than this. The tasks of a small network thus
+never wait for the daemon.
+"""
+
+CATCH_UP_SECONDS = 0.5
+"""Minimum time from a change until the tasks that don't use its virtual IP get it, together with all later changes."""
+
+CATCH_UP_PAUSE_RATIO = 50
+"""Minimum ratio of that time to the CPU time of the previous round, which limits these rounds to 2 % of a core."""
+
+
+@dataclass(slots=True)
+class _Client:
+    """A task as a client of virtual IPs. If it has a `queue`, it gets changes at once only for the addresses in `used`."""
+
+    rules: TaskRules
+    networks: Sequence[NetworkId]
+    isolation_chain: str
+    queue: PacketQueue | None
+    used: set[str] = field(default_factory=set)
+
+
+class LoadBalancer:
+    """Keeps the rules in the network namespaces of a node's tasks in line with the backends of the virtual IPs. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._backends: Mapping[NetworkId, VipBackends] = {}
+        self._clients: dict[str, _Client] = {}
+        self._behind: set[str] = set()
+        """The tasks that wait for the next round of catching up."""
+        self._pause_seconds = CATCH_UP_SECONDS
+        self._by_descriptor: dict[int, str] = {}
+        self._poller = select.epoll()
+        self._wakeup = os.eventfd(0)
+        self._poller.register(self._wakeup, select.EPOLLIN)
+        self._is_closed = False
+        self._thread: threading.Thread | None = None
+
+    def close(self) -> None:
+        """Bring all tasks' rules up to date, and leave them in place."""
+        with self._lock:
+            if self._is_closed:
+                return
+            self._is_closed = True
+        os.eventfd_write(self._wakeup, 1)
+        if self._thread is not None:
+            self._thread.join()
+        for name in list(self._clients):
+            self._catch_up(name)
+            self.remove(name)
+        self._poller.close()
+        os.close(self._wakeup)
+
+    def add(self, name: str, namespace: str, networks: Sequence[NetworkId], isolation_chain: str) -> None:
+        """Load the rules of a task that uses the virtual IPs of `networks`. The path `namespace` must remain valid until the
+        task is removed.
+
+        Raises OSError or NftFailed. If only the loading has failed, `repair` tries again.
+        """
+        with self._lock:
+            rules = TaskRules(namespace)
+            queue = self._open_queue(name, namespace) if self._is_crowded(networks) else None
+            client = self._clients[name] = _Client(rules, networks, isolation_chain, queue)
+            rules.load(self._ruleset(client))
+
+    def remove(self, name: str, *, clear: bool = False) -> None:
+        """Forget a task, if it is known. With `clear`, also delete its rules."""
+        with self._lock:
+            self._behind.discard(name)
+            if (client := self._clients.pop(name, None)) is None:
+                return
+            if clear:
+                client.rules.clear()
+            if client.queue is not None:
+                with suppress(OSError), client.queue.waiting():  # closing the queue would drop the waiting packets
+                    self._poller.unregister(client.queue)
+                del self._by_descriptor[client.queue.fileno()]
+                client.queue.close()
+            client.rules.close()
+
+    def set_backends(self, backends: Mapping[NetworkId, VipBackends]) -> None:
+        """Set the backends of all virtual IPs. When this returns, new connections of all tasks go to these backends.
+
+        Errors are logged, and `repair` retries.
+        """
+        with self._lock:
+            before, self._backends = self._backends, backends
+            was_idle = not self._behind
+            for network in before.keys() | backends.keys():
+                self._apply_change(network, before.get(network, {}), backends.get(network, {}))
+            if was_idle and self._behind:
+                os.eventfd_write(self._wakeup, 1)
+
+    def set_isolation(self, chains: Mapping[str, str]) -> None:
+        """Replace the isolation filters of these tasks. Errors are logged, and `repair` retries."""
+        with self._lock:
+            for name, chain in chains.items():
+                if (client := self._clients.get(name)) and client.isolation_chain != chain:
+                    client.isolation_chain = chain
+                    self._update(name)
+
+    def repair(self) -> list[str]:
+        """Retry failed updates, delete stale UDP flows, and restore rules that another program has changed. Return the names of
+        the tasks whose rules were restored.
+        """
+        with self._lock:
+            names = list(self._clients)
+        return [name for name in names if self._repair(name)]
+
+    def _repair(self, name: str) -> bool:
+        with self._lock:
+            if (client := self._clients.get(name)) is None:
+                return False
+            try:
+                was_changed = client.rules.repair()
+            except (OSError, NftFailed) as error:
+                log.warning("failed to check the load balancer rules: endpoint=%s error=%s", name, error)
+                was_changed = False
+            if name not in self._behind:
+                self._update(name)
+            client.rules.delete_stale_flows()
+            return was_changed
+
+    def _apply_change(self, network: NetworkId, before: VipBackends, after: VipBackends) -> None:
+        """Update the tasks on a network that need its new backends now. A new virtual IP is needed everywhere, because its
+        packets aren't held yet.
+        """
+        if before is after or before == after:
+            return
+        has_new_address = not after.keys() <= before.keys()
+        changed = {address for address, tasks in before.items() if tasks != after.get(address)}
+        for name, client in self._clients.items():
+            if network not in client.networks:
+                continue
+            if client.queue is None or has_new_address or not client.used.isdisjoint(changed):
+                self._update(name)
+            else:
+                self._behind.add(name)
+
+    def _update(self, name: str) -> None:
+        self._behind.discard(name)
+        client = self._clients[name]
+        try:
+            client.rules.load(self._ruleset(client))
+        except (OSError, NftFailed) as error:
+            log.warning("failed to update the load balancer rules: endpoint=%s error=%s", name, error)
+
+    def _ruleset(self, client: _Client) -> Ruleset:
+        backends: dict[str, tuple[str, ...]] = {}
+        for network in client.networks:
+            backends.update(self._backends.get(network, {}))
+        held = frozenset(backends.keys() - client.used) if client.queue is not None else None
+        return Ruleset(backends, client.isolation_chain, held)
+
+    def _is_crowded(self, networks: Iterable[NetworkId]) -> bool:
+        return any(sum(network in client.networks for client in self._clients.values()) >= EAGER_TASKS for network in networks)
+
+    def _open_queue(self, name: str, namespace: str) -> PacketQueue | None:
+        """Start receiving a task's held packets. Return None if this host can't, so that the task gets every change."""
+        if not queue_expression():
+            return None
+        try:
+            if self._thread is None:
+                thread = threading.Thread(target=self._run, name="balancer", daemon=True)
+                thread.start()
+                self._thread = thread
+            queue = PacketQueue.inside(namespace)
+        except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started
+            log.info("cannot hold a task's packets, so every change updates its rules: endpoint=%s error=%s", name, error)
+            return None
+        self._by_descriptor[queue.fileno()] = name
+        self._poller.register(queue, select.EPOLLIN)
+        return queue
+
+    # The background thread
+
+    def _run(self) -> None:
+        while not self._is_closed:
+            try:
+                if self._behind:
+                    self._catch_up_after_pause()
+                else:
+                    self._serve_held_packets(None)
+            except Exception:  # the thread must go on, or held packets would wait forever
+                log.exception("failed to update the load balancer rules in the background")
+
+    def _catch_up_after_pause(self) -> None:
+        due = time.monotonic() + self._pause_seconds
+        while not self._is_closed and (left := due - time.monotonic()) > 0:
+            self._serve_held_packets(left)
+        cpu_began = time.thread_time()
+        for name in list(self._behind):
+            self._catch_up(name)
+            self._serve_held_packets(0)
+        self._pause_seconds = max(CATCH_UP_SECONDS, CATCH_UP_PAUSE_RATIO * (time.thread_time() - cpu_began))
+
+    def _catch_up(self, name: str) -> None:
+        with self._lock:
+            if name in self._behind:
+                self._update(name)
+
+    def _serve_held_packets(self, timeout_seconds: float | None) -> None:
+        """Wait for held packets, and release them once the rules of their tasks are current."""
+        for descriptor, _ in self._poller.poll(timeout_seconds):
+            if descriptor == self._wakeup:
+                os.eventfd_read(self._wakeup)
+                continue
+            with self._lock:
+                if name := self._by_descriptor.get(descriptor):
+                    self._release(name, self._clients[name])
+
+    def _release(self, name: str, client: _Client) -> None:
+        assert client.queue is not None
+        with client.queue.waiting() as addresses:
+            client.used |= addresses & self._ruleset(client).backends.keys()
+            self._update(name)

@@ -1,0 +1,116 @@
+"""The managers' description of a node's networks, corrected with what the node knows about its own tasks. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import msgspec
+
+from stackd.base.ids import NetworkId, ServiceId, TaskId
+from stackd.net.desired_state import DesiredNetwork, DesiredNetworks, NetworkMember, NetworkService
+from stackd.net.overlay.load_balancer import VipBackends, service_backends
+
+
+@dataclass(frozen=True, slots=True)
+class LocalTaskStatus:
+    """The health and network interfaces of a task on this node, as the node observes them, without waiting for the managers.
+
+    `serves`: it is running and healthy. `networks`: those on which it has an interface. `address`: its address on the
+    node-local bridge, or "". `hostname`: its host name, if managers don't know it.
+    """
+
+    serves: bool
+    networks: frozenset[NetworkId]
+    address: str = ""
+    hostname: str = ""
+
+
+ABSENT = LocalTaskStatus(serves=False, networks=frozenset())
+
+
+class _Corrected(NamedTuple):
+    """A service as managers have described it, its local tasks, and the results of correcting it."""
+
+    described: NetworkService
+    local_tasks: frozenset[TaskId]
+    service: NetworkService
+    backends: VipBackends
+
+
+class EffectiveNetworks:
+    """The networks as DNS and load balancing use them. `refresh` computes only the changed services again."""
+
+    def __init__(self) -> None:
+        self.networks: DesiredNetworks = {}
+        self.backends: Mapping[NetworkId, VipBackends] = {}
+        self._local: dict[TaskId, LocalTaskStatus] = {}
+        self._changed_tasks: set[TaskId] = set()
+        self._services: dict[NetworkId, dict[ServiceId, _Corrected]] = {}
+
+    def set_status(self, task_id: TaskId, status: LocalTaskStatus | None) -> None:
+        """Record the status of a local task for the next `refresh`. None means that the task is gone."""
+        self._changed_tasks.add(task_id)
+        if status is None:
+            self._local.pop(task_id, None)
+        else:
+            self._local[task_id] = status
+
+    def refresh(self, desired: DesiredNetworks) -> bool:
+        """Compute `networks` and `backends` from the managers' description. Return True if they have changed."""
+        self._services = {id: self._correct(network) for id, network in desired.items()}
+        self._changed_tasks.clear()
+        networks = {
+            id: msgspec.structs.replace(desired[id], services=tuple(one.service for one in services.values()))
+            for id, services in self._services.items()
+        }
+        if networks == self.networks:
+            return False
+        self.networks = networks
+        self.backends = {
+            id: {address: tasks for one in services.values() for address, tasks in one.backends.items()}
+            for id, services in self._services.items()
+        }
+        return True
+
+    def _correct(self, network: DesiredNetwork) -> dict[ServiceId, _Corrected]:
+        known, found = self._services.get(network.id, {}), {}
+        for described in network.services:
+            one = known.get(described.id)
+            if one is None or one.described is not described or not one.local_tasks.isdisjoint(self._changed_tasks):
+                service = _service_with_status(network.id, described, self._local)
+                local_tasks = frozenset(member.task_id for member in described.members if not member.host)
+                one = _Corrected(described, local_tasks, service, service_backends(service))
+            found[described.id] = one
+        return found
+
+
+def with_local_status(network: DesiredNetwork, local: Mapping[TaskId, LocalTaskStatus]) -> DesiredNetwork:
+    """Return the managers' description of a network, corrected with the health and addresses of a node's own tasks."""
+    services = tuple(_service_with_status(network.id, service, local) for service in network.services)
+    return msgspec.structs.replace(network, services=services)
+
+
+def _service_with_status(
+    network: NetworkId, service: NetworkService, local: Mapping[TaskId, LocalTaskStatus]
+) -> NetworkService:
+    members = tuple(_member_with_status(network, member, local.get(member.task_id, ABSENT)) for member in service.members)
+    return msgspec.structs.replace(service, members=members) if members != service.members else service
+
+
+def _member_with_status(network: NetworkId, member: NetworkMember, status: LocalTaskStatus) -> NetworkMember:
+    """Correct the managers' record of a task on a network with the health and interfaces that this node observes. Tasks on
+    other nodes are returned unchanged.
+
+    A task without an interface on the network, like one started by an earlier version of stackd, is reached over the node-local
+    bridge.
+    """
+    if member.host:
+        return member
+    balanced = member.balanced and status.serves
+    if status.hostname and not member.hostname:
+        member = msgspec.structs.replace(member, hostname=status.hostname)
+    if network not in status.networks:
+        return msgspec.structs.replace(member, v4=status.address, v6="", balanced=balanced)
+    return msgspec.structs.replace(member, balanced=balanced) if balanced != member.balanced else member

@@ -1,0 +1,158 @@
+"""The nftables rules in one task's network namespace: its virtual IPs, its isolation filter, and the packets that it holds."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+
+from stackd.net.dns import sockets
+from stackd.net.kernel import namespaces
+from stackd.net.kernel.conntrack import UdpFlow, delete_flows, has_flows, has_udp_senders, keep_half_closed_connections
+from stackd.net.kernel.nftables import NftFailed, RulesetWatcher, open_nft
+from stackd.net.kernel.packet_queue import queue_expression
+from stackd.net.overlay import hold, load_balancer
+from stackd.net.overlay.endpoint import GATEWAY_INTERFACE
+from stackd.net.overlay.load_balancer import VipBackends
+from stackd.net.overlay.load_balancer_netlink import encode_backend_update
+
+
+@dataclass(frozen=True, slots=True)
+class Ruleset:
+    """The content of a task's rules.
+
+    - `isolation_chain`: an optional chain that blocks traffic from other tasks on the node-local bridge.
+    - `held`: the virtual IPs whose packets go to the daemon first, or None if the task has no table for that.
+    """
+
+    backends: VipBackends = field(default_factory=dict)
+    isolation_chain: str = ""
+    held: frozenset[str] | None = None
+
+
+class TaskRules:
+    """Loads and repairs the rules in the network namespace at the path `namespace`, which must remain valid until `close`.
+    Not thread-safe.
+    """
+
+    def __init__(self, namespace: str) -> None:
+        self._namespace = namespace
+        self._watcher = RulesetWatcher.inside(namespace)
+        self._loaded: Ruleset | None = Ruleset()
+        """The rules in the kernel, or None if they are unknown after a failure."""
+        self._shrunk_vips: set[str] = set()
+        """Virtual IPs that have lost backends, and may still have stale UDP conntrack entries."""
+
+    def close(self) -> None:
+        """Close the socket in the namespace, and leave the rules in place."""
+        self._watcher.close()
+
+    def load(self, wanted: Ruleset) -> None:
+        """Change the task's rules to `wanted`. Raises OSError or NftFailed."""
+        before = self._loaded
+        if wanted == before:
+            return
+        self._loaded = None
+        with self._watcher.changing():
+            if before is None or not self._change(before, wanted):
+                self._replace(wanted)
+                namespaces.inside(self._namespace, keep_half_closed_connections)
+        self._loaded = wanted
+        if before is not None:
+            self._shrunk_vips |= _shrunk(before.backends, wanted.backends)
+            self.delete_stale_flows(force=False)
+
+    def repair(self) -> bool:
+        """Reload the task's rules if another program has changed any rules in its namespace. Return True if those for load
+        balancing or isolation differed. Raises OSError or NftFailed.
+        """
+        if self._loaded is None or not self._watcher.has_changed():
+            return False
+        before = self._listing()
+        self._replace(self._loaded)
+        self._watcher.accept()
+        return self._listing() != before
+
+    def delete_stale_flows(self, *, force: bool = True) -> None:
+        """Delete the task's UDP conntrack entries that still lead to backends that were removed from a virtual IP.
+
+        Scanning the conntrack table takes milliseconds. So without `force`, it is deferred while the task has no UDP socket
+        that could use the entries. It is always deferred while the packets to that virtual IP are held.
+        """
+        if self._loaded is not None and self._shrunk_vips.difference(self._loaded.held or ()):
+            with suppress(OSError):  # without conntrack access, the entries expire after two minutes
+                namespaces.inside(self._namespace, partial(self._delete_stale_flows, self._loaded.backends, force))
+
+    def clear(self) -> None:
+        """Delete stackd's nftables tables for load balancing and DNS from a container's network namespace. Errors are ignored,
+        because leftover rules are harmless once the container has left its networks.
+        """
+        for table in (load_balancer.TABLE, hold.TABLE, sockets.TABLE):
+            with suppress(NftFailed):
+                self._run(f"add table {table}\ndelete table {table}\n")
+
+    def _replace(self, wanted: Ruleset) -> None:
+        table = load_balancer.render_table(wanted.backends, GATEWAY_INTERFACE, wanted.isolation_chain)
+        if wanted.held is None:
+            self._run(table)
+        else:
+            self._run(table + hold.render_table(wanted.held))
+            self._watcher.load(hold.encode_queue_rule(queue_expression()))
+
+    def _change(self, before: Ruleset, wanted: Ruleset) -> bool:
+        """Apply an incremental change to the task's rules. Return False if they need a full reload, because the change adds or
+        removes a whole part, or because the tables aren't as we left them.
+        """
+        if not wanted.backends or _parts(before) != _parts(wanted):
+            return False
+        others = hold.render_update(before.held or frozenset(), wanted.held or frozenset())
+        if wanted.isolation_chain != before.isolation_chain:
+            others += load_balancer.render_isolation_update(wanted.isolation_chain)
+        try:
+            if not others and (batch := encode_backend_update(before.backends, wanted.backends)):
+                self._watcher.load(batch)
+            else:
+                self._run(load_balancer.render_update(before.backends, wanted.backends) + others)
+        except (NftFailed, OSError):
+            return False
+        return True
+
+    def _delete_stale_flows(self, backends: VipBackends, force: bool) -> None:
+        if has_flows():
+            if not (force or has_udp_senders()):
+                return
+            delete_flows(partial(_is_stale, backends, self._shrunk_vips))
+        self._shrunk_vips = set()
+
+    def _listing(self) -> str:
+        try:
+            return self._run(f"list table {load_balancer.TABLE}")
+        except NftFailed:
+            return ""  # the table was deleted or never loaded
+
+    def _run(self, text: str) -> str:
+        """Run nft commands in the task's network namespace, using a temporary libnftables context. A long-lived context would
+        cache the table, which takes megabytes with many services.
+        """
+        nft = open_nft(self._namespace)
+        if nft is None:
+            raise NftFailed("neither libnftables nor the nft command is installed")
+        try:
+            return nft.run(text)
+        finally:
+            nft.close()
+
+
+def _parts(rules: Ruleset) -> tuple[bool, bool, bool]:
+    return bool(rules.backends), bool(rules.isolation_chain), rules.held is not None
+
+
+def _shrunk(before: VipBackends, after: VipBackends) -> set[str]:
+    """Return the virtual IPs that have lost a backend."""
+    changed = (address for address, tasks in before.items() if tasks != after.get(address))
+    return {address for address in changed if set(before[address]).difference(after.get(address, ()))}
+
+
+def _is_stale(backends: VipBackends, addresses: Container[str], flow: UdpFlow) -> bool:
+    return flow.address in addresses and flow.reply_source not in backends.get(flow.address, ())

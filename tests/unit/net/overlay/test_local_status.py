@@ -1,0 +1,42 @@
+"""The cost and the results of correcting the managers' networks with the status of local tasks."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
+from stackd.net.overlay import local_status
+from stackd.net.overlay.local_status import EffectiveNetworks, LocalTaskStatus
+
+FRONT = NetworkId("front")
+SERVING = LocalTaskStatus(serves=True, networks=frozenset({FRONT}))
+
+
+def a_network(services: int) -> dict[NetworkId, DesiredNetwork]:
+    def a_service(number: int) -> NetworkService:
+        member = NetworkMember(task_id=TaskId(f"t{number}"), node_id=NodeId("n"), slot=1, v4=f"10.0.0.{number}")
+        return NetworkService(id=ServiceId(f"s{number}"), name=f"s{number}", stack="", v4=f"10.0.1.{number}", members=(member,))
+
+    return {FRONT: DesiredNetwork(id=FRONT, name="front", services=tuple(map(a_service, range(services))))}
+
+
+def test_refresh_follows_the_status_of_local_tasks() -> None:
+    desired, effective = a_network(2), EffectiveNetworks()
+    assert effective.refresh(desired)
+    assert not effective.refresh(desired)
+    effective.set_status(TaskId("t1"), SERVING)
+    assert effective.refresh(desired)
+    assert effective.backends == {FRONT: {"10.0.1.0": (), "10.0.1.1": ("10.0.0.1",)}}
+    effective.set_status(TaskId("t1"), None)
+    assert effective.refresh(desired)
+    assert effective.backends == {FRONT: {"10.0.1.0": (), "10.0.1.1": ()}}
+
+
+def test_refresh_computes_only_the_service_of_a_changed_task_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    desired, effective, computed = a_network(200), EffectiveNetworks(), []
+    effective.refresh(desired)
+    monkeypatch.setattr(local_status, "service_backends", lambda service: computed.append(service.name) or {})
+    effective.set_status(TaskId("t7"), SERVING)
+    effective.refresh(desired)
+    assert computed == ["s7"]
