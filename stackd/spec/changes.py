@@ -29,6 +29,8 @@ _SECTIONS = {
     "each_deploy": "x-stackd.run",
     "backup": "x-stackd.backup",
     "pin_image": "x-stackd.pin_image",
+    "canary": "x-stackd.update.canary",
+    "canary.waits": "x-stackd.update.canary.then",
     "routes": "x-stackd.route",
     "docker_socket": "x-stackd.docker_socket",
     "exposed_ports": "expose",
@@ -138,6 +140,10 @@ def _element(value: Any) -> str:
 def _format_value(field: str, text: str) -> str:
     if not text:
         return "(unset)"
+    if field == "canary":
+        return "on"
+    if field == "canary.waits":
+        return "wait" if text == "true" else "continue"
     number = whole_number(text)
     if number is None:
         return text

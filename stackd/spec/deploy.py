@@ -13,8 +13,10 @@ from msgspec.structs import replace
 
 from stackd.base.records import pairs
 from stackd.spec import constraints, shorthand
+from stackd.spec.canary import CanarySettings
 from stackd.spec.document import (
     AmountsDocument,
+    CanaryDocument,
     DependencyDocument,
     PlacementDocument,
     RestartDocument,
@@ -82,6 +84,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         each_deploy=extension.run == "each-deploy",
         backup=extension.backup,
         pin_image=bool(extension.pin_image),
+        canary=_canary(extension.canary),
         routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),
     )
 
@@ -101,6 +104,15 @@ def _update(document: UpdateDocument | None, service: ServiceDocument) -> Update
         max_failure_ratio=document.max_failure_ratio,
         order=enum_or_default(UpdateOrder, document.order, default.order),
         progress_deadline_ns=default.progress_deadline_ns if deadline is None else deadline,
+    )
+
+
+def _canary(document: CanaryDocument | None) -> CanarySettings | None:
+    if document is None or not document.enabled:
+        return None
+    default = CanarySettings()
+    return CanarySettings(
+        tasks=document.tasks or default.tasks, time_ns=document.time or default.time_ns, waits=document.then == "wait"
     )
 
 

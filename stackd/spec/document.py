@@ -212,6 +212,15 @@ class EnvFileDocument(msgspec.Struct, frozen=True, kw_only=True):
     format: str = ""
 
 
+class CanaryDocument(msgspec.Struct, frozen=True, kw_only=True):
+    """A service's `x-stackd.update.canary`. `enabled` is False for `canary: false`, with which an override turns it off."""
+
+    enabled: bool | None = None
+    tasks: int | None = None
+    time: Duration | None = None
+    then: str = ""
+
+
 class Extension(msgspec.Struct, frozen=True, kw_only=True):
     """A service's `x-stackd` section, which holds the stackd settings that the Compose format has no key for.
 
@@ -233,6 +242,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     docker_socket: str = ""
     confirm: tuple[str, ...] = ()
     env_file: str = ""
+    canary: CanaryDocument | None = None
 
 
 class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):

@@ -25,8 +25,8 @@ T = TypeVar("T")
 _FOLDED = frozenset({"env_file"})
 """Service keys that `!reset` cannot remove, because env files have already been merged into the environment."""
 
-_EXTENSION_FIELDS = {"update": "progress_deadline", "volumes": "when_lost", "route": "routes"}
-"""The keys of `x-stackd` that are stored under another name. The two sections have one key each."""
+_EXTENSION_FIELDS = {"volumes": "when_lost", "route": "routes"}
+"""The keys of `x-stackd` that are stored under another name. The section `volumes` has only one key."""
 
 
 def tagged_paths(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
@@ -51,6 +51,8 @@ def remove_path(document: T, path: tuple[str, ...]) -> T:
         return {**value, name: remove_path(value[name], rest)} if rest and name in value else others  # type: ignore[return-value]
     if not isinstance(value, msgspec.Struct):
         return document  # nothing to remove here
+    if isinstance(value, Extension) and name == "update":  # its keys are stored in the extension itself
+        return remove_path(document, rest) if rest else replace(value, progress_deadline=None, canary=None)  # type: ignore[return-value]
     name, rest = _field(value, name, rest)
     unmarked = remove_path(getattr(value, name), rest) if rest else field_default(type(value), name)
     return replace(value, **{name: unmarked})  # type: ignore[return-value]

@@ -15,6 +15,7 @@ from msgspec.structs import fields
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR, MILLISECOND, MINUTE, SECOND
 from stackd.spec.document import (
+    CanaryDocument,
     EnvFileDocument,
     Extension,
     FileObjectDocument,
@@ -126,7 +127,8 @@ class _Renderer:
 
 
 def _extension(section: Extension) -> dict[str, Any]:
-    deadline = None if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
+    deadline = {} if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
+    canary = {} if section.canary is None else {"canary": _canary(section.canary)}
     volumes = {"when_lost": section.when_lost} if section.when_lost else None
     keys = {
         "executor": section.executor,
@@ -136,13 +138,18 @@ def _extension(section: Extension) -> dict[str, Any]:
         "drain_time": None if section.drain_time is None else duration_text(section.drain_time),
         "docker_socket": section.docker_socket,
         "volumes": volumes,
-        "update": deadline,
+        "update": {**deadline, **canary} or None,
         "run": section.run,
         "backup": _backup(section.backup) if section.backup is not None else None,
         "confirm": list(section.confirm),
         "route": [_route(one.value) for one in section.routes],
     }
     return {name: value for name, value in keys.items() if value not in (None, "", [])}
+
+
+def _canary(canary: CanaryDocument) -> dict[str, Any] | bool:
+    keys = {"tasks": canary.tasks, "time": canary.time and duration_text(canary.time), "then": canary.then}
+    return bool(canary.enabled) and ({name: value for name, value in keys.items() if value} or True)
 
 
 def _route(route: Route) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from stackd.base.ids import BlobDigest
 from stackd.base.levels import members_since, since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import MINUTE, SECOND, Duration
+from stackd.spec.canary import CanarySettings
 
 REPLICAS_MAX = 100_000
 """Maximum number of replicas of a service. It keeps a typo from exhausting memory. Swarm has no such limit."""
@@ -501,6 +502,7 @@ class ServiceSettings(Record):
     routes: Annotated[tuple[Route, ...], since(ROUTES_LEVEL)] = ()
     exposed_ports: Annotated[tuple[int, ...], since(6)] = ()
     pin_image: Annotated[bool, since(6)] = False
+    canary: Annotated[CanarySettings | None, since(6)] = None
 
 
 class KeyEffect(enum.StrEnum):

@@ -14,6 +14,8 @@ from stackd.base.errors import StackdError
 from stackd.base.numbers import INT64_MAX, whole_number
 from stackd.base.records import Record
 from stackd.spec import constraints
+from stackd.spec.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MIN, CanarySettings
+from stackd.spec.canary_conflicts import CANARY_CONFLICT, canary_conflicts
 from stackd.spec.cron import parse_schedule
 from stackd.spec.nodes import shortened
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
@@ -50,6 +52,8 @@ _MODE_MAX = 2**32 - 1
 """The largest file mode in the Docker API."""
 
 _RANGES: Mapping[tuple[type, str], tuple[int, int]] = {
+    (CanarySettings, "tasks"): (1, CANARY_TASKS_MAX),
+    (CanarySettings, "time_ns"): (CANARY_TIME_MIN, CANARY_TIME_MAX),
     (ContainerSpec, "oom_score_adj"): (-1000, 1000),
     (DeviceRequest, "count"): (ALL_DEVICES, INT64_MAX),
     (FileRef, "mode"): (0, _MODE_MAX),
@@ -97,6 +101,8 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
         yield from (InvalidValue(error.code, error.message) for error in route_errors(route))
     if settings.backup is not None:
         yield from invalid_schedule(settings.backup)
+    for conflict in canary_conflicts(spec, settings.mode) if settings.canary is not None else ():
+        yield InvalidValue(CANARY_CONFLICT, f"a canary is not possible: {conflict.reason}")
 
 
 def _invalid_kernel_settings(spec: TaskSpec) -> Iterator[InvalidValue]:

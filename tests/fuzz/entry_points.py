@@ -57,6 +57,7 @@ def _labels(name: str) -> dict[str, str]:
 
 
 _UPDATE = {"parallelism": 1, "delay": "1s", "monitor": "2s", "max_failure_ratio": 0, "failure_action": "rollback"}
+_CANARY = {"tasks": 1, "time": "2s", "then": "wait"}
 _AMOUNTS = {"cpus": "0.5", "memory": "64M"}
 STACK = {
     "services": {
@@ -80,7 +81,11 @@ STACK = {
             },
             "x-stackd": {"update": {"progress_deadline": "60s"}, "backup": {"schedule": "*/5 3 * * *", "keep": {"last": 3}}},
         },
-        "api": {"image": "api:1", "labels": _labels("api"), "x-stackd": {"route": "c.test/v1:8000"}},
+        "api": {
+            "image": "api:1",
+            "labels": _labels("api"),
+            "x-stackd": {"route": "c.test/v1:8000", "update": {"canary": _CANARY}},
+        },
     },
     "networks": {"default": {"driver_opts": {VXLAN_OPTION: "5000"}}},
     "volumes": {"data": {}},

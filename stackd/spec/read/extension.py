@@ -10,11 +10,12 @@ from msgspec.structs import replace
 from stackd.base.time import Duration
 from stackd.spec.compose_keys import CONFIRMABLE
 from stackd.spec.docker_socket import DOCKER_SOCKETS
-from stackd.spec.document import Extension, Located
+from stackd.spec.document import CanaryDocument, Extension, Located
 from stackd.spec.load_context import COMPOSE_FORMAT, DOCKER_FORMAT
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.backup import read_backup
+from stackd.spec.read.canary import read_canary
 from stackd.spec.read.routes import read_routes
 from stackd.spec.read.value import Fields, Value
 from stackd.spec.stack import EXECUTORS, Route, WhenLost
@@ -32,13 +33,15 @@ def read_stack_extension(value: Value) -> Extension:
 
 def read_service_extension(value: Value) -> Extension:
     fields = value.fields(keys.SERVICE_EXTENSION)
-    deadline = fields.read("update", _progress_deadline, None)
+    deadline, canary = _update(fields["update"]) if "update" in fields else (None, None)
     run = fields.read("run", lambda field: field.choice(_RUNS), "")
     backup = fields.read("backup", read_backup, None)
     none: tuple[Located[Route], ...] = ()
     routes = fields.read("route", read_routes, none)
     confirm = _confirmed_keys(fields["confirm"]) if "confirm" in fields else ()
-    return replace(_common(fields), progress_deadline=deadline, run=run, backup=backup, routes=routes, confirm=confirm)
+    return replace(
+        _common(fields), progress_deadline=deadline, canary=canary, run=run, backup=backup, routes=routes, confirm=confirm
+    )
 
 
 def _confirmed_keys(value: Value) -> tuple[str, ...]:
@@ -66,5 +69,6 @@ def _when_lost(value: Value) -> str:
     return value.fields(keys.VOLUMES_EXTENSION).read("when_lost", lambda field: field.choice(tuple(WhenLost)), "")
 
 
-def _progress_deadline(value: Value) -> Duration | None:
-    return value.fields(keys.UPDATE_EXTENSION).read("progress_deadline", duration, None)
+def _update(value: Value) -> tuple[Duration | None, CanaryDocument | None]:
+    fields = value.fields(keys.UPDATE_EXTENSION)
+    return fields.read("progress_deadline", duration, None), fields.read("canary", read_canary, None)

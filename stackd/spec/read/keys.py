@@ -151,7 +151,9 @@ SERVICE_EXTENSION = _keys(
     wave=_ORDER,
 )
 
-UPDATE_EXTENSION = _keys("progress_deadline")
+UPDATE_EXTENSION = _keys("progress_deadline canary")
+
+CANARY = _keys("tasks time then")
 
 ROUTE = _keys(
     "host path port tls http2 redirect strip_path allow users forward_auth hsts security_headers headers compress timeout"

@@ -16,6 +16,7 @@ from stackd.base.errors import Position, StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.records import pairs
 from stackd.spec import shorthand
+from stackd.spec.check.canary import check_canaries
 from stackd.spec.check.stack import check
 from stackd.spec.compose_dialect import with_compose_meaning
 from stackd.spec.contents import Contents
@@ -69,6 +70,7 @@ def resolve(document: StackDocument, around: LoadContext, sources: SourceMap, pr
     resolver = _Resolver(document, stack, around, path_problems)
     spec = resolver.spec()
     check(document, stack, path_problems)
+    check_canaries(spec, path_problems)
     return Resolved(spec, frozenset(resolver.contents.read_paths))
 
 

@@ -102,6 +102,7 @@ def test_schema_rejects_unknown_keys_in_every_mapping() -> None:
         (keys.STACK_EXTENSION, DEFINITIONS["stack_extension"]),
         (keys.SERVICE_EXTENSION, DEFINITIONS["service_extension"]),
         (keys.UPDATE_EXTENSION, DEFINITIONS["service_extension"]["properties"]["update"]["anyOf"][0]),
+        (keys.CANARY, DEFINITIONS["service_extension"]["properties"]["update"]["anyOf"][0]["properties"]["canary"]["anyOf"][0]),
         (keys.OBJECT_EXTENSION, DEFINITIONS["object_extension"]),
     ],
 )

@@ -1,0 +1,44 @@
+"""The settings that rule out a canary, because the old and the new task of a replica can't run at the same time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from stackd.spec.docker_socket import is_usual_socket
+from stackd.spec.nodes import shortened
+from stackd.spec.stack import Mount, MountType, PublishMode, ServiceMode, TaskSpec
+
+CANARY_CONFLICT = "spec.canary.conflict"
+
+
+class CanaryConflict(NamedTuple):
+    """The reason why a service can't have a canary, and the change that would allow one."""
+
+    reason: str
+    remedy: str
+
+
+def canary_conflicts(spec: TaskSpec, mode: ServiceMode) -> Iterator[CanaryConflict]:
+    """Yield the reasons why a task of `spec` must not run beside another task of the same replica."""
+    if mode in (ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB):
+        yield CanaryConflict("a job has no rolling update", "use mode: replicated")
+    for mount in filter(_is_written, spec.container.mounts):
+        reason = f"the old and the new task would both write to the volume at {shortened(mount.target)}"
+        yield CanaryConflict(reason, "mount it read-only")
+    for port in spec.ports:
+        if port.mode is PublishMode.HOST:
+            yield CanaryConflict(f"port {port.target} is published with mode: host", "use a route or mode: ingress")
+    if any(one.network == "host" for one in spec.networks):
+        yield CanaryConflict("the old and the new task would listen on the same ports of the host", "use an overlay network")
+    if any(one.addresses for one in spec.networks):
+        yield CanaryConflict("only one task can have its fixed IP address", "connect by service name")
+    if spec.fence:
+        yield CanaryConflict("`fence` forbids two tasks of one replica", "remove `fence`")
+
+
+def _is_written(mount: Mount) -> bool:
+    """Return True if tasks can write to a mount that outlives them."""
+    if mount.type is MountType.BIND:
+        return not (mount.read_only or mount.content or is_usual_socket(mount))
+    return mount.type in (MountType.VOLUME, MountType.CLUSTER) and bool(mount.source) and not mount.read_only
