@@ -34,6 +34,8 @@ from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import assign
 from stackd.engine.slots import global_service, jobs, reaper, replicated
+from stackd.engine.slots.canary import check_canary, fill_canary
+from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.lifecycle import advance_slot
 from stackd.engine.slots.orphans import orphan_lost
@@ -41,9 +43,9 @@ from stackd.engine.slots.rollout import count_failures
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.stability import schedule_stability_check
 from stackd.engine.slots.update_order import is_update_blocked, still_waits
-from stackd.engine.slots.updater import update, update_rollout_message
+from stackd.engine.slots.updater import suspend_update, update, update_rollout_message
 from stackd.engine.slots.volumes import reconcile_volumes
-from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty, slot_key
+from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty, Scope, slot_key
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.faults import FAULT, describe_fault
 from stackd.engine.state.model import Service
@@ -154,6 +156,13 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
         service = apply_pending_version(draft, dirty, service)
         if service.next is not None:
             dirty.waiting.add(service_id)
+    if not service.is_shutting_down and check_canary(draft, service):
+        service = draft.services.get(service_id) or service  # a failed canary may have rolled it back
+        dirty.mark([service_id])
+    if not service.is_shutting_down and unfinished_canary(draft, service) is not None:
+        _reconcile_beside_canary(draft, service, dirty.services[service_id])
+        if unfinished_canary(draft, service) is not None:
+            return
     slots = SlotSet(draft, service, dirty.services[service_id])
     reconcile_volumes(slots)
     if service.is_shutting_down:
@@ -173,6 +182,18 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
         slots.widen()  # the service gets its first tasks, so all slots are needed
     _orchestrate(slots)
     update(slots)
+
+
+def _reconcile_beside_canary(draft: Draft, service: Service, scope: Scope) -> None:
+    """Keep the replicas of a service running with its previous spec, and its canary tasks with the new one."""
+    slots = SlotSet(draft, stable_version(service), scope, hides_canaries=True)
+    reconcile_volumes(slots)
+    for slot in draft.budgeted(service.id, slots):
+        advance_slot(slots, slot)
+    orphan_lost(slots)
+    _orchestrate(slots)
+    suspend_update(slots)
+    fill_canary(draft, service)
 
 
 def _orchestrate(slots: SlotSet) -> None:

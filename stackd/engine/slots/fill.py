@@ -65,5 +65,5 @@ def _attempts(slots: SlotSet, before: Task) -> tuple[Instant, ...]:
 
 def empty_slot(slots: SlotSet, slot: Slot, reason: str) -> None:
     """Stop all tasks of a replica slot that the service no longer needs, and mark their records for removal."""
-    for task in list(slot.tasks):
+    for task in slots.draft.tasks_in_slots(slots.service.id, {slot.key}):  # including a hidden canary task
         slots.remove(task, reason)

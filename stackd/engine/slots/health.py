@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
+from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import startup_wait_reason
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.restart_policy import may_restart
@@ -130,6 +131,8 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
             FAILED, ConditionKind.PAUSED, what, why, view.tasks.get(rollout.failed[-1]) if rollout.failed else None
         )
     conditions = _job_conditions(view, service, scope) if service.iteration else _slot_conditions(view, service, scope)
+    if unfinished_canary(view, service) is not None:  # the old tasks are not about to be replaced, so their failures matter
+        conditions += [one for one in _slot_conditions(view, stable_version(service), scope) if one.health == DEGRADED]
     worst = next((condition for condition in conditions if condition.health == FAILED), None)
     worst = worst or next((condition for condition in conditions if condition.health == DEGRADED), None)
     if worst is None and rollout is not None and rollout.state in ACTIVE:

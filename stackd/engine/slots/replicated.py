@@ -30,7 +30,7 @@ def reconcile(slots: SlotSet) -> None:
     draft, service = slots.draft, slots.service
     if slots.scope is not None and UNFILLED not in slots.scope and not _has_lost_any(slots):
         return
-    tasks = draft.tasks_of_service(service.id)
+    tasks = slots.visible(draft.tasks_of_service(service.id))
     up = {slot_key(task) for task in tasks if task.desired <= TaskState.COMPLETE}
     ended = [task for task in tasks if task.desired > TaskState.COMPLETE]
     present = slots.group_by_slot([task for task in ended if slot_key(task) not in up])

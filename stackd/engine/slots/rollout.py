@@ -16,6 +16,7 @@ from stackd.engine.slots.health import explain_task
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, slots_of
+from stackd.engine.state.canary import Canary, CanaryPhase
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
@@ -55,7 +56,16 @@ def _emit_event(draft: Draft, rollout: Rollout) -> None:
     draft.event(f"rollout.{rollout.state}", name, rollout.message, stack=stack)
 
 
-def start_rollout(draft: Draft, service: Service, state: RolloutState, message: str, *, total: int, cause: str = "") -> Rollout:
+def start_rollout(
+    draft: Draft,
+    service: Service,
+    state: RolloutState,
+    message: str,
+    *,
+    total: int,
+    cause: str = "",
+    canary: Canary | None = None,
+) -> Rollout:
     """Start a new rollout to the service's current spec."""
     previous = draft.rollouts.get(service.id)
     rollout = Rollout(
@@ -69,6 +79,7 @@ def start_rollout(draft: Draft, service: Service, state: RolloutState, message: 
         spec_version=service.spec_version,
         cause=cause,
         progress_at=draft.now,
+        canary=canary,
     )
     draft.put(rollout)
     _emit_event(draft, rollout)
@@ -123,15 +134,18 @@ def count_failures(slots: SlotSet) -> None:
         )
     # Divide rather than multiply to avoid a rounding error: 0.58 * 50 is less than 29 in floating point.
     if failed and len(rollout.failed) / max(1, rollout.total) > config.max_failure_ratio:
-        _act_on_failure(draft, service, rollout, config.failure_action, _describe(draft, service, failed[0]))
+        act_on_failure(draft, service, rollout, config.failure_action, describe_ended_task(draft, service, failed[0]))
     elif 0 < progress_deadline(rollout, config) <= draft.now:
         _act_on_stall(draft, service, rollout, config)
 
 
 def progress_deadline(rollout: Rollout, config: UpdateConfig) -> Instant:
     """Return the time by which a rolling update must have replaced another task before it counts as stalled, or 0 if there is
-    no deadline. The `delay` between batches, the probation of start-first tasks and the final `monitor` period do not count.
+    no deadline. The `delay` between batches, the probation of start-first tasks, the time for which a canary runs and the
+    final `monitor` period do not count.
     """
+    if rollout.canary is not None and rollout.canary.phase in (CanaryPhase.OBSERVING, CanaryPhase.WAITING):
+        return Instant(0)
     if not config.progress_deadline_ns or rollout.monitor_until:
         return Instant(0)
     began = max(rollout.progress_at or rollout.started_at, *rollout.not_before, 0)
@@ -152,7 +166,7 @@ def _act_on_stall(draft: Draft, service: Service, rollout: Rollout, config: Upda
     cause = f"no task was replaced for {seconds:g} s: {describe_blocking_task(draft, service)}"
     draft.event("rollout.stalled", service.name, cause, stack=service.stack)
     rollout = put_rollout(draft, rollout, progress_at=draft.now)
-    _act_on_failure(draft, service, rollout, config.failure_action, cause)
+    act_on_failure(draft, service, rollout, config.failure_action, cause)
 
 
 def describe_blocking_task(view: View, service: Service) -> str:
@@ -184,12 +198,13 @@ def _counts_as_failure(view: View, rollout: Rollout, config: UpdateConfig, task:
     return not status.running_at or status.at - status.running_at <= config.monitor_ns
 
 
-def _describe(view: View, service: Service, task: Task) -> str:
+def describe_ended_task(view: View, service: Service, task: Task) -> str:
     status = view.status_of(task.id)
     return f"{task_name(service, task)} {status.state.word}: {status.error or status.message or 'no reason given'}"
 
 
-def _act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: FailureAction, cause: str) -> None:
+def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: FailureAction, cause: str) -> None:
+    """Pause or roll back a rollout that has failed, as `action` says."""
     if action is FailureAction.CONTINUE:
         return
     if rollout.state is RolloutState.ROLLBACK_STARTED:  # a rollback is never rolled back

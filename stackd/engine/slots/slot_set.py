@@ -17,7 +17,7 @@ from stackd.base.ids import TaskId
 from stackd.base.time import Instant
 from stackd.base.truncation import truncate_middle
 from stackd.engine.slots.fence import fence_end
-from stackd.engine.slots.slots import DesiredSpec, Slot, group_by_slot, slots_of, still_stopping, with_transitioning_slots
+from stackd.engine.slots.slots import DesiredSpec, Slot, group_by_slot, still_stopping, with_transitioning_slots
 from stackd.engine.state.dirty import Scope, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
@@ -36,14 +36,17 @@ class SlotSet:
     """The replica slots of a service during reconciliation, with operations to create, start and stop their tasks.
 
     It loads the slots that need reconciling (`scope`) and those in which a task is replacing another or waiting to start.
-    Others are loaded on demand.
+    Others are loaded on demand. With `hides_canaries`, the slots lack their canary tasks.
     """
 
-    def __init__(self, draft: Draft, service: Service, scope: Scope) -> None:
+    def __init__(self, draft: Draft, service: Service, scope: Scope, *, hides_canaries: bool = False) -> None:
         self.draft = draft
         self.service = service
         self.scope = scope
-        self._slots = slots_of(draft, service, with_transitioning_slots(draft, service, scope))
+        self._hides_canaries = hides_canaries
+        loaded = with_transitioning_slots(draft, service, scope)
+        tasks = draft.tasks_of_service(service.id) if loaded is None else draft.tasks_in_slots(service.id, loaded)
+        self._slots = group_by_slot(self.visible(tasks))
         self._others: dict[SlotKey, Slot] = {}
 
     @cached_property
@@ -62,6 +65,10 @@ class SlotSet:
         scope = self.scope
         return [slot for slot in self if scope is None or slot.key in scope]
 
+    def visible(self, tasks: list[Task]) -> list[Task]:
+        """Return those of the service's `tasks` that this reconciliation is concerned with."""
+        return [task for task in tasks if not task.is_canary] if self._hides_canaries else tasks
+
     def get(self, key: SlotKey) -> Slot | None:
         return self._slots.get(key) or self._others.get(key)
 
@@ -75,7 +82,8 @@ class SlotSet:
         """Group tasks by replica slot, reusing the Slot objects that are already loaded. `tasks` must include all tasks of
         those slots.
         """
-        return {key: self.get(key) or self._others.setdefault(key, slot) for key, slot in group_by_slot(tasks).items()}
+        slots = group_by_slot(self.visible(tasks))
+        return {key: self.get(key) or self._others.setdefault(key, slot) for key, slot in slots.items()}
 
     def load(self, keys: Iterable[SlotKey]) -> None:
         """Load the given slots with their stored tasks."""
@@ -100,6 +108,7 @@ class SlotSet:
         overlap_until: Instant | None = None,
         failures: int = 0,
         gate: StartGate | None = None,
+        is_canary: bool = False,
     ) -> Task:
         """Create an unscheduled task with the service's current spec. A `held` task gets the desired state READY, so its node
         prepares it but does not start it.
@@ -127,6 +136,7 @@ class SlotSet:
             failures=failures,
             why_made=truncate_middle(reason, REASON_LENGTH),
             failing_since=self._first_failure(key) if failures else Instant(0),
+            is_canary=is_canary,
         )
         draft.put(TaskStatus(id=task.id, state=TaskState.NEW, at=draft.now, message="created"))
         return self._put(task, reason)

@@ -22,6 +22,7 @@ from heapq import merge
 from itertools import chain
 
 from stackd.base.time import MILLISECOND, SECOND, Duration, Instant, after
+from stackd.engine.slots.canary_state import describe_verdict
 from stackd.engine.slots.health import explain_rollout_delay
 from stackd.engine.slots.probation import EARLY_FAILURE_WINDOW, probation_end
 from stackd.engine.slots.restart_attempts import attempts_so_far
@@ -38,6 +39,7 @@ from stackd.engine.slots.slots import Slot, is_live
 from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.slots.update_slots import END_OF_SLOTS, UpdateSlot, needs_update, upcoming_slots, update_slot_of
 from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Service, Task
@@ -92,6 +94,12 @@ def _update(slots: SlotSet) -> bool:
         return True
     unseen = iter(()) if slots.scope is None else upcoming_slots(slots, rollout)
     return _UpdatePass(slots, rollout).run(update_slots, todo, unseen)
+
+
+def suspend_update(slots: SlotSet) -> None:
+    """Leave each replica of an interrupted update with one task, because the canary of a newer update is in progress."""
+    update_slots = [update_slot for slot in slots if (update_slot := _prune_slot(slots, slot)) is not None]
+    _remove_new_tasks(slots, update_slots)
 
 
 def _is_open(view: View, service: Service) -> bool:
@@ -395,7 +403,7 @@ def _complete(draft: Draft, rollout: Rollout, config: UpdateConfig) -> None:
         rollout,
         state=RolloutState.ROLLBACK_COMPLETED if rolled_back else RolloutState.COMPLETED,
         completed_at=draft.now,
-        message=_completion_message(rollout, "rollback" if rolled_back else "update"),
+        message=_completion_message(rollout, "rollback" if rolled_back else "update") + _canary_note(rollout),
     )
 
 
@@ -407,6 +415,21 @@ def _completion_message(rollout: Rollout, what: str) -> str:
     return f"{what} completed"
 
 
+_CANARY_MESSAGES = {
+    CanaryPhase.STARTING: "canary is starting",
+    CanaryPhase.OBSERVING: "canary is running",
+    CanaryPhase.WAITING: "canary is waiting for a decision",
+}
+
+
+def _canary_note(rollout: Rollout) -> str:
+    """Return the suffix of a rollout's message that says that its canary has not passed, or ""."""
+    canary = rollout.canary
+    if canary is None or canary.verdict in (None, CanaryVerdict.PASSED):
+        return ""
+    return f"; {describe_verdict(canary)}"
+
+
 def update_rollout_message(draft: Draft, service: Service) -> None:
     """Update the rollout's message with its progress or the reason why it is blocked. This runs after scheduling."""
     rollout = draft.rollouts.get(service.id)
@@ -414,6 +437,10 @@ def update_rollout_message(draft: Draft, service: Service) -> None:
         return
     what = "rollback" if rollout.state is RolloutState.ROLLBACK_STARTED else "update"
     going = f"{what} in progress: {rollout.cause}" if rollout.cause else f"{what} in progress"
+    if rollout.canary is not None and rollout.canary.has_tasks:
+        what, going = "canary", _CANARY_MESSAGES[rollout.canary.phase]
+    else:
+        going += _canary_note(rollout)
     stuck = any(
         is_live(task) and status.reason and status.state < TaskState.ASSIGNED
         for task in draft.transitioning_tasks(service.id)

@@ -299,6 +299,7 @@ class Task(Record, tag="task"):
     - `order`: overrides the update order: stop-first if both tasks cannot fit at once, start-first for a move.
     - `overlap_until`: the deadline for stopping the old task of a move; 0 waits until this task runs.
     - `failures`, `failing_since`: the number of earlier failed tasks of this spec in the slot, and the time of the first.
+    - `is_canary`: the task runs beside its slot's old task, until the update adopts or stops it (`slots.canary`).
     - `why_made`, `why_stopped`: short reasons that are shown to users.
     """
 
@@ -325,6 +326,7 @@ class Task(Record, tag="task"):
     why_made: Annotated[str, since(2)] = ""
     why_stopped: Annotated[str, since(2)] = ""
     failing_since: Annotated[Instant, since(2)] = Instant(0)
+    is_canary: Annotated[bool, since(6)] = False
 
     @property
     def key(self) -> str:

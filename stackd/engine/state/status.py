@@ -12,6 +12,7 @@ from stackd.base.ids import NetworkId, NodeId, RevisionId, ServiceId, SpecDigest
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
+from stackd.engine.state.canary import Canary
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
@@ -129,6 +130,7 @@ class Rollout(Record, tag="rollout"):
     cursor: tuple[int, NodeId] = (0, NodeId(""))
     last_slot: int = 0
     sweep: bool = True
+    canary: Annotated[Canary | None, since(6)] = None
 
     @property
     def key(self) -> str:

@@ -98,7 +98,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             buckets = (f"service:{row.service_id}", f"node:{row.node_id}", block, *leaving, *unplaced)
             if row.replaces or row.gate is not None:
                 return (*buckets, "succeeding", f"succeeding:{row.node_id}", f"flux:{row.service_id}")
-            return (*buckets, f"flux:{row.service_id}") if row.desired is TaskState.READY else buckets
+            is_transitioning = row.desired is TaskState.READY or (row.is_canary and row.desired <= TaskState.COMPLETE)
+            return (*buckets, f"flux:{row.service_id}") if is_transitioning else buckets
         case TaskStatus():
             if row.state >= TaskState.ASSIGNED:
                 return ()
@@ -241,7 +242,7 @@ class View:
         return self._tasks(slot_block(service, block * SLOTS_PER_BLOCK or 1, NodeId("")))
 
     def transitioning_tasks(self, service: ServiceId) -> list[Task]:
-        """Return the service's tasks that are replacing another task or waiting to start."""
+        """Return the service's tasks that are replacing another task or waiting to start, and its live canary tasks."""
         return self._tasks(f"flux:{service}")
 
     def tasks_to_remove(self, service: ServiceId) -> list[Task]:

@@ -1,0 +1,175 @@
+"""The canary phase of a rolling update: new tasks run beside the old ones until there is a verdict (design/034).
+
+A canary task shares the slot of an old task. While the canary is unfinished, the other stages don't see canary tasks and
+reconcile the service with its previous spec. So no task but a canary has the new spec, even after a crash or a scale-up.
+
+The engine fails a canary whose task ends or doesn't start. It knows nothing of requests: that verdict is an input.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from stackd.base.time import SECOND, after
+from stackd.engine.slots.canary_state import canary_tasks, running_canaries, unfinished_canary
+from stackd.engine.slots.rollout import (
+    act_on_failure,
+    describe_blocking_task,
+    describe_ended_task,
+    progress_deadline,
+    put_rollout,
+    start_rollout,
+)
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_live, spec_of, task_eviction_reason
+from stackd.engine.state.canary import Canary, CanaryPhase, CanaryVerdict
+from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
+from stackd.engine.state.values import RolloutState
+from stackd.engine.state.view import View
+from stackd.spec.stack import FailureAction
+
+
+def begin_canary(draft: Draft, service: Service) -> None:
+    """Start a canary for a service that has just been changed, if it asks for one and the change replaces running tasks.
+
+    This is part of the change itself, so that a second change in the same batch can't take the untested spec for the stable
+    one.
+    """
+    if service.settings.canary is None or service.previous is None or service.previous.spec == service.spec:
+        return
+    wanted = DesiredSpec(draft, service)
+    outdated = [task for task in _regular_tasks(draft, service) if not wanted.is_up_to_date(task)]
+    if not any(_runs(draft, task) for task in outdated):
+        if outdated:
+            draft.event("canary.skipped", service.name, "no old task is running", stack=service.stack)
+    elif any(spec_of(draft, digest).fence for digest in {service.previous.spec, *(task.spec for task in outdated)}):
+        draft.event("canary.skipped", service.name, "the old tasks have `fence`", stack=service.stack)
+    else:
+        total = len({slot_key(task) for task in outdated})
+        start_rollout(draft, service, RolloutState.UPDATING, "canary is starting", total=total, canary=Canary())
+
+
+def check_canary(draft: Draft, service: Service) -> bool:
+    """Stop the canary tasks that are obsolete or must leave their node. If the canary has failed, apply the failure action and
+    return True.
+    """
+    canary, rollout = unfinished_canary(draft, service), draft.rollouts.get(service.id)
+    generation = rollout.generation if rollout is not None and canary is not None and canary.has_tasks else None
+    for task in canary_tasks(draft, service):
+        if task.rollout != generation:
+            _slots(draft, service, task).stop(task, "the canary is no longer needed")
+        elif reason := task_eviction_reason(draft, task):
+            _slots(draft, service, task).remove(task, reason)
+    if rollout is None or generation is None:
+        return False
+    ended = [task for task in canary_tasks(draft, service) if is_terminal(draft.status_of(task.id).state)]
+    if failed := [task for task in ended if draft.status_of(task.id).state in SELF_TERMINATED]:
+        fail_canary(draft, service, rollout, f"its canary {describe_ended_task(draft, service, failed[0])}", failed[0])
+        return True
+    for task in ended:
+        _slots(draft, service, task).remove(task, "its node has stopped the task")
+    if 0 < progress_deadline(rollout, service.settings.update) <= draft.now:
+        seconds = service.settings.update.progress_deadline_ns / SECOND
+        cause = f"its canary did not start within {seconds:g} s: {describe_blocking_task(draft, service)}"
+        fail_canary(draft, service, rollout, cause)
+        return True
+    return False
+
+
+def fill_canary(draft: Draft, service: Service) -> None:
+    """Create the missing canary tasks, and observe the canary once all of them run. Call this after the orchestrator, which
+    decides which slots exist.
+    """
+    canary, rollout, settings = unfinished_canary(draft, service), draft.rollouts.get(service.id), service.settings.canary
+    if canary is None or not canary.has_tasks or rollout is None or settings is None:
+        return
+    if service.settings.mode not in GLOBAL_MODES and not service.settings.replicas:
+        finish_canary(draft, service, record_verdict(draft, service, rollout, CanaryVerdict.UNJUDGED, "no replicas"))
+        return
+    tasks = canary_tasks(draft, service)
+    if len(tasks) < settings.tasks:
+        slots = SlotSet(draft, service, None)
+        for slot in _free_slots(slots)[: settings.tasks - len(tasks)]:
+            tasks.append(slots.create_task(slot.key, "canary of the update", rollout=rollout.generation, is_canary=True))
+    all_run = bool(tasks) and all(_runs(draft, task) for task in tasks)
+    if all_run and canary.phase is CanaryPhase.STARTING:
+        put_canary(draft, rollout, phase=CanaryPhase.OBSERVING, until=after(draft.now, settings.time_ns))
+    elif not all_run:
+        if canary.phase is not CanaryPhase.STARTING:
+            rollout = put_rollout(draft, rollout, canary=Canary(), progress_at=draft.now)
+        draft.wake(progress_deadline(rollout, service.settings.update), service.id)
+
+
+def _free_slots(slots: SlotSet) -> list[Slot]:
+    """Return the slots that can get a canary task, starting with those that run an old task."""
+    view, wanted = slots.draft, slots.wanted
+    free = [
+        slot
+        for slot in slots
+        if any(not task.is_canary and task.desired is not TaskState.REMOVE for task in slot.tasks)
+        and not any(task.is_canary for task in slot.live)
+        and accepts_tasks(view, slots.service, wanted.spec, slot.key)
+    ]
+    return sorted(free, key=lambda slot: not any(_runs(view, task) and not wanted.is_up_to_date(task) for task in slot.live))
+
+
+def record_verdict(draft: Draft, service: Service, rollout: Rollout, verdict: CanaryVerdict, result: str) -> Rollout:
+    """Store the verdict on a canary, and emit its event."""
+    draft.event(f"canary.{verdict}", service.name, result, stack=service.stack, revision=service.revision)
+    return put_canary(draft, rollout, verdict=verdict, result=result)
+
+
+def fail_canary(draft: Draft, service: Service, rollout: Rollout, cause: str, culprit: Task | None = None) -> None:
+    """Stop a failed canary and apply the update's failure action. `culprit` is the task that has ended, if any."""
+    tasks, action = canary_tasks(draft, service), service.settings.update.failure_action
+    for task in tasks:
+        _slots(draft, service, task).stop(task, "the canary has failed")
+    rollout = record_verdict(draft, service, rollout, CanaryVerdict.FAILED, cause)
+    if action is FailureAction.CONTINUE:
+        finish_canary(draft, service, rollout)
+        return
+    rollout = put_canary(draft, rollout, phase=CanaryPhase.STOPPED)
+    blamed = (culprit.id,) if culprit is not None else tuple(task.id for task in tasks)
+    act_on_failure(draft, service, put_rollout(draft, rollout, failed=blamed, progress_at=draft.now), action, cause)
+
+
+def finish_canary(draft: Draft, service: Service, rollout: Rollout) -> None:
+    """Let the rolling update begin. Each canary task becomes the replacement of the old task in its slot."""
+    wanted = DesiredSpec(draft, service)
+    outdated = {slot_key(task) for task in _regular_tasks(draft, service) if not wanted.is_up_to_date(task)}
+    for task in canary_tasks(draft, service):
+        slots = _slots(draft, service, task)
+        old = [one for slot in slots.in_scope() for one in slot.live if not one.is_canary]
+        slots.change(task, "the canary has finished", is_canary=False, replaces=old[0].id if old else "")
+    rollout = put_canary(draft, rollout, phase=CanaryPhase.FINISHED)
+    put_rollout(draft, rollout, total=len(outdated), progress_at=draft.now)
+
+
+def put_canary(draft: Draft, rollout: Rollout, **fields: Any) -> Rollout:
+    """Store `rollout` with the given `fields` of its canary changed."""
+    return put_rollout(draft, rollout, canary=msgspec.structs.replace(rollout.canary or Canary(), **fields))
+
+
+def restart_observations(draft: Draft) -> None:
+    """Observe each canary for its full time again, because a new leader has no request counts."""
+    for service, rollout, canary in list(running_canaries(draft)):
+        if canary.phase is CanaryPhase.OBSERVING and service.settings.canary is not None:
+            put_canary(draft, rollout, until=after(draft.now, service.settings.canary.time_ns))
+
+
+def _slots(draft: Draft, service: Service, task: Task) -> SlotSet:
+    return SlotSet(draft, service, {slot_key(task)})
+
+
+def _regular_tasks(view: View, service: Service) -> list[Task]:
+    return [task for task in view.tasks_of_service(service.id) if is_live(task) and not task.is_canary]
+
+
+def _runs(view: View, task: Task) -> bool:
+    return view.status_of(task.id).state is TaskState.RUNNING
