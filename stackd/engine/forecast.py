@@ -17,14 +17,16 @@ import msgspec
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
-from stackd.engine.admit.inputs import Input, Reply, ReportTasks, Wake
+from stackd.engine.admit.canary_inputs import JudgeCanary
+from stackd.engine.admit.inputs import Input, PauseService, Reply, ReportTasks, Wake
 from stackd.engine.slots.update_order import update_blockers
+from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.dirty import PREVIEWS
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Store, Transaction, View
 from stackd.engine.state.task_state import Step, TaskState, is_terminal, next_step
-from stackd.engine.state.values import ACTIVE, NodeState
+from stackd.engine.state.values import ACTIVE, SYSTEM, NodeState
 from stackd.engine.step import step
 
 EVENTS_MAX = 50_000
@@ -124,6 +126,9 @@ _STATE_AFTER = {
 """Task state that results from each agent operation. WAIT applies only to jobs, since other tasks keep running."""
 
 
+_Event = Wake | TaskStatus | JudgeCanary | PauseService
+
+
 class ForecastRun:
     """A simulated deployment in progress: a copy of the cluster state, the queue of future events, and the results so far.
 
@@ -136,7 +141,7 @@ class ForecastRun:
         self._start = start
         self._timings = timings
         self._entropy = _CountedEntropy(seed)
-        self._events: list[tuple[Instant, int, Wake | TaskStatus]] = []
+        self._events: list[tuple[Instant, int, _Event]] = []
         self._order = 0
         self._expected: dict[TaskId, TaskStatus] = {}
         self._reasons: dict[str, str] = {}
@@ -157,6 +162,8 @@ class ForecastRun:
             self._records[task.service_id] += 1
             self._running[task.service_id] += self._store.view.status_of(task.id).state is TaskState.RUNNING
             self._expect_report(task, now)
+        for rollout in self._store.view.rollouts.values():
+            self._expect_verdict(rollout, now)
         _, *replies = self._decide((Wake(services=tuple(_services_with_deadlines(self._store.view))), *inputs), now)
         self.result.replies = tuple(replies)
         for _ in range(EVENTS_MAX):
@@ -186,6 +193,8 @@ class ForecastRun:
             if isinstance(event, Wake):
                 inputs.append(event)
                 services.update(event.services, event.unfilled)
+            elif not isinstance(event, TaskStatus):
+                inputs.append(event)
             elif self._expected.get(event.id) is event and (task := self._store.view.tasks.get(event.id)) is not None:
                 inputs.append(ReportTasks(node_id=task.node_id, statuses=(event,)))
                 services.add(task.service_id)
@@ -208,7 +217,7 @@ class ForecastRun:
             self._push(now, decision.rest)
         return decision.replies
 
-    def _push(self, at: Instant, event: Wake | TaskStatus) -> None:
+    def _push(self, at: Instant, event: _Event) -> None:
         self._order += 1
         heapq.heappush(self._events, (at, self._order, event))
 
@@ -227,6 +236,8 @@ class ForecastRun:
         for row in transaction.puts:
             if isinstance(row, Service) and not row.removing and (found := update_blockers(view, row)):
                 self.result.waits.setdefault(row.id, found[0].why)
+            if isinstance(row, Rollout):
+                self._expect_verdict(row, now)
             task_id = row.id if isinstance(row, Task | TaskStatus) else None
             if task_id is not None and (present := view.tasks.get(task_id)) is not None:
                 self._expect_report(present, now)
@@ -241,6 +252,17 @@ class ForecastRun:
             self._running[task.service_id] += (action == RUNNING) - (action == STOPPED)
         for service, count in before.items():
             self.result.lowest[service] = min(self.result.lowest.get(service, count), self._running[service])
+
+    def _expect_verdict(self, rollout: Rollout, now: Instant) -> None:
+        """Queue the end of a canary, assuming that it passes, and that a user then continues the update at once."""
+        canary, service = rollout.canary, self._store.view.services.get(rollout.service_id)
+        if canary is not None and canary.phase is CanaryPhase.OBSERVING:
+            passed = JudgeCanary(
+                service_id=rollout.service_id, generation=rollout.generation, verdict=CanaryVerdict.PASSED, result=""
+            )
+            self._push(max(now, canary.until), passed)
+        elif canary is not None and canary.phase is CanaryPhase.WAITING and service is not None:
+            self._push(now, PauseService(name=service.name, principal=SYSTEM, resume=True))
 
     def _expect_report(self, task: Task, now: Instant) -> None:
         """Queue the status report that a node would send after its next operation on the task, if there is one."""

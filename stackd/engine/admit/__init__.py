@@ -20,6 +20,8 @@ from stackd.engine.admit.backups import (
     set_backup_target,
 )
 from stackd.engine.admit.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
+from stackd.engine.admit.canary import judge_canary
+from stackd.engine.admit.canary_inputs import JudgeCanary
 from stackd.engine.admit.certificates import put_certificates
 from stackd.engine.admit.cluster import add_file_key, raise_level, update_cluster
 from stackd.engine.admit.content_updates import update_file
@@ -115,6 +117,7 @@ from stackd.engine.admit.sources import (
 from stackd.engine.admit.users import put_user, remove_user
 from stackd.engine.admit.validation import validate
 from stackd.engine.admit.volumes import release_volume, remove_volume, report_volumes
+from stackd.engine.slots.canary import restart_observations
 from stackd.engine.slots.rollout import reset_progress_deadlines
 from stackd.engine.state.dirty import UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
@@ -211,6 +214,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
                 return rollback_service(draft, dirty, given)
         case PauseService():
             return pause_service(draft, dirty, given)
+        case JudgeCanary():
+            return judge_canary(draft, dirty, given)
         case RemoveService():
             return remove_service(draft, dirty, given)
         case RegisterNode():
@@ -304,6 +309,7 @@ def _full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
     dirty.mark_all(draft)
     reset_node_states(draft)
     reset_progress_deadlines(draft)
+    restart_observations(draft)
     if draft.cluster is not None:
         return Applied(changed=False)
     draft.put(Cluster(id=given.cluster_id or draft.new_id(), created_at=draft.now))

@@ -391,6 +391,7 @@ class _Deployment:
             spec,
             one.settings,
             principal=self._given.principal,
+            is_revert=bool(self._given.back_from),
             revision=self.revision_id,
             override=False,
             allowed=allowed,

@@ -35,7 +35,9 @@ def evidence_of(view: View, revision: Revision, failing: Iterable[Service]) -> t
 def _evidence(view: View, sources: Iterable[tuple[Service, RevisionId]]) -> Iterator[FailureEvidence]:
     for service, revision in sources:
         tasks = [task for task in view.tasks_of_service(service.id) if task.revision == revision]
-        failed = [task for task in tasks if view.status_of(task.id).state in _FAILED_STATES]
+        failed = [
+            task for task in tasks if view.status_of(task.id).state in _FAILED_STATES or view.status_of(task.id).last_lines
+        ]
         if failed:
             task = max(failed, key=lambda one: one.version)
             status = view.status_of(task.id)
@@ -43,7 +45,7 @@ def _evidence(view: View, sources: Iterable[tuple[Service, RevisionId]]) -> Iter
                 task=task_name(service, task),
                 node=task.node_id,
                 at=status.at,
-                message=status.error or status.message,
+                message=status.error or (task.why_stopped if task.is_canary else status.message),
                 exit_code=status.exit_code,
                 last_lines=status.last_lines,
             )

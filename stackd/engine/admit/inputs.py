@@ -12,6 +12,7 @@ from stackd.base.ids import NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
+from stackd.engine.admit.canary_inputs import JudgeCanary
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Blob, Certificate, CertificateAuthority, CertificateOrder, Node, Source, SpecRow
@@ -686,6 +687,7 @@ Input = (
     | RecordAction
     | RollbackService
     | PauseService
+    | JudgeCanary
     | RemoveService
     | RemoveStack
     | UpdateCluster
@@ -749,6 +751,7 @@ OBSERVATIONS = (
     RaiseLevel,
     ReportVolumes,
     ReportBackup,
+    JudgeCanary,
 )
 """Input types that report observed state, as opposed to commands that request a change."""
 

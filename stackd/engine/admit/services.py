@@ -14,6 +14,8 @@ from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import Applied, ForceUpdate, RollbackService, ScaleService, SetSpec
 from stackd.engine.admit.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
+from stackd.engine.slots.canary import begin_canary
+from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.rollout import next_iteration, present_as_previous, roll_back
 from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
@@ -44,22 +46,25 @@ def change_service(
     settings: ServiceSettings,
     *,
     principal: Principal,
+    is_revert: bool = False,
     **fields: Any,
 ) -> Service:
     """Store a new spec or new settings for a service. If an internal error had stopped the service's reconciliation, it
-    resumes.
+    resumes. A change that `is_revert` returns to an earlier deployment, and has no canary.
     """
     scaled_only = spec == service.spec and _unscaled(settings) == _unscaled(service.settings)
     rollout = draft.rollouts.get(service.id)
     rolling = rollout is not None and rollout.state in ACTIVE
+    is_untested = unfinished_canary(draft, service) is not None  # such a version must not become the target of a rollback
+    previous = service.previous if is_untested else present_as_previous(service)
     changed = msgspec.structs.replace(
         service,
         spec=spec,
         settings=settings,
         iteration=next_iteration(service, spec),
-        previous=_rescaled_previous(service, settings) if scaled_only and rolling else present_as_previous(service),
+        previous=_rescaled_previous(service, settings) if scaled_only and (rolling or is_untested) else previous,
         version=draft.next_version,
-        spec_version=draft.next_version,
+        spec_version=fields.pop("spec_version", draft.next_version),
         updated_at=draft.now,
         frozen="",
         **fields,
@@ -76,6 +81,10 @@ def change_service(
         principal=principal,
         revision=fields.get("revision", RevisionId("")),
     )
+    if is_untested and not scaled_only and rollout is not None:
+        draft.put(msgspec.structs.replace(rollout, canary=None))
+    if not scaled_only and not is_revert:
+        begin_canary(draft, changed)
     return changed
 
 

@@ -47,7 +47,7 @@ def _submit(draft: Draft, dirty: Dirty, service: Service, version: NextVersion) 
     deployment.
     """
     revision = draft.revisions.get(service.revision)
-    changed = change_service(
+    return change_service(
         draft,
         dirty,
         msgspec.structs.replace(service, next=None),
@@ -56,7 +56,6 @@ def _submit(draft: Draft, dirty: Dirty, service: Service, version: NextVersion) 
         principal=revision.principal if revision is not None else SYSTEM,
         revision=service.revision,
         allowed=version.allowed,
+        spec_version=version.spec_version,
+        is_revert=revision is not None and bool(revision.back_from),
     )
-    changed = msgspec.structs.replace(changed, spec_version=version.spec_version)
-    draft.put(changed)
-    return changed

@@ -14,6 +14,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import SpecDigest
 from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs, encode
+from stackd.engine.admit.canary import check_entry_nodes
 from stackd.engine.admit.inputs import (
     CreateFile,
     CreateNetwork,
@@ -82,6 +83,8 @@ def check_service(view: View, name: str, spec: TaskSpec, settings: ServiceSettin
     """Raise Refusal if a service's new spec or settings have an invalid value. A value that the stored service (`present`)
     already has is accepted, so that services from earlier releases can still be updated.
     """
+    if settings.canary is not None and (present is None or present.submitted.settings.canary is None):
+        check_entry_nodes(view, name)
     if found := list(invalid_in_service(spec, settings)):
         known = set(_invalid_in_stored(view, present)) if present is not None else ()
         _refuse(f"service {name}", (one for one in found if one not in known))

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from stackd.engine.check.canaries import check_canary
 from stackd.engine.slots.dependencies import dependencies_of, has_started, unmet_dependencies
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.rollout import update_config_of
@@ -30,6 +31,7 @@ def check_services(old: View, new: View) -> Iterator[str]:
             continue
         yield from _check_job(old, new, service)
         yield from _check_moves(old, new, service)
+        yield from check_canary(old, new, service)
         yield from _check_fences(old, new, service)
         yield from _check_startup_order(old, new, service)
         yield from _check_update_order(old, new, service)

@@ -1,0 +1,73 @@
+"""Admission of the verdict on a canary, and of a user's decision to continue."""
+
+from __future__ import annotations
+
+from stackd.engine.admit.canary_inputs import JudgeCanary
+from stackd.engine.admit.inputs import Applied
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.schedule.filters import LEVEL_6_SPECS
+from stackd.engine.slots.canary import fail_canary, finish_canary, put_canary, record_verdict
+from stackd.engine.slots.canary_state import canary_tasks, unfinished_canary
+from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service
+from stackd.engine.state.routes import ingress_ports
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import NodeState, Principal
+from stackd.engine.state.view import View
+
+
+def judge_canary(draft: Draft, dirty: Dirty, given: JudgeCanary) -> Applied:
+    """Apply the verdict on a canary. One on an earlier canary is ignored, and only a failure counts before the time is up."""
+    service, rollout = draft.services.get(given.service_id), draft.rollouts.get(given.service_id)
+    if service is None or service.is_shutting_down or rollout is None or rollout.generation != given.generation:
+        return Applied(changed=False)
+    canary = unfinished_canary(draft, service)
+    if canary is None or not canary.has_tasks:
+        return Applied(changed=False)
+    if given.verdict is CanaryVerdict.FAILED:
+        fail_canary(draft, service, rollout, given.result)
+    elif canary.phase is not CanaryPhase.OBSERVING or draft.now < canary.until or not _is_intact(draft, service):
+        return Applied(changed=False)
+    elif service.settings.canary is not None and service.settings.canary.waits:
+        put_canary(draft, record_verdict(draft, service, rollout, given.verdict, given.result), phase=CanaryPhase.WAITING)
+    else:
+        finish_canary(draft, service, record_verdict(draft, service, rollout, given.verdict, given.result))
+    dirty.mark([service.id])
+    return Applied(changed=True)
+
+
+def promote_canary(draft: Draft, dirty: Dirty, service: Service, rollout: Rollout, principal: Principal) -> Applied:
+    """Continue an update at a user's request, without waiting any longer for its canary. Raises Refusal unless it runs."""
+    if not _is_intact(draft, service):
+        hint = f"wait until it runs; `stackd why {service.name}` shows its state"
+        raise Refusal(
+            "service.canary.starting", f"cannot continue the update of {service.name}: its canary is not running", hint
+        )
+    draft.event("canary.promoted", service.name, f"update continued by {principal.name}", stack=service.stack)
+    if rollout.canary is not None and rollout.canary.verdict is None:
+        rollout = record_verdict(draft, service, rollout, CanaryVerdict.UNJUDGED, f"ended early by {principal.name}")
+    finish_canary(draft, service, rollout)
+    dirty.mark([service.id])
+    return Applied(changed=True, version=service.version)
+
+
+def _is_intact(view: View, service: Service) -> bool:
+    """Return True if all canary tasks of the current rollout run. An earlier input of the same batch may have changed that."""
+    tasks, rollout = canary_tasks(view, service), view.rollouts.get(service.id)
+    return bool(tasks) and all(
+        rollout is not None and task.rollout == rollout.generation and view.status_of(task.id).state is TaskState.RUNNING
+        for task in tasks
+    )
+
+
+def check_entry_nodes(view: View, name: str) -> None:
+    """Raise Refusal if an entry node is too old to count the requests of the canary that the service `name` is to get."""
+    for node in view.ingress_nodes():
+        status = view.node_statuses.get(node.id)
+        is_serving = ingress_ports(node) is not None and status is not None and status.state is NodeState.READY
+        if status is not None and is_serving and LEVEL_6_SPECS not in status.description.features:
+            message = f"the canary of {name} needs a newer version of stackd on the entry node {status.description.hostname}"
+            raise Refusal("cluster.upgrading", message, "upgrade that node; `stackd node ls -o wide` shows the versions")
