@@ -143,7 +143,7 @@ class Agent:
         self._cache = cache
         self._monitor = monitor
         self._archive = LogArchive(log_archive, clock) if log_archive else None
-        self._ingress = IngressNode(executor.networks, access_log)
+        self._ingress = IngressNode(executor.networks, access_log, self.send_heartbeat_now)
         self._redirected = False
         self._sent_certificate: NodeCertificate | None = None
         self._reporter = StatusReporter()

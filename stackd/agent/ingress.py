@@ -10,6 +10,7 @@ import asyncio
 import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -27,9 +28,15 @@ from stackd.net.kernel import namespaces
 
 
 class IngressNode:
-    """Manages this node's HTTP reverse proxy (ingress), which reaches tasks over the overlay networks in `networks`."""
+    """Manages this node's HTTP reverse proxy (ingress), which reaches tasks over the overlay networks in `networks`.
 
-    def __init__(self, networks: NetworkBackend, access_log: Path | None = None) -> None:
+    `report_now` is called when `take_traffic` has the responses of a canary, which must not wait for the next heartbeat.
+    """
+
+    def __init__(
+        self, networks: NetworkBackend, access_log: Path | None = None, report_now: Callable[[], None] = lambda: None
+    ) -> None:
+        self._report_now = report_now
         self._networks = networks
         self._access_log = access_log or Path(os.devnull)
         self._proxy: IngressReconciler | None = None
@@ -59,7 +66,8 @@ class IngressNode:
         the proxy.
         """
         if self._proxy is None:
-            self._proxy = IngressReconciler(_ProxyHost(self._networks), self._access_log)
+            report = partial(asyncio.get_running_loop().call_soon_threadsafe, self._report_now)
+            self._proxy = IngressReconciler(_ProxyHost(self._networks), self._access_log, report)
             self._proxy.open()
         self._proxy.submit(message)
 

@@ -15,14 +15,18 @@ from stackd.engine.state.values import Attachment, IngressSettings
 from stackd.spec.routing.router import PathMatch
 from stackd.spec.routing.rules import Rules
 
+CANARY_HEADER = "X-Stackd-Canary"
+"""Request header that, with the value 1, selects the canary tasks of a route while it has any."""
+
 
 class RouteBackend(Record):
     """A task to which the ingress proxy forwards HTTP requests, with the task's address on a network that the proxy is also
-    attached to.
+    attached to. Only tasks with `is_canary` get the requests that have CANARY_HEADER.
     """
 
     task: TaskId
     address: str
+    is_canary: bool = False
 
 
 class AuthService(Record):

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from stackd.engine.state.values import IngressSettings
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
+from stackd.ingress.desired_state import CANARY_HEADER
 from stackd.ingress.traffic import LATENCY_BOUNDS_MS, STATUS_CLASSES
 
 BACKENDS = 400
@@ -39,10 +40,11 @@ reads only what it can forward, so TCP limits the data in flight.
 REWRITE_BYTES = 8 * 1024
 """The part of HAProxy's buffer that is kept free for headers that the proxy adds."""
 
-MAPS = RULE_MAP, GUARD_MAP, BACKEND_MAP, TRUSTED_MAP, ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP = (
+MAPS = RULE_MAP, GUARD_MAP, BACKEND_MAP, CANARY_MAP, TRUSTED_MAP, ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP = (
     "rules.map",
     "guards.map",
     "backends.map",
+    "canaries.map",
     "trusted.map",
     "routes.map",
     "secure.map",
@@ -183,6 +185,8 @@ if {{ var(txn.route) -m beg -- -|| }}
   http-request allow if !has_rules !{{ var(txn.normalized) -m found }}
 lua: http-request lua.request
   http-request deny deny_status 503 if !{{ var(txn.passed) -m found }}
+  use_backend %[var(txn.route),field(1,|),map_str({folder}/{canary_map})] if {{ req.hdr({canary_header}) -m str 1 }} \
+{{ var(txn.route),field(1,|),map_str({folder}/{canary_map}) -m found }}
   use_backend %[var(txn.route),field(1,|)]
 
 lua: http-response lua.response if {{ var(txn.edits) -m found }}
@@ -305,6 +309,8 @@ def render_config(
         answers=CHALLENGE_MAP,
         trusted=TRUSTED_MAP,
         backend_map=BACKEND_MAP,
+        canary_map=CANARY_MAP,
+        canary_header=CANARY_HEADER,
         rule_map=RULE_MAP,
         guard_map=GUARD_MAP,
         counters=COUNTERS,

@@ -99,6 +99,10 @@ class HaproxyRuntime:
         """Return True if any HAProxy backend server is draining: it gets no new requests, but may still have active ones."""
         return bool(self._state.draining)
 
+    @property
+    def has_canaries(self) -> bool:
+        return bool(self._tables.canaries)
+
     def info(self) -> dict[str, str]:
         """Return the fields of HAProxy's `show info`. Raises OSError if HAProxy isn't running."""
         lines = (line.partition(": ") for line in self._send("show info").splitlines())
@@ -166,6 +170,11 @@ class HaproxyRuntime:
         """Read HAProxy's request counters into `meter`."""
         routes = parse_route_counters(self._send(f"show table {config.COUNTERS}"))
         meter.record(routes, parse_server_counters(self._send("show stat -1 4 -1")), self._tables.route_names)
+
+    def measure_canaries(self, meter: TrafficMeter) -> bool:
+        """Read the counters of the backends that have a canary into `meter`. Return True if it has any to report."""
+        backends = self._tables.canaries.items()
+        return meter.record_compared({one: parse_server_counters(self._send(f"show stat {one[0]} 4 -1")) for one in backends})
 
     def remove_drained(self) -> None:
         """Delete the HAProxy backend servers that were draining and have finished their requests. Their idle connections are

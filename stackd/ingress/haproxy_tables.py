@@ -59,12 +59,14 @@ class Destination(NamedTuple):
 @dataclass(slots=True)
 class Tables:
     """The desired contents of HAProxy. `servers` has the address of each server by backend, `route_names` the routes by the
-    ID under which requests are counted, and `failures` the routes that can't be served, by reason.
+    ID under which requests are counted, and `failures` the routes that can't be served, by reason. `canaries` has the names of
+    the canary servers of each backend that has any.
     """
 
     maps: Maps = field(default_factory=lambda: {name: {} for name in config.MAPS})
     servers: dict[str, dict[str, str]] = field(default_factory=dict)
     route_names: dict[str, str] = field(default_factory=dict)
+    canaries: dict[str, frozenset[str]] = field(default_factory=dict)
     failures: defaultdict[str, list[IngressRoute]] = field(default_factory=lambda: defaultdict(list))
 
 
@@ -101,7 +103,9 @@ def plan_tables(
 
 
 def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Mapping[str, str], busy: Collection[str]) -> None:
-    """Give each destination one of HAProxy's preallocated backends, and fill it with the destination's tasks."""
+    """Give each destination one of HAProxy's preallocated backends, and fill it with the destination's tasks. A destination
+    with canary tasks gets a second backend with only those, for the requests that ask for them.
+    """
     targets = {_destination(one): one for site in sites for one in _targets(site)}
     taken = {*current.values(), *busy}
     free = {
@@ -111,6 +115,16 @@ def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Map
         if backend := current.get(destination.key) or next(free[destination.compress], "") or next(free[False], ""):
             tables.maps[config.BACKEND_MAP][destination.key] = backend
             tables.servers[backend] = servers_of(target)
+    for destination, target in targets.items():
+        backend, key = tables.maps[config.BACKEND_MAP].get(destination.key, ""), f"{destination.key}-canary"
+        if not backend or not (servers := servers_of(target, only_canaries=True)):
+            continue
+        tables.canaries[backend] = frozenset(servers)
+        second = current.get(key) or next(free[destination.compress], "") or next(free[False], "")
+        tables.maps[config.CANARY_MAP][backend] = second or _NO_ROUTE  # without a free backend, answer 503
+        if second:
+            tables.maps[config.BACKEND_MAP][key] = second
+            tables.servers[second] = servers
 
 
 def _targets(site: IngressRoute) -> Iterable[IngressRoute | AuthService]:
@@ -166,10 +180,11 @@ def _destination(target: IngressRoute | AuthService) -> Destination:
     return Destination(target.service, target.port, protocol, target.rules is not None and target.rules.compress)
 
 
-def servers_of(target: IngressRoute | AuthService) -> dict[str, str]:
+def servers_of(target: IngressRoute | AuthService, *, only_canaries: bool = False) -> dict[str, str]:
     """Return the addresses of the tasks behind a route by HAProxy server name: the task ID, the port and the protocol."""
     suffix = f".{target.port}{_destination(target).protocol}"
-    addresses = ((one.task, f"[{one.address}]" if ":" in one.address else one.address) for one in target.servers)
+    servers = (one for one in target.servers if one.is_canary or not only_canaries)
+    addresses = ((one.task, f"[{one.address}]" if ":" in one.address else one.address) for one in servers)
     return {f"{task}{suffix}": f"{address}:{target.port}" for task, address in addresses}
 
 

@@ -45,6 +45,9 @@ DRAIN_CHECK_SECONDS = 0.02
 each check.
 """
 
+CANARY_CHECK_SECONDS = 0.2
+"""Interval at which the responses of a canary are counted and reported. Clients get a bad canary's errors until then."""
+
 NAMESPACE = "namespace"
 """Name of the file, in HAProxy's state directory, on which its network namespace is bind-mounted."""
 
@@ -80,13 +83,19 @@ class IngressHost(Protocol):
 
 
 class IngressReconciler:
-    """Keeps the HAProxy process of one ingress node in its desired state. It logs to `access_log`. Thread-safe."""
+    """Keeps the HAProxy process of one ingress node in its desired state. It logs to `access_log`. Thread-safe.
 
-    def __init__(self, host: IngressHost, access_log: Path = Path(os.devnull)) -> None:
+    `on_canary_traffic` is called in the reconciler's thread when `traffic` has counts that the leader needs at once.
+    """
+
+    def __init__(
+        self, host: IngressHost, access_log: Path = Path(os.devnull), on_canary_traffic: Callable[[], object] = lambda: None
+    ) -> None:
         self.traffic = TrafficMeter()
         self.warning = ""
         """The reason why routes aren't being served, or "" if there is no problem."""
         self._host = host
+        self._on_canary_traffic = on_canary_traffic
         self._access_log = access_log
         self._desired = self._received = NO_INGRESS
         """The last whole update, and the same with the parts of an update that is still arriving."""
@@ -156,9 +165,10 @@ class IngressReconciler:
         if is_check:
             self._checked_at = time.monotonic()
         self._try_apply(has_changed=False, is_check=is_check)
+        interval = CANARY_CHECK_SECONDS if self._runtime is not None and self._runtime.has_canaries else CHECK_INTERVAL_SECONDS
         if self._runtime is not None and self._runtime.is_draining:
-            return self._drain_backoff.next_delay()  # draining a WebSocket can take hours
-        return CHECK_INTERVAL_SECONDS if self._desired.ports is not None else None
+            return min(interval, self._drain_backoff.next_delay())  # draining a WebSocket can take hours
+        return interval if self._desired.ports is not None else None
 
     def _try_apply(self, *, has_changed: bool, is_check: bool) -> None:
         """Start, update or stop HAProxy to match the desired HTTP routes, and store any failure in `warning`. The slower check
@@ -204,6 +214,8 @@ class IngressReconciler:
         assert self._runtime is not None
         if has_changed or is_check or is_new:
             self._route_failure = self._runtime.apply(desired)
+        if self._runtime.measure_canaries(self.traffic):
+            self._on_canary_traffic()
         if is_check:
             self._runtime.measure(self.traffic)
             rotate_access_log(self._access_log)

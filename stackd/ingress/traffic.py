@@ -20,6 +20,9 @@ Counts = tuple[int, ...]
 LATENCY_BOUNDS_MS.
 """
 
+CanaryBackend = tuple[str, frozenset[str]]
+"""An HAProxy backend with the names of its canary servers."""
+
 _COUNTER = re.compile(r" gpc\d+=(\d+)")
 _KEY = re.compile(r" key=(\w+)")
 _COUNTER_RANGE = 2**32
@@ -28,10 +31,14 @@ _COUNTER_RANGE = 2**32
 class TrafficReport(Record):
     """The responses of one ingress proxy since its previous report, by route name and by task. A task's 5xx include the
     requests that it failed to answer.
+
+    `compared` repeats the responses of the tasks that share a route with a canary, from when the canary could get requests.
+    It leaves out the requests that asked for the canary, so that both versions are judged by the same mix of requests.
     """
 
     routes: tuple[tuple[str, Counts], ...] = ()
     tasks: tuple[tuple[TaskId, Counts], ...] = ()
+    compared: tuple[tuple[TaskId, Counts], ...] = ()
 
 
 def add_counts(first: Counts, second: Counts) -> Counts:
@@ -64,10 +71,13 @@ class TrafficMeter:
         self._previous: tuple[Mapping[str, Counts], Mapping[tuple[str, str], Counts]] | None = None
         self._routes: dict[str, Counts] = {}
         self._tasks: dict[TaskId, Counts] = {}
+        self._previous_compared: Mapping[CanaryBackend, Mapping[tuple[str, str], Counts]] = {}
+        self._compared: dict[TaskId, Counts] = {}
 
     def restart(self) -> None:
         """Note that HAProxy has just started, so that its totals begin at zero. Those of an adopted HAProxy don't."""
         self._previous = {}, {}
+        self._previous_compared = {}
 
     def record(self, routes: Mapping[str, Counts], servers: Mapping[tuple[str, str], Counts], names: Mapping[str, str]) -> None:
         """Add what has changed since the previous reading. `names` has the route names by ID."""
@@ -77,16 +87,36 @@ class TrafficMeter:
             for id in routes.keys() & names.keys():
                 if any(new := _increase(old_routes.get(id, ()), routes[id])):
                     self._routes[names[id]] = add_counts(self._routes.get(names[id], ()), new)
-            for key, counts in servers.items():
-                if any(new := _increase(old_servers.get(key, ()), counts)):
-                    task = TaskId(key[1].rpartition(".")[0])
-                    self._tasks[task] = add_counts(self._tasks.get(task, ()), new)
+            _add_by_task(self._tasks, old_servers, servers)
+
+    def record_compared(self, readings: Mapping[CanaryBackend, Mapping[tuple[str, str], Counts]]) -> bool:
+        """Add what has changed in the backends that have a canary, and return True if there is anything to report about them.
+        The first reading after a backend's canary has changed only sets the baseline.
+        """
+        previous, self._previous_compared = self._previous_compared, readings
+        with self._lock:
+            for backend in readings.keys() & previous.keys():
+                _add_by_task(self._compared, previous[backend], readings[backend])
+            return bool(self._compared)
 
     def take(self) -> TrafficReport | None:
         """Return and forget the increments, or return None if there are none."""
         with self._lock:
             routes, tasks, self._routes, self._tasks = self._routes, self._tasks, {}, {}
-        return TrafficReport(routes=tuple(routes.items()), tasks=tuple(tasks.items())) if routes or tasks else None
+            compared, self._compared = self._compared, {}
+        if not (routes or tasks or compared):
+            return None
+        return TrafficReport(routes=tuple(routes.items()), tasks=tuple(tasks.items()), compared=tuple(compared.items()))
+
+
+def _add_by_task(
+    totals: dict[TaskId, Counts], before: Mapping[tuple[str, str], Counts], after: Mapping[tuple[str, str], Counts]
+) -> None:
+    """Add the difference between two readings of servers to the `totals` of their tasks."""
+    for key, counts in after.items():
+        if any(new := _increase(before.get(key, ()), counts)):
+            task = TaskId(key[1].rpartition(".")[0])
+            totals[task] = add_counts(totals.get(task, ()), new)
 
 
 def _increase(before: Iterable[int], after: Counts) -> Counts:

@@ -372,8 +372,9 @@ class TaskRunner:
     async def _stop(self) -> None:
         """Stop the task. Its state becomes SHUTDOWN regardless of its exit code (semantics 18)."""
         untouched = self.status.state <= TaskState.ACCEPTED
+        lines = await self._last_lines() if self.assignment.is_canary and self.status.state is TaskState.RUNNING else ()
         ended = None if untouched else await self.controller.stop()
-        self._transition(TaskState.SHUTDOWN, "shutdown", exit_code=None if ended is None else ended.code)
+        self._transition(TaskState.SHUTDOWN, "shutdown", exit_code=None if ended is None else ended.code, last_lines=lines)
 
     async def _fence_off(self) -> None:
         """Stop the task because this node is cut off from the managers, and another node may soon run its replacement. The

@@ -37,6 +37,7 @@ class Assignment(Record):
     - `allowed`: the host paths and privileges that the task may use (`engine.policy`).
     - `attachments`: the task's addresses on cluster networks.
     - `runs_image`: run the image even without Docker, although the spec doesn't say so.
+    - `is_canary`: report the last log lines also when the task is stopped, because they may explain its error responses.
     """
 
     id: TaskId
@@ -55,6 +56,7 @@ class Assignment(Record):
     allowed: tuple[str, ...] = EVERYTHING
     attachments: tuple[Attachment, ...] = ()
     runs_image: bool = False
+    is_canary: bool = False
 
     @property
     def name(self) -> str:

@@ -265,6 +265,7 @@ class NodeAssignments:
             allowed=_allowed(service, task) if service else (),
             attachments=task.attachments,
             runs_image=self._runs_image(task),
+            is_canary=task.is_canary,
         )
 
     def _runs_image(self, task: Task) -> bool:
@@ -279,7 +280,7 @@ class NodeAssignments:
         if endpoint is None or row is None or all(port.published for port in row.spec.ports):
             return ()
         order = task.order or update_config_of(service, self._view.rollouts.get(service.id)).order
-        if task.replaces and order is UpdateOrder.START_FIRST:
+        if task.is_canary or (task.replaces and order is UpdateOrder.START_FIRST):
             return ()
         unnumbered = {(port.protocol, port.target) for port in row.spec.ports if not port.published}
         return tuple(port for port in endpoint.ports if port.published and (port.protocol, port.target) in unnumbered)

@@ -63,6 +63,7 @@ class _Backend(NamedTuple):
 
     node_id: NodeId
     address: str
+    is_canary: bool
 
 
 class RouteTable:
@@ -249,7 +250,7 @@ class RouteTable:
     def _servers(self, service: ServiceId, node_id: NodeId) -> tuple[RouteBackend, ...]:
         here = bool(self._nodes.get(node_id, ("", False))[0])
         return tuple(
-            RouteBackend(task=task, address=backend.address)
+            RouteBackend(task=task, address=backend.address, is_canary=backend.is_canary)
             for task, backend in sorted(self._backends.get(service, {}).items())
             if backend.node_id == node_id or (here and self._nodes.get(backend.node_id, ("", False))[0])
         )
@@ -357,7 +358,9 @@ class RouteTable:
         if not runs or self._nodes.get(task.node_id, ("", True))[1]:
             return None
         attachment = next((one for one in task.attachments if self._proxy_endpoints.on(one.network)), None)
-        return _Backend(task.node_id, (attachment.v4 or attachment.v6).partition("/")[0]) if attachment is not None else None
+        if attachment is None:
+            return None
+        return _Backend(task.node_id, (attachment.v4 or attachment.v6).partition("/")[0], task.is_canary)
 
 
 def _pieces(routes: Iterable[tuple[str, IngressRoute | None]]) -> Iterator[dict[str, IngressRoute | None]]:

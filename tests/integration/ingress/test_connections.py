@@ -133,3 +133,25 @@ def test_no_request_is_lost_while_rules_and_tasks_change(proxy: ProxyUnderTest, 
         time.sleep(0.02)
     results = [json.loads(load.communicate()[0]) for load in loads]
     assert [(one["answered"], one["faults"]) for one in results] == [(requests // 2, {})] * 2
+
+
+def test_header_selects_the_canary_and_its_requests_are_not_compared(proxy: ProxyUnderTest) -> None:
+    canary, server = RouteBackend(task=TaskId("new"), address="127.0.1.2", is_canary=True), proxy.start_task("127.0.1.2")
+    guarded = a_route("b.test", Rules(allow=(("192.0.2.0/24",),)), servers=(TASK, canary))
+    proxy.serve(a_route("a.test"))
+    assert proxy.get("a.test/before", X_Stackd_Canary="1").status == 200
+    proxy.serve(a_route("a.test", servers=(TASK, canary)), guarded)
+    assert [proxy.get("a.test/status/500", X_Stackd_Canary="1").status for _ in range(4)] == [500] * 4
+    assert proxy.get("b.test/", X_Stackd_Canary="1").status == 403
+    assert (proxy.task.requests, len(server.requests)) == (["/before"], 4)
+    compared: dict[str, Counts] = {}
+
+    def has_both() -> bool:
+        proxy.get("a.test/")
+        report = proxy.reconciler.traffic.take()
+        for task, counts in report.compared if report is not None else ():
+            compared[task] = add_counts(compared.get(task, ()), counts)
+        return len(compared) == 2
+
+    until(has_both)
+    assert [counts[-1] for counts in compared.values()] == [0, 0]
