@@ -34,6 +34,7 @@ from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.images.registry_logins import login_for
 from stackd.manager.images.retention import ImageRetention
 from stackd.manager.ingress.acme_orders import AcmeOrders
+from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.ingress.certificates import RENEWAL_CHECK_SECONDS as CERTIFICATES_SECONDS
 from stackd.manager.ingress.certificates import CertificateReconciler
 from stackd.manager.leader import LeaderRole
@@ -119,6 +120,7 @@ class Manager:
             Controller("certificates", certificates.reconcile, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
             sender.controller,
             *((PullRequestPlans(writer, key, clock, self.planner, sender.report_plan_error).controller,) if previews else ()),
+            CanaryJudge(writer).controller,
             acme_orders.controller,
             acme_orders.renewal_controller,
             VolumeBackupScheduler(writer, backups, clock).controller,

@@ -7,6 +7,7 @@ import asyncio
 from stackd.engine.admit.inputs import PauseService
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, RolloutState
+from stackd.simulation.canaries import canary_waits_for_a_decision
 from stackd.simulation.cluster import Violation
 from stackd.simulation.scenario_driver import ScenarioDriver
 from stackd.simulation.stacks import a_service
@@ -70,4 +71,9 @@ async def rollout_is_paused_manually(driver: ScenarioDriver) -> None:
     await driver.cluster.wait_converged()
 
 
-DEPLOYMENT_SCENARIOS = (node_is_drained_while_release_waits, failed_release_is_reverted, rollout_is_paused_manually)
+DEPLOYMENT_SCENARIOS = (
+    node_is_drained_while_release_waits,
+    failed_release_is_reverted,
+    rollout_is_paused_manually,
+    canary_waits_for_a_decision,
+)

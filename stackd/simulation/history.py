@@ -96,7 +96,7 @@ class RunResult:
     counts: Counts = field(default_factory=Counter)
 
 
-async def simulate(seed: int, *, changes: int = CHANGES, faults: int = FAULTS) -> RunResult:
+async def simulate(seed: int, *, changes: int = CHANGES, faults: int = FAULTS, canaries: bool = False) -> RunResult:
     """Simulate random changes and faults for `seed`, and return the result. Raises Violation if a check fails."""
     parameters = RunParameters.of(seed)
     pace = EnsembleTiming(commit_seconds=0.001, lag_seconds=(0.0, 0.3), snapshot_entries=60)
@@ -105,7 +105,7 @@ async def simulate(seed: int, *, changes: int = CHANGES, faults: int = FAULTS) -
     cluster.checker.observers.append(recorder.observe)
     diversify_nodes(cluster.nodes)
     async with cluster.running(late=parameters.late, upgraded_within=SPAN_SECONDS / 4):
-        injector, workload, source = FaultInjector(cluster), Workload(cluster), SimulatedSource(cluster)
+        injector, workload, source = FaultInjector(cluster), Workload(cluster, canaries=canaries), SimulatedSource(cluster)
         async with asyncio.TaskGroup() as group:
             injection = group.create_task(injector.inject_many(faults, SPAN_SECONDS))
             group.create_task(source.keep_changing(SPAN_SECONDS))

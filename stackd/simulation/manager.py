@@ -19,6 +19,7 @@ from stackd.engine.state.store import Changes, Store, Tables
 from stackd.engine.step import Decision, step
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
+from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.leader import LeaderRole
 from stackd.raft.ensemble import Ensemble, EnsembleMember
 from stackd.security.keys import RootKey
@@ -80,9 +81,8 @@ class SimulatedManager:
             return member.known_leader not in ("", self.name)
 
         writer = Writer(store, member, self.clock, self._rng, decide=decide, follows=follows, strict=True)
-        role = LeaderRole(
-            writer, member, self._key.open_blob, lambda: member.known_leader, controllers=self.controllers(writer, self.clock)
-        )
+        controllers = (CanaryJudge(writer).controller, *self.controllers(writer, self.clock))
+        role = LeaderRole(writer, member, self._key.open_blob, lambda: member.known_leader, controllers=controllers)
         writer.listen(lambda changes: on_applied(store.view, changes))
         self._member, self._writer, self._role = member, writer, role
         try:

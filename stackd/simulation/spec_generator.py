@@ -11,9 +11,11 @@ from typing import Any
 
 import msgspec
 
+from stackd.base.time import seconds
 from stackd.simulation.host import CAPACITY
 from stackd.simulation.node import SimulatedNode
 from stackd.simulation.stacks import a_service, a_stack
+from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import (
     Dependency,
     DependencyCondition,
@@ -96,9 +98,10 @@ def diversify_nodes(nodes: Sequence[SimulatedNode]) -> None:
 
 
 class SpecGenerator:
-    """Generates random services for a cluster of `nodes` nodes."""
+    """Generates random services for a cluster of `nodes` nodes. With `canaries`, most of them have a canary."""
 
-    def __init__(self, rng: random.Random, nodes: int) -> None:
+    def __init__(self, rng: random.Random, nodes: int, *, canaries: bool = False) -> None:
+        self._canaries = canaries
         self._rng = rng
         self._nodes = nodes
         self._ports = 30_000
@@ -152,6 +155,9 @@ class SpecGenerator:
             reservations=self.reservations(),
         )
         service = _with_settings(service, drain_start_first=rng.random() < 0.1, max_concurrent=rng.randint(0, 2))
+        if self._canaries and mode not in JOBS and rng.random() < 0.7:
+            canary = CanarySettings(tasks=rng.randint(1, 3), time_ns=seconds(rng.choice([1.0, 4.0])), waits=rng.random() < 0.2)
+            return _with_settings(service, canary=canary)
         fenced = FENCED_SHARE if service.settings.update.order is UpdateOrder.STOP_FIRST else 0.0
         service = _with_task(service, fence=rng.random() < fenced)
         if mode is ServiceMode.REPLICATED and rng.random() < VOLUME_SHARE:
@@ -223,6 +229,7 @@ def make_runnable(service: ServiceSpec, nodes: int) -> ServiceSpec:
     """
     container = msgspec.structs.replace(service.task.container, platform="", mounts=())
     service = _with_task(service, container=container, placement=Placement(), reservations=Resources(), executor="", log=None)
+    service = _with_settings(service, canary=None)
     if service.task.ports:
         service = _with_settings(service, replicas=min(service.settings.replicas, nodes - 1))
     return with_image(service, LAST_RUN if service.settings.mode in JOBS else LAST_IMAGE)

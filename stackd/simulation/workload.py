@@ -69,11 +69,11 @@ class Workload:
     changed something, by kind.
     """
 
-    def __init__(self, cluster: SimulatedCluster) -> None:
+    def __init__(self, cluster: SimulatedCluster, *, canaries: bool = False) -> None:
         self.counts: Counter[str] = Counter()
         self._cluster = cluster
         self._rng = cluster.make_rng("workload")
-        self._generator = SpecGenerator(cluster.make_rng("population"), len(cluster.nodes))
+        self._generator = SpecGenerator(cluster.make_rng("population"), len(cluster.nodes), canaries=canaries)
         self._stacks: dict[str, StackSpec] = {}
         self._kinds: dict[str, tuple[int, Callable[[], Change | None]]] = {
             "deploy": (2, self._deploy),

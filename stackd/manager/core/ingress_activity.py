@@ -14,6 +14,7 @@ from stackd.base.ids import TaskId
 from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import Counts, TrafficReport, add_counts
+from stackd.manager.core.canary_counts import CanaryCounts
 
 HISTORY_NS = 5 * MINUTE
 SAMPLE_NS = 5 * SECOND
@@ -61,6 +62,7 @@ class IngressActivity:
         self.routes: dict[str, Series] = {}
         self.tasks: dict[TaskId, Series] = {}
         self.errors: dict[str, str] = {}
+        self.canaries = CanaryCounts()
 
     def record(self, report: TrafficReport, routes: Container[str], view: View) -> None:
         """Add a node's report, leaving out the counts of anything that isn't among `routes` or the cluster's tasks."""
@@ -71,6 +73,7 @@ class IngressActivity:
         for task, counts in report.tasks:
             if task in view.tasks:
                 self.tasks.setdefault(task, Series()).add(now, counts)
+        self.canaries.record(now, report.compared, view)
 
     @property
     def has_full_history(self) -> bool:
@@ -79,5 +82,6 @@ class IngressActivity:
 
     def clear(self) -> None:
         self._cleared_at = self._now()
+        self.canaries.retain(())
         for table in (self.routes, self.tasks, self.errors):
             table.clear()
