@@ -91,6 +91,7 @@ class TaskView(View, frozen=True, kw_only=True):
     - `why_made`, `why_stopped`: the reasons why the task was created and stopped.
     - `revision`: the commit of its service. `file` and `line` locate that commit's change to the service.
     - `current`: the task matches the service's current spec.
+    - `canary`: the task runs, or ran, beside an old task to test an update.
     """
 
     id: str
@@ -119,6 +120,26 @@ class TaskView(View, frozen=True, kw_only=True):
     file: str = ""
     line: int = 0
     current: bool = False
+    canary: bool = False
+
+
+class CanaryView(View, frozen=True, kw_only=True):
+    """The canary of an update.
+
+    - `phase`: starting, observing (until `until`), waiting, stopped or finished.
+    - `verdict`: passed, unjudged, failed, or "" if there is none yet. `result` explains it.
+    - `requests`, `errors`: the responses of its `tasks` while they run. The `old_` fields count those of the old tasks.
+    """
+
+    phase: str
+    tasks: tuple[str, ...]
+    until: str | None
+    verdict: str
+    result: str
+    requests: int
+    errors: int
+    old_requests: int
+    old_errors: int
 
 
 class RolloutView(View, frozen=True, kw_only=True):
@@ -129,6 +150,7 @@ class RolloutView(View, frozen=True, kw_only=True):
     total: int
     done: int
     failed: int
+    canary: CanaryView | None = None
 
 
 class RefusalView(View, frozen=True, kw_only=True):
@@ -717,6 +739,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     - `waits`: what the service waits for before its update starts.
     - `moved_tag`: set if the service would get another image although its tag is unchanged.
     - `if_crashes`: set if the service would stay below its replica count if its new tasks crashed.
+    - `canary`: set if the update begins with a canary.
     """
 
     name: str
@@ -737,6 +760,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     moved_tag: str = ""
     files: tuple[FileChangeView, ...] = ()
     if_crashes: str = ""
+    canary: str = ""
 
 
 class ViolationView(View, frozen=True, kw_only=True):

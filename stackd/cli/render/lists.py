@@ -106,8 +106,9 @@ def task_table(
     rows: list[tuple[str, ...]] = []
     previous_name = ""
     for task in tasks:
-        name = f"{_PREVIOUS_TASK_MARK}{task.name}" if task.name == previous_name else task.name
-        previous_name = task.name
+        own_name = f"{task.name} (canary)" if task.canary else task.name
+        name = f"{_PREVIOUS_TASK_MARK}{own_name}" if task.name == previous_name else own_name
+        previous_name = previous_name if task.canary else task.name
         row = _task_row(task, name, by_name.get(task.service), now, no_trunc)
         rows.append((*row, *_task_details(task)) if wide else row)
     return table(headers, rows)

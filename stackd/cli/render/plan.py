@@ -171,6 +171,8 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
         lines.append(f"placement  {nodes}")
     if service.waits:
         lines.append(f"order      {service.waits}")
+    if service.canary:
+        lines.append(f"canary     {service.canary}")
     if service.on_node_files:
         lines.append(
             f"files      uses the host files of {' and '.join(service.on_node_files)}, because the service doesn't request "

@@ -7,9 +7,10 @@ so.
 from __future__ import annotations
 
 import queue
+import re
 import threading
 import time
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import closing
 from typing import Protocol
 
@@ -38,6 +39,10 @@ just before a blocking call is only handled after that call returns.
 AUDIT_EVENT_LIMIT = 1000
 """Number of recent audit events to search to find out who changed a service while the CLI was waiting for its rollout."""
 
+COUNTS_SECONDS = 15.0
+
+_CANARY_COUNTS = re.compile(r"(?<=canary )[\d:]+(?= of )|; new: \d+ of \d+ requests failed, old: \d+ of \d+")
+
 _FOLLOW_UP_HINT = "the rollout continues; run `stackd status` to check its progress"
 
 
@@ -49,16 +54,22 @@ class ProgressDisplay(Protocol):
 
 
 class PlainProgress:
-    """Progress display for logs and pipes. It prints a service's line only when the line changes."""
+    """Progress display for logs and pipes. It prints a service's line only when the line changes. The counts of a canary
+    change all the time, and are printed at most every COUNTS_SECONDS.
+    """
 
-    def __init__(self) -> None:
-        self._shown: Mapping[str, str] = {}
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._shown: dict[str, tuple[str, float]] = {}
 
     def show(self, lines: Mapping[str, str]) -> None:
+        now = self._clock()
         for service, line in lines.items():
-            if self._shown.get(service) != line:
+            shown, at = self._shown.get(service, ("", now))
+            is_news = _CANARY_COUNTS.sub("", shown) != _CANARY_COUNTS.sub("", line)
+            if is_news or (shown != line and now - at >= COUNTS_SECONDS):
                 click.echo(line, err=True)
-        self._shown = lines
+                self._shown[service] = line, now
 
     def close(self) -> None:
         pass
@@ -86,10 +97,12 @@ class LiveProgress:
         self._live.start()
 
     def show(self, lines: Mapping[str, str]) -> None:
+        from rich.console import Group
         from rich.text import Text
 
-        text = escape_controls("\n".join(lines.values()))
-        self._live.update(Text(text, no_wrap=True, overflow="ellipsis"), refresh=True)
+        rows = escape_controls("\n".join(lines.values())).splitlines()
+        texts = (Text(row) if row.startswith(" ") else Text(row, no_wrap=True, overflow="ellipsis") for row in rows)
+        self._live.update(Group(*texts), refresh=True)  # an indented row has instructions, which must not be cut off
 
     def close(self) -> None:
         self._live.stop()

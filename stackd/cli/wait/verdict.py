@@ -122,12 +122,22 @@ def _evaluate_service(name: str, service: ServiceView | None, expectation: Rollo
     if (ended := _evaluate_rollout(service, expectation)) is not None:
         return ended
     if service.converged:
-        return Verdict(name, RolloutResult.CONVERGED)
+        return Verdict(name, RolloutResult.CONVERGED, _canary_result(service, expectation))
     if service.health == "failed":
         return Verdict(name, RolloutResult.FAILED, service.message or "failed")
     if service.refused and service.refused.at != expectation.earlier_refusals.get(name):
         return Verdict(name, RolloutResult.FAILED, service.refused.reason)
+    if service.problem is not None and service.problem.kind == "canary":
+        return Verdict(name, RolloutResult.WAITING, f"{service.message}\n  {service.problem.why}\n  {service.problem.next}")
     return Verdict(name, RolloutResult.WAITING, service.message)
+
+
+def _canary_result(service: ServiceView, expectation: RolloutExpectation) -> str:
+    """Return the verdict on the canary of the update that the command waits for, or "" if it had none."""
+    rollout = service.rollout
+    if rollout is None or rollout.canary is None or expectation.earlier_rollouts.get(service.name) == rollout.started_at:
+        return ""
+    return rollout.canary.result
 
 
 def _evaluate_rollout(service: ServiceView, expectation: RolloutExpectation) -> Verdict | None:
@@ -179,6 +189,8 @@ def _bar(service: ServiceView) -> str:
 def _state_text(verdict: Verdict, service: ServiceView) -> str:
     if verdict.result is RolloutResult.WAITING:
         state = service.rollout.state.replace("_", " ") if service.rollout and not service.rollout.completed_at else ""
+        if verdict.reason.startswith("canary "):
+            return verdict.reason
         return "  ".join(filter(None, (state, verdict.reason)))
     word = verdict.result.value.replace("-", " ")
     return f"{word}: {verdict.reason}" if verdict.reason else word

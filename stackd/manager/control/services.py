@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
+from contextlib import suppress
 
 import msgspec
 
@@ -32,6 +33,9 @@ from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.digest import spec_digest
+
+CANARY_REFRESH_SECONDS = 1.0
+"""Interval at which a watch shows the time and request counts of a canary, which change without a Raft log entry."""
 
 WATCH_PAUSE_RATIO = 9
 """After listing the services, a watch stream pauses this many times as long as the listing took. Watching a large, busy cluster
@@ -73,7 +77,10 @@ class ServiceHandlers:
                 yield services
                 last = services
             await asyncio.sleep(WATCH_PAUSE_RATIO * took)
-            await self._writer.applied.wait_past(services.index)
+            has_counts = any(one.rollout and one.rollout.canary and one.rollout.canary.tasks for one in services.items)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CANARY_REFRESH_SECONDS if has_counts else None):
+                    await self._writer.applied.wait_past(services.index)
 
     def _services(self, request: control.ListRequest) -> control.Services:
         items = tuple(map(self._show.service, self._select(request)))

@@ -13,7 +13,7 @@ from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView
 from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import DeployRevision, Rejected, StageContent
-from stackd.engine.forecast import RUNNING, STOPPED, Forecast, ForecastEvent, forecast
+from stackd.engine.forecast import CREATED, RUNNING, STOPPED, Forecast, ForecastEvent, forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.base_version import base_version
@@ -35,6 +35,7 @@ from stackd.manager.deploy.plan_changes import (
 )
 from stackd.manager.deploy.plan_failures import crash_outcomes, new_loss_warnings
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.manager.views.canaries import describe_planned_canary
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
 from stackd.spec.redact import redact_values
@@ -221,6 +222,7 @@ def _service_plan(
         blocked=_blocked(result, new) if new and not options.brief else "",
         waits=next((why.partition(" (")[0] for one in services if (why := result.waits.get(one))), ""),
         on_node_files=_on_node_files(result.view, new) if new else (),
+        canary=describe_planned_canary(result.view, named, [one.task for one in seen if one.action == CREATED]),
     )
 
 

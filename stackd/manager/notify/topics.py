@@ -16,6 +16,7 @@ from stackd.engine.state.ownership import source_of
 from stackd.engine.state.values import NodeState, RevisionState, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.core.ingress_activity import IngressActivity
+from stackd.manager.views.canaries import CANARY
 from stackd.manager.views.problems import ACT, Troubles
 from stackd.manager.views.traffic import SERVER_ERRORS
 from stackd.notify.message import Notification
@@ -23,10 +24,10 @@ from stackd.notify.message import Notification
 CLUSTER = ""
 """The channel of the cluster-wide targets. Other channels are named after the git source that lists their targets."""
 
-DECISIONS = ("approval", "held-back")
+DECISIONS = ("approval", "held-back", CANARY)
 """Problem kinds that ask a user for a decision. They get no recovery notification."""
 
-_SERVICE_KINDS = frozenset({*ConditionKind, "rolled-back", "unavailable"})
+_SERVICE_KINDS = frozenset({*ConditionKind, "rolled-back", "unavailable", CANARY})
 _SOURCE_KINDS = frozenset({"source", "held", *DECISIONS})
 _NUMBER = re.compile(r"\b\d+")
 

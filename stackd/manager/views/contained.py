@@ -119,14 +119,20 @@ class ContainedViews:
                 spec_digest=service.spec,
             )
 
-        return self._of(service, "service", service.name, lambda: service_view(self.view, service, troubles, self.now), instead)
+        return self._of(
+            service,
+            "service",
+            service.name,
+            lambda: service_view(self.view, service, troubles, self.now, self.activity.canaries),
+            instead,
+        )
 
     def why(self, service: Service, task: Task | None) -> WhyView:
         return self._of(
             service,
             "the explanation of service",
             service.name,
-            lambda: why_view(self.view, service, task, self.now),
+            lambda: why_view(self.view, service, task, self.now, self.activity.canaries),
             lambda error: WhyView(name=service.name, service=service.name, health=DEGRADED, sentence=error),
         )
 

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.engine.state.model import Service
+from stackd.engine.state.view import View
 
 
 class Advice(NamedTuple):
@@ -82,3 +83,13 @@ def advice_on_node(node: str, message: str) -> str:
 
 def format_advice(advice: Advice, service: Service, node: str) -> str:
     return advice.text.format(service=service.name, node=node or "its node")
+
+
+def rollback_command(view: View, service: Service) -> str:
+    """Return the rollback command to suggest to the user. For a service deployed from git, it rolls back the whole commit
+    rather than just that service, so that the cluster still matches one commit.
+    """
+    stack = view.stacks.get(service.stack)
+    if stack is None or not stack.owner.source:
+        return f"stackd service rollback {service.name}"
+    return "stackd rollback" + (f" --source {stack.owner.source}" if len(view.sources) > 1 else "")

@@ -26,7 +26,8 @@ from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.hints import advice_on, advice_on_node, format_advice
+from stackd.manager.views.canaries import canary_problem
+from stackd.manager.views.hints import advice_on, advice_on_node, format_advice, rollback_command
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
 from stackd.manager.views.nodes import node_state_word
 from stackd.manager.views.placement import change_for
@@ -108,7 +109,7 @@ def service_problem(
     if trouble.health == PROGRESSING and trouble.kind is not ConditionKind.PAUSED:
         if shortfall is not None and now - shortfall.since >= SLOW_START_NS:
             return _shortfall_problem(view, service, trouble, shortfall, now)
-        return _drift_problem(view, service)
+        return canary_problem(view, service) or _drift_problem(view, service)
     task = trouble.task
     file, line = change_position(view, service.revision, service.name)
     is_persistent = trouble.kind is ConditionKind.FAILING and task is not None and task.failures + 1 >= PERSISTENT_FAILURES
@@ -230,7 +231,7 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
         case ConditionKind.PAUSED if trouble.health != FAILED:
             return f"run `stackd service resume {service.name}` to continue the update"
         case ConditionKind.PAUSED:
-            return f"deploy a version that works, or roll back with `{_rollback_command(view, service)}`"
+            return f"deploy a version that works, or roll back with `{rollback_command(view, service)}`"
         case ConditionKind.TURN:
             return "fix the service that it depends on, or deploy a version that works"
         case ConditionKind.FROZEN:
@@ -265,16 +266,6 @@ def _updated_at(view: View, service: Service) -> Instant:
     """Return when the service's tasks last got a new spec, which is now while an update is in progress."""
     rollout = view.rollouts.get(service.id)
     return service.updated_at if rollout is None else rollout.completed_at or view.now
-
-
-def _rollback_command(view: View, service: Service) -> str:
-    """Return the rollback command to suggest to the user. For a service deployed from git, it rolls back the whole commit
-    rather than just that service, so that the cluster still matches one commit.
-    """
-    stack = view.stacks.get(service.stack)
-    if stack is None or not stack.owner.source:
-        return f"stackd service rollback {service.name}"
-    return "stackd rollback" + (f" --source {stack.owner.source}" if len(view.sources) > 1 else "")
 
 
 def _next_for_no_node(view: View, service: Service, task: Task) -> str:
@@ -332,7 +323,7 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
 def _last_failed(view: View, service: Service) -> Task | None:
     """Return the most recent failed task that ran a spec other than the current one."""
     failed = [task for task in view.tasks_of_service(service.id) if task.spec != service.spec]
-    failed = [task for task in failed if view.status_of(task.id).state in _ENDED_BADLY]
+    failed = [task for task in failed if view.status_of(task.id).state in _ENDED_BADLY or view.status_of(task.id).last_lines]
     return max(failed, key=lambda task: task.version, default=None)
 
 

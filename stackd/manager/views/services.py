@@ -5,17 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from stackd.api.views import PortView, RefusalView, RolloutView, ServiceView, rfc3339
+from stackd.api.views import CanaryView, PortView, RefusalView, RolloutView, ServiceView, rfc3339
 from stackd.base.ids import SpecDigest
 from stackd.base.time import Instant
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
-from stackd.engine.slots.health import service_condition
+from stackd.engine.slots.health import PROGRESSING, service_condition
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
+from stackd.manager.core.canary_counts import CanaryCounts
+from stackd.manager.views.canaries import canary_progress, canary_view
 from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.service_health import reported_health
@@ -25,7 +27,13 @@ from stackd.spec.redact import redact_values
 from stackd.spec.stack import TaskSpec
 
 
-def service_view(view: View, service: Service, troubles: Troubles | None = None, now: Instant | None = None) -> ServiceView:
+def service_view(
+    view: View,
+    service: Service,
+    troubles: Troubles | None = None,
+    now: Instant | None = None,
+    canaries: CanaryCounts | None = None,
+) -> ServiceView:
     """Return the API representation of a service. `troubles` has each service's health diagnosis, if the caller has already
     computed them.
     """
@@ -34,7 +42,9 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None,
     running = [task for task in live if view.status_of(task.id).state == TaskState.RUNNING]
     trouble = service_condition(view, service) if troubles is None else troubles[service.id]
     health, message = reported_health(view, service, trouble)
-    rollout = view.rollouts.get(service.id)
+    rollout, canaries = view.rollouts.get(service.id), canaries or CanaryCounts()
+    if health == PROGRESSING:
+        message = canary_progress(view, service, canaries, now or view.now) or message
     return ServiceView(
         id=service.id,
         name=service.name,
@@ -43,7 +53,7 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None,
         image=row.spec.container.image if row else "",
         replicas=desired_task_count(view, service),
         running=len(running),
-        updated=sum(task.spec == service.spec for task in running),
+        updated=sum(task.spec == service.spec and not task.is_canary for task in running),
         converged=trouble is None,
         health=health,
         message=message,
@@ -51,7 +61,7 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None,
         version=service.version,
         spec_version=service.submitted.spec_version,
         spec_digest=service.spec,
-        rollout=_rollout_view(rollout) if rollout else None,
+        rollout=_rollout_view(rollout, canary_view(view, service, rollout, canaries)) if rollout else None,
         frozen=service.frozen,
         removing=service.removing,
         override=service.override,
@@ -72,7 +82,7 @@ def _refusal_view(view: View, service: Service) -> RefusalView | None:
     return RefusalView(reason=refusal.reason, at=rfc3339(refusal.at)) if refusal else None
 
 
-def _rollout_view(rollout: Rollout) -> RolloutView:
+def _rollout_view(rollout: Rollout, canary: CanaryView | None) -> RolloutView:
     return RolloutView(
         state=rollout.state.value,
         message=rollout.message,
@@ -81,6 +91,7 @@ def _rollout_view(rollout: Rollout) -> RolloutView:
         total=rollout.total,
         done=rollout.done,
         failed=len(rollout.failed),
+        canary=canary,
     )
 
 

@@ -42,6 +42,7 @@ def task_view(view: View, task: Task) -> TaskView:
         revision=revision_label(view, task.revision),
         file=file,
         line=line,
+        canary=task.is_canary,
         current=service is not None and task.spec == service.spec,
     )
 

@@ -10,13 +10,16 @@ import msgspec
 from stackd.api.control.why import StepView, WaitingView, WhyView
 from stackd.api.views import rfc3339
 from stackd.base.time import Instant
-from stackd.engine.slots.health import explain_task, service_condition
+from stackd.engine.slots.canary_state import describe_verdict
+from stackd.engine.slots.health import PROGRESSING, explain_task, service_condition
 from stackd.engine.slots.slots import is_live, slots_of
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
+from stackd.manager.core.canary_counts import CanaryCounts
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.canaries import canary_progress
 from stackd.manager.views.placement import easiest_fix, verdict_view, verdicts_on
 from stackd.manager.views.problems import service_problem
 from stackd.manager.views.replica_counts import describe_task_counts
@@ -32,7 +35,9 @@ group, and usually there is only one.
 STEPS_SHOWN = 30
 
 
-def why_view(view: View, service: Service, task: Task | None = None, now: Instant | None = None) -> WhyView:
+def why_view(
+    view: View, service: Service, task: Task | None = None, now: Instant | None = None, canaries: CanaryCounts | None = None
+) -> WhyView:
     """Return the output of `stackd why`: the health of a service, why its tasks are pending, and its recent task history. With
     `task`, cover only that task's slot.
     """
@@ -44,6 +49,10 @@ def why_view(view: View, service: Service, task: Task | None = None, now: Instan
         sentence = f"{name}: {explain_task(view, task)}"
     elif trouble is None:
         sentence = f"{name}: {message}" if message else f"{name} has converged: {describe_task_counts(view, service)}"
+        if (rollout := view.rollouts.get(service.id)) is not None and rollout.canary is not None:
+            sentence += f"; {describe_verdict(rollout.canary)}"
+    elif health == PROGRESSING and (progress := canary_progress(view, service, canaries or CanaryCounts(), now or view.now)):
+        sentence = f"{name}: {progress}"
     else:
         sentence = trouble.message if trouble.what.startswith(f"{service.name}.") else f"{name}: {trouble.message}"
     steps = sorted(
@@ -102,6 +111,10 @@ def _steps(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[Step
     """Yield the events of one replica slot (started, restarted, replaced, moved and so on), oldest first. `tasks` are the
     slot's tasks in creation order.
     """
+    for canary in (task for task in tasks if task.is_canary):  # a canary replaces nothing
+        yield _creation_step(view, service, canary, None)
+        yield from _stop_step(view, service, canary)
+    tasks = [task for task in tasks if not task.is_canary]
     if tasks:
         yield _creation_step(view, service, tasks[0], None)
     earlier: set[str] = set()
@@ -109,8 +122,12 @@ def _steps(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[Step
         step = _creation_step(view, service, task, before)
         yield msgspec.structs.replace(step, step="rolled back") if task.spec != before.spec and task.spec in earlier else step
         earlier.add(before.spec)
-    if tasks and not is_live(tasks[-1]):
-        last = tasks[-1]
+    if tasks:
+        yield from _stop_step(view, service, tasks[-1])
+
+
+def _stop_step(view: View, service: Service, last: Task) -> Iterator[StepView]:
+    if not is_live(last):
         at = rfc3339(view.status_of(last.id).at)
         yield StepView(
             at=at,
@@ -154,6 +171,8 @@ def _creation_step(view: View, service: Service, task: Task, before: Task | None
 
 
 def _step(task: Task, before: Task | None) -> str:
+    if task.is_canary:
+        return "started as a canary"
     if before is None:
         return "restarted" if task.failures else "started"
     if before.spec != task.spec:

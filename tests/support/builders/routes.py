@@ -10,6 +10,7 @@ from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE,
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import encode, pairs
 from stackd.engine.admit.inputs import RegisterNode, UpdateNode
+from stackd.engine.schedule.filters import LEVEL_6_SPECS
 from stackd.engine.state.model import ENTRY_LABEL, Blob, Row, Secret
 from stackd.engine.state.store import Transaction
 from stackd.ingress.desired_state import NO_INGRESS, IngressRoute, merge_ingress_update
@@ -43,7 +44,12 @@ class RoutedCluster:
     def __init__(self, *, has_rules: bool = True) -> None:
         self.cluster, self._has_rules = ToyCluster(1), has_rules
         self.view, described = self.cluster.view, a_description(1)
-        features = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, INGRESS_FEATURE, *[ROUTE_RULES_FEATURE][:has_rules])
+        features = (
+            CLUSTER_NETWORKS_FEATURE,
+            OVERLAY_FEATURE,
+            INGRESS_FEATURE,
+            *[ROUTE_RULES_FEATURE, LEVEL_6_SPECS] * has_rules,
+        )
         described = msgspec.structs.replace(described, features=(*described.features, *features))
         self.cluster.submit(RegisterNode(id=NODE, description=described, address="192.0.2.1"))
         self.cluster.submit(UpdateNode(id=NODE, labels=pairs({ENTRY_LABEL: "on"}), principal=TEST_USER))

@@ -162,9 +162,10 @@ def pause(invocation: Invocation, name: str) -> None:
 @host_option
 @pass_invocation
 def resume(invocation: Invocation, name: str) -> None:
-    """Resume a paused rollout.
+    """Resume a paused rollout, or continue after a canary.
 
-    The rollout may have been paused manually or because tasks failed.
+    The rollout may have been paused manually or because tasks failed. If its canary had not finished, a new one starts. While a
+    canary runs or waits for a decision, this ends it and lets the update replace the old tasks.
     """
     _pause(invocation, name, resume=True)
 

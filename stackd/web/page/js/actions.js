@@ -93,7 +93,11 @@ const ACTIONS = {
     role: 'deployer',
     cli: ({ service }) => `stackd service resume ${service}`,
     title: ({ service }) => `Resume the update of ${service}?`,
-    describe: () => ['Failed tasks are retried.'],
+    describe: ({ service }) => [
+      state.services.get(service)?.rollout?.canary?.tasks.length
+        ? 'The canary ends, and the old tasks are replaced.'
+        : 'Failed tasks are retried.',
+    ],
   },
   drain: {
     label: 'Drain…',

@@ -110,6 +110,7 @@ export const withCode = (text) => text.split('`').map((part, i) => (i % 2 ? h('c
 export function slotStatus(list) {
   const running = list.find((task) => task.state === 'running' && task.desired_state === 'running');
   const task = list[0];
+  if (running?.canary) return ['starting', 'running beside a canary'];
   if (running && task !== running && task.current) return ['starting', 'running; replacement ready'];
   if (running) return running.current ? ['new', 'running'] : ['old', 'running the previous version'];
   if (task.state === 'complete') return ['done', 'done'];

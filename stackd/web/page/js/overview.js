@@ -70,7 +70,7 @@ function lastDeployment() {
   return last && ['The last revision, ', h('code', {}, shortHash(last.commit)), ', was deployed ', ago(last.deployed_at), '.'];
 }
 
-const NOTABLE_EVENTS = /^(revision|rollout|node|service|source)\.(?!superseded|created|updating|rollback_completed)/;
+const NOTABLE_EVENTS = /^(revision|rollout|canary|node|service|source)\.(?!superseded|created|updating|rollback_completed)/;
 
 /** Render recent user actions and rollout events. Individual task failures are omitted. */
 function latest() {
@@ -164,7 +164,7 @@ export function rollout(service) {
     h(
       'p',
       {},
-      `${done} of ${plural(total, 'task')} updated`,
+      service.rollout.canary?.tasks.length ? service.message : `${done} of ${plural(total, 'task')} updated`,
       left ? `, about ${duration(left)} remaining. ` : '. ',
       h('span.muted', {}, 'Started ', ago(since), cause && [' by ', h('code', {}, shortHash(cause.commit))]),
     ),

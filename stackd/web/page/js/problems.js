@@ -71,6 +71,7 @@ export function problemSection(matches, inServiceView = false) {
 /** Actions offered for each kind of problem. */
 const PROBLEM_ACTIONS = {
   paused: ['resume', 'rollback'],
+  canary: ['resume', 'rollback'],
   failing: ['rollback'],
   'given-up': ['restart', 'rollback'],
   'by-hand': ['sync'],
