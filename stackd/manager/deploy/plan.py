@@ -36,6 +36,7 @@ from stackd.manager.deploy.plan_changes import (
 from stackd.manager.deploy.plan_failures import crash_outcomes, new_loss_warnings
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.canaries import describe_planned_canary
+from stackd.manager.views.ingress import wildcard_warnings
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
 from stackd.spec.redact import redact_values
@@ -111,6 +112,7 @@ def make_plan(
             *_missing_images(after, changed, asked.is_missing),
             *moved_tag_warnings(moved.values()),
             *(one for stack in (touched if command.source else command.stacks) for one in warnings_of(after, stack.name)),
+            *wildcard_warnings(after, {stack.name for stack in (touched if command.source else command.stacks)}),
             *_new_seeded_volumes(before, after, stacks),
             *losses,
         ),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Set
 
 from stackd.api.agent.messages import INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.api.views import IngressSettingsView, NameView, ProblemView, WarningView, rfc3339
@@ -22,6 +22,7 @@ from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.lookup import node_name
 from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver, resolve_all
 from stackd.manager.views.traffic import server_error_problems, traffic_view
+from stackd.manager.views.wildcard_rules import bypassed_rules
 from stackd.security.internal_ca import is_private_name
 from stackd.spec.routing.router import Routing, Unsupported
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
@@ -122,6 +123,12 @@ def route_warnings(view: View, stack: str) -> Iterator[WarningView]:
             yield WarningView(message=f"{service.name}: {one.message}", hint=one.hint)
 
 
+def wildcard_warnings(view: View, stacks: Set[str]) -> list[WarningView]:
+    """Return a warning for each access rule of a wildcard route that a host name escapes, if either belongs to `stacks`."""
+    served = (route for route, winner in _shown_routes(view, IngressActivity()) if route is winner)
+    return [one.warning for one in bypassed_rules(served) if one.stacks & stacks]
+
+
 def _service_warnings(view: View, resolver: RouteResolver, service: Service) -> Iterator[Unsupported]:
     labels = label_routing(view, service) if not service.settings.routes else Routing()
     if labels.routers and not service.reads_label_rules:
@@ -200,6 +207,11 @@ def name_problems(view: View, activity: IngressActivity | None = None, now: Inst
     yield from _port_conflicts(view)
     if has_ingress_node(view):
         yield from _blocked_routes(route for route, winner in routes if route is winner)
+        for one in bypassed_rules(route for route, winner in routes if route is winner):
+            what, then = one.warning.message, one.warning.hint
+            yield ProblemView(
+                level="know", kind="name", subject=one.route.name, stack=one.route.service.stack, what=what, next=then
+            )
         served = (
             route for route, winner in routes if route.name in activity.routes and not _unserved_reason(view, route, winner)
         )

@@ -55,6 +55,9 @@ ROUTES = (
     a_route("case.test/Admin", USERS),
     a_route("*.wild.test"),
     a_route("one.wild.test/admin", USERS),
+    a_route("*.tenant.test/admin", USERS),
+    a_route("own.tenant.test"),
+    a_route("partial.tenant.test/api"),
     a_route("headers.test", keys(hsts=True, security_headers=True, headers=(("Server", ""), ("X-Note", "a, b: %[src] c")))),
     a_route("gzip.test", keys(compress=True)),
     a_route("slow.test", keys(timeout_ns=Duration(SECOND // 5))),
@@ -275,3 +278,7 @@ def test_large_cookies_pass_in_both_directions(proxy: ProxyUnderTest, protocol: 
     for host in ("plain.test", "sso.test"):
         assert proxy.get(f"{host}/", protocol, Cookie=f"{cookies}; {SESSION}").seen["headers"]["cookie"].startswith(cookies)
     assert len(proxy.get("plain.test/cookies", protocol).headers["set-cookie"]) == 8
+
+
+def test_rule_of_a_wildcard_applies_only_where_the_host_name_has_no_matching_route(proxy: ProxyUnderTest) -> None:
+    assert [proxy.get(f"{name}.tenant.test/admin").status for name in ("any", "partial", "own")] == [401, 401, 200]

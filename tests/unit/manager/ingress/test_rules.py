@@ -10,7 +10,7 @@ from stackd.daemon.listeners.route_metrics import route_metrics
 from stackd.engine.admit.inputs import IngressChanges, UpdateCluster
 from stackd.ingress.traffic import TrafficReport
 from stackd.manager.ingress import routes
-from stackd.manager.views.ingress import name_views
+from stackd.manager.views.ingress import name_views, wildcard_warnings
 from stackd.spec.stack import ForwardAuth, Route
 from tests.support.builders.engine import TEST_USER
 from tests.support.builders.routes import NODE, RoutedCluster, routed
@@ -117,3 +117,24 @@ def test_view_and_metrics_have_the_rate_status_classes_and_latency_of_a_route() 
     responses, latency = route_metrics(shop.activity)
     assert [sample.value for sample in responses.samples] == [108, 0, 12, 0]
     assert [sample.value for sample in latency.samples[:5]] == [0, 108, 108, 108, 120]
+
+
+@pytest.mark.parametrize(
+    ("own", "is_exposed"),
+    [
+        ([Route(host="a.example.com", port=80)], True),
+        ([Route(host="a.example.com", port=80), Route(host="a.example.com", path="/admin", port=80)], False),
+        ([Route(host="a.example.com", port=80, allow=("10.0.0.0/8",))], False),
+        ([Route(host="a.example.com", path="/ad", port=80)], False),
+        ([Route(host="b.a.example.com", port=80), Route(host="example.com", port=80)], False),
+    ],
+)
+def test_plan_and_status_warn_of_a_host_name_that_escapes_the_access_rule_of_a_wildcard(own, is_exposed) -> None:
+    shop = RoutedCluster()
+    shop.deploy(admin=routed(Route(host="*.example.com", path="/admin", port=80, allow=("10.0.0.0/8",))), web=routed(*own))
+    message = (
+        "the access rules of *.example.com/admin do not protect a.example.com/admin, because a.example.com has its own route"
+    )
+    assert [one.message for one in wildcard_warnings(shop.view, {"shop"})] == [message] * is_exposed
+    assert shop.problems() == [f"{message}: "] * is_exposed
+    assert wildcard_warnings(shop.view, {"other"}) == []
