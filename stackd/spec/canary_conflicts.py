@@ -9,8 +9,6 @@ from stackd.spec.docker_socket import is_usual_socket
 from stackd.spec.nodes import shortened
 from stackd.spec.stack import Mount, MountType, PublishMode, ServiceMode, TaskSpec
 
-CANARY_CONFLICT = "spec.canary.conflict"
-
 
 class CanaryConflict(NamedTuple):
     """The reason why a service can't have a canary, and the change that would allow one."""

@@ -15,7 +15,7 @@ from stackd.base.numbers import INT64_MAX, whole_number
 from stackd.base.records import Record
 from stackd.spec import constraints
 from stackd.spec.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MIN, CanarySettings
-from stackd.spec.canary_conflicts import CANARY_CONFLICT, canary_conflicts
+from stackd.spec.canary_conflicts import canary_conflicts
 from stackd.spec.cron import parse_schedule
 from stackd.spec.nodes import shortened
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
@@ -102,7 +102,7 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
     if settings.backup is not None:
         yield from invalid_schedule(settings.backup)
     for conflict in canary_conflicts(spec, settings.mode) if settings.canary is not None else ():
-        yield InvalidValue(CANARY_CONFLICT, f"a canary is not possible: {conflict.reason}")
+        yield InvalidValue("spec.canary.conflict", f"a canary is not possible: {conflict.reason}")
 
 
 def _invalid_kernel_settings(spec: TaskSpec) -> Iterator[InvalidValue]:

@@ -321,9 +321,9 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
 
 
 def _last_failed(view: View, service: Service) -> Task | None:
-    """Return the most recent failed task that ran a spec other than the current one."""
+    """Return the most recent failed task, or canary, that ran a spec other than the current one."""
     failed = [task for task in view.tasks_of_service(service.id) if task.spec != service.spec]
-    failed = [task for task in failed if view.status_of(task.id).state in _ENDED_BADLY or view.status_of(task.id).last_lines]
+    failed = [task for task in failed if view.status_of(task.id).state in _ENDED_BADLY or task.is_canary]
     return max(failed, key=lambda task: task.version, default=None)
 
 

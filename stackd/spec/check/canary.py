@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.spec.canary_conflicts import CANARY_CONFLICT, canary_conflicts
+from stackd.spec.canary_conflicts import canary_conflicts
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.stack import FailureAction, StackSpec
@@ -15,7 +15,7 @@ def check_canaries(stack: StackSpec, problems: PathProblems) -> None:
         path = f"services.{service.name}.x-stackd.update.canary"
         for reason, remedy in canary_conflicts(effective_task(service), service.settings.mode):
             message = f"services.{service.name} cannot have a canary: {reason}"
-            problems.key_error(CANARY_CONFLICT, message, path, f"{remedy}, or remove the canary")
+            problems.key_error("spec.canary.conflict", message, path, f"{remedy}, or remove the canary")
         if service.settings.update.failure_action is FailureAction.CONTINUE:
             message = f"{path}: a failed canary does not stop the update, because failure_action is continue"
             problems.key_warning("spec.canary.ignored", message, path, "use failure_action: rollback or pause")

@@ -13,9 +13,9 @@ from stackd.engine.failure_forecast import forecast_crash, working_tasks
 from stackd.engine.forecast import forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
-from stackd.engine.state.model import ENTRY_LABEL, SpecRow
+from stackd.engine.state.model import ENTRY_LABEL, Source, SpecRow
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import RolloutState
+from stackd.engine.state.values import RolloutState, SourceKind
 from stackd.spec.canary import CanarySettings
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Dependency, DependencyCondition, FailureAction, Placement, ServiceMode, UpdateConfig
@@ -273,3 +273,25 @@ def test_checker_finds_a_replacement_during_a_canary(is_canary, finding):
     )
     cluster.put(msgspec.structs.replace(task, **change))
     assert any(finding in one for one in check_transition(before, cluster.view))
+
+
+@pytest.mark.parametrize("action", [FailureAction.PAUSE, FailureAction.ROLLBACK])
+def test_failed_canary_reverts_its_commit_and_the_revert_has_no_canary(action):
+    cluster = ToyCluster(3)
+
+    def commit(label):
+        services = ("web", a_spec(label), wanted(action)), ("api", a_spec(label), wanted())
+        cluster.deploy(*services, source="ops", label=label, reverts=True)
+
+    cluster.put(Source(name="ops", kind=SourceKind.GIT, location="/repo"))
+    commit("v1")
+    cluster.settle()
+    before = cluster.live()
+    commit("v2")
+    cluster.rounds(20)
+    cluster.submit(PauseService(name="shop_api", principal=TEST_USER, resume=True))
+    cluster.until(lambda: cluster.images("shop_api") == ["v2"] * 3)
+    judge(cluster, FAILED)
+    cluster.settle()
+    assert (cluster.running(), cluster.images("shop_api")) == (before, ["v1"] * 3)
+    assert [row.back_from for row in cluster.view.revisions.values() if row.back_from] == ["v2"]

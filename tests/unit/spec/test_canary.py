@@ -58,3 +58,21 @@ def test_canary_may_have_read_only_and_anonymous_volumes_and_an_ingress_port():
 def test_canary_with_failure_action_continue_gets_a_warning():
     loaded = load(stack("true", "deploy: {update_config: {failure_action: continue}}"))
     assert "spec.canary.ignored" in [one.code for one in loaded.warnings]
+
+
+@pytest.mark.parametrize(
+    ("override", "expected"),
+    [
+        ("{canary: {then: wait}}", CanarySettings(tasks=2, waits=True)),
+        ("{canary: false}", None),
+        ("{canary: !reset null}", None),
+        ("!reset null", None),
+        ("{progress_deadline: !reset null}", CanarySettings(tasks=2)),
+        ("{canary: !override {time: 1m}}", CanarySettings(time_ns=MINUTE)),
+    ],
+)
+def test_canary_is_merged_with_that_of_an_extended_service(override, expected):
+    text = stack("{tasks: 2}").replace(
+        "volumes:", f"  other:\n    extends: web\n    x-stackd:\n      update: {override}\nvolumes:"
+    )
+    assert load(text).spec.services[0].settings.canary == expected
