@@ -24,6 +24,7 @@ from stackd.engine.admit import admit
 from stackd.engine.admit.handover import finish_handovers
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.previews import delete_discarded_volumes, expire_previews
+from stackd.engine.admit.promotion import track_health
 from stackd.engine.admit.references import collect_objects
 from stackd.engine.admit.revert import revert_failed
 from stackd.engine.admit.revision_results import finish_revisions
@@ -111,6 +112,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         guard(service_id, partial(_finalize_service, draft, dirty, service_id))
     run_stage("handovers", partial(finish_handovers, draft, dirty))
     run_stage("revisions", partial(finish_revisions, draft, dirty))
+    run_stage("health", partial(track_health, draft, dirty))
     if dirty.garbage or CONTENT in dirty.services:
         run_stage("objects", partial(collect_objects, draft))
         run_stage("volumes", partial(delete_discarded_volumes, draft))

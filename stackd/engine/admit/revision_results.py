@@ -72,6 +72,16 @@ def failing_services(view: View, revision: Revision) -> list[Service]:
     return [one.service for one in members if one.service and _service_result(view, one, None).state in FAILURES]
 
 
+def has_converged_now(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> bool:
+    """Return True if all services of a revision run as it defines them. Those of `stacks` are the likeliest not to."""
+    return (_marked_result(view, revision, dirty, stacks) or _result(view, revision, dirty)) is _CONVERGED
+
+
+def is_redefined(view: View, revision: Revision, stacks: Set[str] | None = None) -> bool:
+    """Return True if a service of a revision, in `stacks` if given, was since removed, changed or rolled back."""
+    return any(one.is_replaced or one.is_undone for one in _members(view, revision, stacks))
+
+
 def _open_revisions(draft: Draft, stacks: set[str]) -> list[Revision]:
     """Return the revisions whose result may have changed because services of `stacks` did, oldest first: those in progress, and
     the latest one of each stack unless it has converged.

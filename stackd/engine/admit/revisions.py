@@ -11,6 +11,7 @@ from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.model import Revision
+from stackd.engine.state.promotion import revisions_in_promotion
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
@@ -95,7 +96,7 @@ def trim_revisions(draft: Draft) -> None:
     surplus = len(draft.revisions) - REVISIONS_KEPT
     if surplus <= 0:
         return
-    named = {stack.revision for stack in draft.stacks.values()}
+    named = {stack.revision for stack in draft.stacks.values()} | revisions_in_promotion(draft)
     over = [row for row in draft.revisions.values() if row.finished_at and row.id not in named]
     over.sort(key=lambda row: (row.created_at, row.id))
     for row in over[:surplus]:

@@ -19,10 +19,12 @@ from stackd.engine.admit.inputs import (
     ReportSource,
     SuspendSource,
 )
+from stackd.engine.admit.promotion import check_may_skip, check_not_followed, check_upstream, forget_health, is_tracked
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.revisions import latest_revision
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
+from stackd.engine.state.promotion import promotion_of
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     Approval,
@@ -31,6 +33,7 @@ from stackd.engine.state.values import (
     PrincipalKind,
     SealedCredentials,
     SkippedCommit,
+    SourceKind,
     Suspension,
     Wait,
     WaitReason,
@@ -42,7 +45,10 @@ HELD, UNAPPROVED, WAITING = "source.held", "source.unapproved", "source.waiting"
 settings.
 """
 
-DEFERRAL_CODES = (HELD, UNAPPROVED, WAITING)
+UNPROMOTED = "promotion.waiting"
+"""Refusal code for a commit that the source which this one follows has withdrawn, or has not passed yet."""
+
+DEFERRAL_CODES = (HELD, UNAPPROVED, WAITING, UNPROMOTED)
 """Refusal codes that defer a deployment and are not errors. The GitOps source retries at its next poll."""
 
 SKIPPED_COMMITS_MAX = 30
@@ -82,6 +88,13 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         source = msgspec.structs.replace(source, approval=approval)
     if downgrade(source, draft.level) == before:
         return Applied(changed=False)
+    if before is None or _upstream(before) != _upstream(source):
+        check_upstream(draft, source)
+    if source.kind is not SourceKind.GIT:
+        check_not_followed(draft, source.name)
+    for name in filter(None, (source.after, source.name if source.environment else "")):
+        if not is_tracked(draft, name):
+            forget_health(draft, name)
     draft.put(source)
     if before is None:
         draft.delete(SourceStatus, source.name)  # left over from an earlier source with the same name
@@ -90,9 +103,15 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
     return Applied(changed=True, version=draft.next_version)
 
 
+def _upstream(source: Source) -> tuple[object, ...]:
+    return source.after, source.after_time_ns, source.ref
+
+
 def _with_environment_of(before: Source, source: Source) -> Source:
     """Return a source from `stackd up` with the stored settings for which that command has no options."""
-    return msgspec.structs.replace(source, environment=before.environment, suffix=before.suffix)
+    return msgspec.structs.replace(
+        source, environment=before.environment, suffix=before.suffix, after=before.after, after_time_ns=before.after_time_ns
+    )
 
 
 def _credentials_for(source: Source, before: Source | None) -> SealedCredentials | None:
@@ -105,6 +124,7 @@ def _credentials_for(source: Source, before: Source | None) -> SealedCredentials
 def remove_source(draft: Draft, given: RemoveSource) -> Applied:
     """Remove a GitOps source. Its stacks keep running, and any source or user may then deploy them and take them over."""
     source = _source(draft, given.name)
+    check_not_followed(draft, source.name)
     for stack in list(draft.stacks.values()):
         if stack.owner.source == source.name:
             draft.put(msgspec.structs.replace(stack, owner=msgspec.structs.replace(stack.owner, source="")))
@@ -132,15 +152,24 @@ def suspend_source(draft: Draft, given: SuspendSource) -> Applied:
 
 
 def approve_source(draft: Draft, given: ApproveSource) -> Applied:
-    """Approve a commit for deployment, even if it was reverted before."""
+    """Approve a commit for deployment, even if it was reverted before. With `at_once`, it may be one that waits upstream."""
     source = _source(draft, given.name)
     status = draft.source_statuses.get(given.name)
-    if not source.needs_approval and not (status is not None and status.waits):
+    pending = promotion_of(draft, source, draft.now).pending if source.after and given.at_once else None
+    is_pending = pending is not None and pending.label == given.commit
+    if pending is not None and is_pending:
+        check_may_skip(draft, source, pending)
+    elif not source.needs_approval and not (status is not None and status.waits):
         hint = f"run `stackd source update {given.name} --approval manual` to require approvals"
         raise Refusal("source.automatic", f'source "{given.name}" needs no approval', hint)
     approval = Approval(commit=given.commit, at=draft.now, principal=given.principal, at_once=given.at_once)
     before = source.approval
-    if before is not None and source.hold is None and msgspec.structs.replace(before, at=draft.now) == approval:
+    if (
+        before is not None
+        and source.hold is None
+        and not is_pending
+        and msgspec.structs.replace(before, at=draft.now) == approval
+    ):
         return Applied(changed=False)
     hold = source.hold if source.hold is not None and source.hold.commit != given.commit else None
     draft.put(msgspec.structs.replace(source, approval=approval, hold=hold))
@@ -160,7 +189,7 @@ def deferral_code(source: Source | None, commit: str) -> str:
 
 def check_source_may_deploy(view: View, given: DeployRevision) -> None:
     """Raise Refusal if the git source was suspended while it was being polled, or if the commit was reverted or is not
-    approved.
+    approved or promoted.
     """
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     if source is not None and source.suspension is not None:
@@ -171,6 +200,8 @@ def check_source_may_deploy(view: View, given: DeployRevision) -> None:
         )
     if code := deferral_code(source, given.label):
         raise Refusal(code, f"deployment of {given.label} is deferred")
+    if source is not None and source.after and promotion_of(view, source, view.now).commit != given.label:
+        raise Refusal(UNPROMOTED, f"deployment of {given.label} waits for source {source.after}")
 
 
 def approver_of(view: View, given: DeployRevision) -> str:

@@ -13,6 +13,7 @@ from stackd.base.ids import BlobDigest, ManifestDigest, SpecDigest
 from stackd.engine.state.dirty import CONTENT
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import Manifest, StackManifest
+from stackd.engine.state.promotion import revisions_in_promotion
 from stackd.engine.state.view import View
 
 REVISIONS_KEPT_WHOLE = 50
@@ -40,7 +41,8 @@ def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest
     left, left_on_disk = KEPT_BYTES, KEPT_FILES_BYTES
     files = _files_of(draft, specs)
     revisions = [row for row in draft.revisions.values() if row.manifests]
-    revisions.sort(key=lambda row: (row.created_at, row.id), reverse=True)
+    promoted = revisions_in_promotion(draft)
+    revisions.sort(key=lambda row: (row.id in promoted, row.created_at, row.id), reverse=True)
     for number, revision in enumerate(revisions):
         new = [row for digest in revision.manifests if digest not in kept and (row := draft.manifests.get(digest)) is not None]
         more_specs = {one.spec for row in new for one in row.stack.services} - specs

@@ -344,6 +344,7 @@ class Source(Record, tag="source"):
     - `reverts`: a failed commit is reverted to the last converged one.
     - `new_names`: files such as `app.compose.yaml` count as stacks. False for a source that an earlier release added.
     - `environment`, `suffix`: the environment whose overlays are merged into its stacks, and the text appended to their names.
+    - `after`, `after_time_ns`: deploy only commits that have been healthy for that time in the source `after` (`promotion`).
     """
 
     name: str
@@ -365,6 +366,8 @@ class Source(Record, tag="source"):
     new_names: Annotated[bool, since(6)] = False
     environment: Annotated[str, since(6)] = ""
     suffix: Annotated[str, since(6)] = ""
+    after: Annotated[str, since(6)] = ""
+    after_time_ns: Annotated[Duration, since(6)] = Duration(0)
 
     @property
     def key(self) -> str:
@@ -382,6 +385,8 @@ class Revision(Record, tag="revision"):
     - `left`: the stacks whose changes were deferred.
     - `reverts`: on failure, revert to the last converged revision.
     - `covers_all_services`: the result includes the services that the revision did not change. Earlier releases left them out.
+    - `healthy_since`: the time since which all its services have run without a failure, or 0. It is final once the source has a
+      newer revision, and is recorded only for sources that take part in promotion.
     """
 
     id: RevisionId
@@ -405,6 +410,7 @@ class Revision(Record, tag="revision"):
     reverts: Annotated[bool, since(4)] = False
     evidence: Annotated[tuple[FailureEvidence, ...], since(4)] = ()
     covers_all_services: Annotated[bool, since(6)] = False
+    healthy_since: Annotated[Instant, since(6)] = Instant(0)
 
     @property
     def key(self) -> str:

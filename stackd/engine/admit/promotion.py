@@ -1,0 +1,110 @@
+"""Admission for promotion between sources, and the record of how long a revision has been healthy (design/031)."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from stackd.base.time import DAY, Instant
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.revision_results import has_converged_now, is_redefined
+from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.slots.health import DEGRADED, FAILED, service_health
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Revision, Service, Source
+from stackd.engine.state.promotion import promotion_of, revisions_of
+from stackd.engine.state.values import RevisionState, SourceKind
+from stackd.engine.state.view import View
+
+MAX_AFTER_TIME = 90 * DAY
+
+_BAD = "promotion.source.bad"
+
+
+def check_upstream(view: View, source: Source) -> None:
+    """Raise Refusal unless a source's `after` names another git source that it can follow."""
+    if source.after_time_ns and not source.after:
+        raise Refusal(_BAD, f"source {source.name} has --after-time, but follows no source", "add --after SOURCE")
+    if not source.after:
+        return
+    if source.after_time_ns > MAX_AFTER_TIME:
+        raise Refusal(_BAD, f"--after-time must be at most {MAX_AFTER_TIME // DAY} days")
+    upstream = view.sources.get(source.after)
+    subject = f'source {source.name} cannot follow "{source.after}"'
+    if upstream is None or upstream.kind is not SourceKind.GIT:
+        raise Refusal(_BAD, f"{subject}: there is no git source with that name", "run `stackd source ls` to list the sources")
+    if source.ref not in ("", upstream.ref):
+        hint = "omit --ref, or reset it with --ref ''"
+        raise Refusal(_BAD, f"{subject} and also track {source.ref}: it deploys only that source's commits", hint)
+    while upstream is not None:
+        if upstream.name == source.name:
+            raise Refusal(_BAD, f"{subject}: it would wait for itself", "let only the later source follow the earlier one")
+        upstream = view.sources.get(upstream.after)
+
+
+def check_not_followed(view: View, name: str) -> None:
+    """Raise Refusal if another source follows the source `name`, which is about to be removed or stop being a git source."""
+    for other in (one for one in view.sources.values() if one.after == name):
+        hint = f"first remove it, or run `stackd source update {other.name} --no-after`"
+        raise Refusal("promotion.followed", f"source {other.name} takes its commits from source {name}", hint)
+
+
+def check_may_skip(view: View, source: Source, pending: Revision) -> None:
+    """Raise Refusal unless `stackd approve --now` may let the upstream's latest revision through.
+
+    It needn't have been healthy for long, but must have run. Services that were broken before it don't count, because one of
+    them would otherwise block every urgent fix.
+    """
+    subject = f"cannot promote {pending.label[:12]} to {source.name}"
+    if pending.state is RevisionState.ROLLING or pending.left:
+        message = f"{subject}: it has not run as a whole on {source.after} yet"
+        raise Refusal("promotion.untested", message, f"run `stackd sync {source.after} --wait`")
+    current = promotion_of(view, source, view.now).tested
+    broken = [
+        f"{service.name}: {health.message}"
+        for stack in pending.stacks
+        for service in view.services_of_stack(stack)
+        if not service.removing and (current is None or service.next is not None or service.updated_at > current.created_at)
+        if not (health := service_health(view, service)).converged
+    ]
+    if broken or pending.state not in (RevisionState.CONVERGED, RevisionState.FAILED) or is_redefined(view, pending):
+        why = next(iter(broken), "it was rolled back or changed by hand there")
+        raise Refusal("promotion.untested", f"{subject}: it has failed on {source.after}: {why}", "push a commit that fixes it")
+
+
+def is_tracked(view: View, name: str) -> bool:
+    """Return True if the health of a source's revisions is recorded: another source follows it, or is likely to."""
+    return any(one.after == name or (one.name == name and one.environment) for one in view.sources.values())
+
+
+def forget_health(draft: Draft, name: str) -> None:
+    """Reset the recorded health of a source's revisions, which is out of date after a time in which it wasn't tracked."""
+    for row in revisions_of(draft, name):
+        draft.put(replace(row, healthy_since=Instant(0)))
+
+
+def track_health(draft: Draft, dirty: Dirty) -> None:
+    """Update `Revision.healthy_since` for the latest revision of each tracked source."""
+    names = {name for one in draft.sources.values() for name in (one.after, one.name if one.environment else "") if name}
+    rows = (draft.services.get(key) or draft.former(Service, key) for key in (dirty.services if names else ()))
+    marked = [row for row in rows if row is not None]
+    for name in sorted(names) if marked or draft.changed(Revision) or draft.changed(Source) else ():
+        revision = latest_revision(draft, name)
+        if revision is None or revision.state is not RevisionState.CONVERGED:
+            continue
+        stacks = set(revision.stacks)
+        own = [row for row in marked if row.stack in stacks]
+        is_due = own or revision.id in draft.changed(Revision) or draft.changed(Source)
+        if revision.healthy_since and _has_relapsed(draft, dirty, revision, own):
+            draft.put(replace(revision, healthy_since=Instant(0)))
+        elif not revision.healthy_since and is_due and has_converged_now(draft, revision, dirty, {row.stack for row in own}):
+            draft.put(replace(revision, healthy_since=draft.now))
+
+
+def _has_relapsed(draft: Draft, dirty: Dirty, revision: Revision, marked: list[Service]) -> bool:
+    """Return True if one of the `marked` services of a converged revision fails, or was changed or removed by hand."""
+    changed = {row.stack for row in marked if row.id in draft.changed(Service)}
+    if changed and is_redefined(draft, revision, changed):
+        return True
+    present = (row for row in marked if not row.removing)
+    return any(service_health(draft, row, dirty.services[row.id]).health in (DEGRADED, FAILED) for row in present)

@@ -1,0 +1,116 @@
+"""Promotion: which commit a source with `after` may deploy, given the history of the source that it follows (design/031).
+
+Nothing is queued. The answer is derived from the revisions of both sources, so a new leader finds the same one.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from stackd.base.time import Instant, after
+from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.values import RevisionState
+from stackd.engine.state.view import View
+
+_FAILURES = (RevisionState.FAILED, RevisionState.ROLLED_BACK)
+
+
+class Promotion(NamedTuple):
+    """The position of a source behind the one that it follows, its upstream.
+
+    - `commit`: the commit to deploy, which may be deployed already; "" if there is none yet.
+    - `tested`: the upstream's revision of that commit, if it is still known.
+    - `pending`: the upstream's latest revision, if its commit is newer than `commit`.
+    """
+
+    commit: str
+    tested: Revision | None
+    pending: Revision | None
+
+
+class _Trial(NamedTuple):
+    """A converged revision of the upstream, which ran until `ended_at`."""
+
+    revision: Revision
+    ended_at: Instant
+
+
+def promotion_of(view: View, source: Source, now: Instant) -> Promotion:
+    """Return the commit that `source` may deploy at `now`: the newest one that has been healthy upstream for long enough. It
+    is never older than the source's current commit.
+    """
+    history, own = revisions_of(view, source.after), revisions_of(view, source.name)
+    order, trials = _replay(history, now)
+    current = source.hold.commit if source.hold is not None else own[-1].label if own else ""
+    status, upstream = view.source_statuses.get(source.after), view.sources.get(source.after)
+    head = status.seen if status is not None and upstream is not None and upstream.suspension is None else ""
+
+    def is_newer(label: str, than: str) -> bool:
+        if not than or than in order:
+            return order[label] > order.get(than, -1)
+        return label == head or not own or order[label] > own[-1].created_at  # `than` never ran upstream
+
+    passed = {trial.revision.label: trial.revision for trial in trials if _has_passed(source, trial)}
+    latest = history[-1] if history else None
+    if latest is not None and _is_waived(source, latest):
+        passed[latest.label] = latest
+    commit = max((label for label in passed if is_newer(label, current)), key=order.__getitem__, default=current)
+    tested = passed.get(commit) or next((row for row in reversed(history) if row.label == commit and row.manifests), None)
+    return Promotion(commit, tested, latest if latest is not None and is_newer(latest.label, commit) else None)
+
+
+def revisions_of(view: View, source: str) -> list[Revision]:
+    """Return the revisions of a source, oldest first."""
+    return sorted((row for row in view.revisions.values() if row.source == source), key=lambda row: (row.created_at, row.id))
+
+
+def revisions_in_promotion(view: View) -> set[str]:
+    """Return the IDs of the revisions that promotions depend on. They must outlive the limits of the history."""
+    needed: set[str] = set()
+    for source in (one for one in view.sources.values() if one.after):
+        _, tested, pending = promotion_of(view, source, view.now)
+        rows = (tested, pending, *revisions_of(view, source.name)[-1:])
+        needed.update(row.id for row in rows if row is not None)
+    return needed
+
+
+def _replay(history: list[Revision], now: Instant) -> tuple[dict[str, int], list[_Trial]]:
+    """Return the time at which each commit arrived in a source, and the last trial of those that didn't fail and weren't undone
+    by a rollback.
+    """
+    order: dict[str, int] = {}
+    trials: dict[str, _Trial] = {}
+    for row, ended_at in zip(history, _ends(history, now), strict=True):
+        if row.back_from:
+            limit = order.setdefault(row.label, 0)
+            trials = {label: one for label, one in trials.items() if order[label] <= limit}
+        else:
+            order[row.label] = row.created_at
+        if row.state in _FAILURES:
+            trials.pop(row.label, None)
+        elif row.state is RevisionState.CONVERGED:
+            trials[row.label] = _Trial(row, ended_at)
+    return order, list(trials.values())
+
+
+def _ends(history: list[Revision], now: Instant) -> list[Instant]:
+    """Return the time until which each revision ran. A commit that changes no stack doesn't end the one before it."""
+    ends = [now] if history else []
+    for row, following in zip(reversed(history[:-1]), reversed(history), strict=False):
+        continues = following.manifests == row.manifests and following.healthy_since == following.created_at
+        ends.append(ends[-1] if continues else following.created_at)
+    return ends[::-1]
+
+
+def _has_passed(source: Source, trial: _Trial) -> bool:
+    row = trial.revision
+    is_whole = bool(row.manifests or not row.stacks) and not row.left
+    return is_whole and bool(row.healthy_since) and after(row.healthy_since, source.after_time_ns) <= trial.ended_at
+
+
+def _is_waived(source: Source, revision: Revision) -> bool:
+    """Return True if a user has let the commit of the upstream's latest revision through, knowing its result."""
+    approval = source.approval
+    if approval is None or not approval.at_once or approval.commit != revision.label:
+        return False
+    return 0 < revision.finished_at <= approval.at
