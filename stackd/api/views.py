@@ -11,7 +11,7 @@ from functools import lru_cache
 
 import msgspec
 
-from stackd.api.environments import PreviewView
+from stackd.api.environments import PreviewView, PromotionView
 from stackd.base.time import MILLISECOND, SECOND, Instant
 
 API_VERSION = "stackd/v1"
@@ -549,7 +549,7 @@ class SourceView(View, frozen=True, kw_only=True):
     - held (at an earlier revision; see `hold`)
     - awaiting-approval (of the commit `awaits`), or held-back (the removals in `held_prune` need approval)
     - failed, degraded or progressing (the health of one of its services)
-    - waiting (for a deploy window; see `waits`)
+    - waiting (for a deploy window, see `waits`; or for the source `after`, see `promotion`)
     - otherwise the same as `state`
 
     `moved` means that its location has changed and stacks are missing from the new one. `allowed` is the host access permitted
@@ -592,6 +592,9 @@ class SourceView(View, frozen=True, kw_only=True):
     """Files such as `app.compose.yaml` count as stacks."""
     environment: str = ""
     suffix: str = ""
+    after: str = ""
+    after_seconds: float = 0.0
+    promotion: PromotionView | None = None
 
 
 class NewerImageView(View, frozen=True, kw_only=True):

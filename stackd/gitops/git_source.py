@@ -95,11 +95,11 @@ class GitSource:
         self._wanted = ""
         self._latest: SourceSnapshot | None = None
 
-    async def snapshot(self) -> SourceSnapshot:
-        """Read the stack files in the commit that the tracked ref points to. Raises StackdError `source.git.*` or
-        `source.ref.missing`.
+    async def snapshot(self, commit: str = "") -> SourceSnapshot:
+        """Read the stack files in `commit`, or in the commit that the tracked ref points to. Raises StackdError `source.git.*`
+        or `source.ref.missing`.
         """
-        wanted, commit = await self._resolve(self._ref)
+        wanted, commit = await self._resolve(commit or self._ref)
         if self._latest is None or self._latest.label != commit or not await self._mounts_are_stored(self._latest):
             self._latest = await self._fetch_snapshot(wanted, commit)
         latest = self._latest

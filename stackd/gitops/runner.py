@@ -279,6 +279,9 @@ class SourceRunner:
             if self._waits:  # the waiting changes will no longer be deployed
                 self._waits, self._deployed = (), ""
             raise SpecErrors(snapshot.problems)
+        if not snapshot.label:
+            self._waits, self._deployed = (), ""
+            return SyncDecision(deploy=False)
         self._notification_targets = snapshot.settings.notification_targets(
             {stack.spec.name: stack.file for stack in snapshot.stacks}
         )

@@ -32,7 +32,7 @@ class BrokenStack:
 class SourceSnapshot:
     """The stacks that a GitOps repository or directory defines at one point in time.
 
-    - `label`: the commit ID, or a digest of all files read.
+    - `label`: the commit ID, or a digest of all files read; "" if there is no commit to deploy yet.
     - `problems`: errors. If there are any, `stacks` is incomplete and must not be deployed. `warnings` do not block a deploy.
     - `unseen`: paths that could not be scanned, with the reason. Stacks that came from there must not be treated as deleted.
     - `settings`: the deploy settings from its `.stackd.yaml`.

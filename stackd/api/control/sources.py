@@ -30,6 +30,7 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
     - `signers`: the SSH or PGP keys that may sign its commits, as file content; "" accepts any commit, signed or not.
     - `reverts`: roll a failed commit back to the last successful one.
     - `environment`, `suffix`: the overlays to merge into its stacks, and the text to append to their names; "" for none.
+    - `after`, `after_time_ns`: deploy only commits that have been healthy for that time in the source `after`; "" for all.
     """
 
     name: str
@@ -46,6 +47,8 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
     reverts: bool | None = None
     environment: str | None = None
     suffix: str | None = None
+    after: str | None = None
+    after_time_ns: int | None = None
 
 
 class RemoveSourceRequest(Message, frozen=True, kw_only=True):
@@ -67,7 +70,8 @@ class SuspendSourceRequest(Message, frozen=True, kw_only=True):
 
 class ApproveSourceRequest(Message, frozen=True, kw_only=True):
     """Request to approve the deployment of a git commit, given by its full ID. `at_once` deploys it even outside deploy
-    windows. If `plan` is set, the request is refused unless that is the digest of the commit's plan now.
+    windows, and before its `after_time_ns` is over. If `plan` is set, the request is refused unless that is the digest of the
+    commit's plan now.
     """
 
     name: str

@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from stackd.api.views import SourceView
-from stackd.base.formatting import describe_principal
+from stackd.base.formatting import describe_principal, format_short_duration
 from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import ago, parse_instant
@@ -57,6 +57,7 @@ def format_source(one: SourceView, now: Instant) -> str:
             "Node": one.node,
             "Environment": one.environment,
             "Suffix": one.suffix,
+            "After": one.after + (f", for {format_short_duration(one.after_seconds)}" if one.after_seconds else ""),
             "Interval": f"{one.interval_seconds:g}s" if one.interval_seconds else "",
             "Credentials": ", ".join(one.credentials),
             "Host access": "" if one.allowed is None else ", ".join(one.allowed) or "nothing",
@@ -81,6 +82,8 @@ def _waits(one: SourceView, now: Instant) -> Iterator[str]:
     """Yield a line for each git commit or changed stack that hasn't been deployed yet because it is waiting for manual
     approval, or for the hours in which deployments are allowed. The line says since when, if known.
     """
+    if one.promotion is not None:
+        yield one.promotion.message
     if one.awaits and not any(wait.reason == "approval" for wait in one.waits):  # an older manager sets only `awaits`
         yield f"{one.awaits} for `stackd approve {one.name}`"
     for wait in one.waits:

@@ -47,7 +47,7 @@ class MirrorPreviews:
         self._readers: dict[str, tuple[Source, GitSource]] = {}
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
-    async def read(self, source: Source, ref: str) -> Preview:
+    async def read(self, source: Source, ref: str, commit: str = "") -> Preview:
         writer = self._writer()
         source = replace(with_allowlist(writer.view, source), approval=None, hold=None, suspension=None, moved=False)
         async with self._locks[source.name]:
@@ -60,7 +60,7 @@ class MirrorPreviews:
             )
             try:
                 if not ref:
-                    preview = Preview(await origin.snapshot())
+                    preview = Preview(await (origin.snapshot(commit) if isinstance(origin, GitSource) else origin.snapshot()))
                 elif isinstance(origin, GitSource):
                     preview = await origin.merged(ref)
                 else:

@@ -34,6 +34,7 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.handlers import unseal_credentials
+from stackd.manager.sources.promotion import PromotedCommits
 from stackd.security.keys import RootKey
 from stackd.spec.files import Packed, PackedFile
 from stackd.spec.named_environment import NamedEnvironment
@@ -310,6 +311,8 @@ def create_runner(
     except Exception as error:
         why = writer.faults.record(Work("source", f"open source {source.name}", source.name), error)
         origin = UnreadableOrigin(StackdError("source.failed", f"failed to read the source: {why}"))
+    if source.after and isinstance(origin, GitSource):
+        origin = PromotedCommits(source.name, origin, writer, source.interval_ns or options.interval_ns)
     proposals = (
         SourceDeployer(writer, key, contents.replicate, tags)
         if contents is not None

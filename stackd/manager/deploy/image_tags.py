@@ -44,6 +44,14 @@ ResolveDigest = Callable[[str], Awaitable[str]]
 """Returns an image's current digest (`sha256:...`), or "" if the lookup fails or the image exists only locally."""
 
 
+FixedDigest = Callable[[str, str, str], str]
+"""Returns the digest that a deployment must use for a stack's service and its image, or "" if it may resolve the tag."""
+
+
+def no_fixed_digest(stack: str, service: str, image: str) -> str:
+    return ""
+
+
 async def resolve_nothing(image: str) -> str:
     return ""
 
@@ -74,20 +82,28 @@ class TagResolver:
         """Return the stacks to deploy, with the image digests that their services keep. No registry is contacted."""
         return _with_digests(prepared, self._kept_digests(prepared))
 
-    async def pin_all(self, prepared: PreparedStacks) -> PreparedStacks:
+    async def pin_all(self, prepared: PreparedStacks, fixed: FixedDigest = no_fixed_digest) -> PreparedStacks:
         """Return the stacks to deploy, with the image tags of new and changed services resolved, and the other digests kept."""
-        return await self._pin(prepared, only_deployed=False)
+        return await self._pin(prepared, fixed, only_deployed=False)
 
-    async def pin_deployed(self, prepared: PreparedStacks) -> PreparedStacks:
+    async def pin_deployed(self, prepared: PreparedStacks, fixed: FixedDigest = no_fixed_digest) -> PreparedStacks:
         """Do what `pin_all` does, but only for the tags that the services run already. A plan needs no more to tell which tags
         have moved, and so a viewer cannot make the manager contact other hosts.
         """
-        return await self._pin(prepared, only_deployed=True)
+        return await self._pin(prepared, fixed, only_deployed=True)
 
-    async def _pin(self, prepared: PreparedStacks, *, only_deployed: bool) -> PreparedStacks:
-        """Resolve the tags of the services that keep no digest. If a lookup fails, the service stays on its current image."""
+    async def _pin(self, prepared: PreparedStacks, fixed: FixedDigest, *, only_deployed: bool) -> PreparedStacks:
+        """Resolve the tags of the services that keep no digest. If a lookup fails, the service stays on its current image.
+        A `fixed` digest wins over any other, except one that `pin_image` keeps.
+        """
         view, kept = self._get_view(), self._kept_digests(prepared)
         specs = {row.digest: row.spec for row in prepared.specs}
+        for stack in prepared.manifests:
+            for one in stack.services:
+                key, spec = (stack.name, one.name), specs[one.spec]
+                digest = fixed(*key, spec.container.image)
+                if digest and _has_tag(view, spec) and not (one.settings.pin_image and kept.get(key)):
+                    kept[key] = digest
         unresolved = {
             (stack.name, one.name): (specs[one.spec].container.image, deployed_digest(view, stack, one, specs[one.spec]))
             for stack in prepared.manifests

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource
+from stackd.engine.admit.promotion import is_tracked
 from stackd.engine.admit.sources import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.state.manifest import manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
@@ -32,6 +33,7 @@ from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
 from stackd.manager.sources.approvals import DeployablePart, deployable_part, deployed_manifests
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
+from stackd.manager.sources.promotion import promoted_digests
 from stackd.spec.key_positions import KeyPosition, key_positions
 from stackd.spec.mounts import contents_of
 from stackd.spec.stack import StackSpec
@@ -139,7 +141,8 @@ class SourceDeployer:
         keys = apply_compose_keys(self._writer.view, specs, self._preparer.prepare(zip(specs, owners, strict=True)))
         if keys.refusal is not None:
             return DeployResult(keys.refusal)
-        prepared = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(keys.prepared)
+        fixed = promoted_digests(self._writer, source, snapshot.label)
+        prepared = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(keys.prepared, fixed)
         view = self._writer.view
         whole = DeployablePart(prepared.manifests, prune)
         found = deployable_part(view, source, snapshot.label, snapshot.settings, whole, now)
@@ -150,6 +153,8 @@ class SourceDeployer:
         kept, deployed = sorted(snapshot.kept_stacks(self.owned_stacks(source))), deployed_manifests(view, source)
         if (held := self._hold_for_data(source, snapshot, prepared, part, abandoned)) is not None:
             return held
+        # A commit with a skipped stack must not be promoted, even if that stack has never been deployed.
+        skipped = sorted({*kept, *(one.name for one in snapshot.broken)}) if is_tracked(view, source) else kept
         command = DeployRevision(
             label=snapshot.label,
             source=source,
@@ -160,7 +165,7 @@ class SourceDeployer:
             author=snapshot.author,
             subject=snapshot.subject,
             places=tuple(self._places(snapshot, prepared)),
-            left=(*(wait.stack for wait in part.waits), *kept) if self._level() >= WAITS_LEVEL else (),
+            left=(*(wait.stack for wait in part.waits), *skipped) if self._level() >= WAITS_LEVEL else (),
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
             ignored_keys=tuple(one for one in keys.ignored if all(wait.stack != one.stack for wait in part.waits)),
             environment=deploy_environment(view, specs, snapshot.settings.environment.name),

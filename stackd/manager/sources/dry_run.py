@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import ApproveSource, DeployRevision, Input, Rejected, StageContent, SuspendSource
+from stackd.base.time import Duration
+from stackd.engine.admit.inputs import ApproveSource, DeployRevision, Input, PutSource, Rejected, StageContent, SuspendSource
 from stackd.engine.forecast import forecast
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM
@@ -16,10 +17,19 @@ from stackd.manager.deploy.staging import PreparedStacks
 
 
 def approved_copy(store: Store, source: str, commit: str) -> Store:
-    """Return a copy of the state in which `source` may deploy `commit`: it is approved, and neither suspended nor held."""
+    """Return a copy of the state in which `source` may deploy `commit`: it is approved, neither suspended nor held, and
+    follows no other source.
+    """
     copy, resume = store.fork(), SuspendSource(name=source, principal=SYSTEM, resume=True)
     inputs = (resume, resume, ApproveSource(name=source, commit=commit, principal=SYSTEM))  # a hold outlasts a suspension
-    forecast(copy, inputs, copy.view.now, ahead=False)
+    row = copy.view.sources.get(source)
+    free = [replace(row, after="", after_time_ns=Duration(0))] if row is not None and row.after else []
+    forecast(
+        copy,
+        (*(PutSource(source=one, principal=SYSTEM, with_credentials=True) for one in free), *inputs),
+        copy.view.now,
+        ahead=False,
+    )
     return copy
 
 

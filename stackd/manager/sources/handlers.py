@@ -23,6 +23,7 @@ from stackd.base.records import decoder, encode
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import ApproveSource, Input, PutSource, RemoveSource, RemoveStack, SuspendSource
 from stackd.engine.state.model import Source
+from stackd.engine.state.promotion import promotion_of
 from stackd.engine.state.values import SealedCredentials, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials, check_credentials
@@ -115,6 +116,8 @@ class SourceHandlers:
             reverts=base.reverts if request.reverts is None else request.reverts,
             environment=base.environment if request.environment is None else request.environment,
             suffix=base.suffix if request.suffix is None else request.suffix,
+            after=base.after if request.after is None else request.after,
+            after_time_ns=Duration(base.after_time_ns if request.after_time_ns is None else request.after_time_ns),
         )
         NamedEnvironment(source.environment, source.suffix).check()
         await self._execute(PutSource(source=source, principal=caller.principal, new=request.new, with_credentials=True))
@@ -167,8 +170,10 @@ class SourceHandlers:
         """Approve a git commit for deployment. Raises Refused("source.stale") if the repository has moved past the commit that
         the user reviewed, and Refused("plan.stale") if its effect is no longer the reviewed one.
         """
-        status = self._view().source_statuses.get(self._source(request.name).name)
-        if status is None or status.seen != request.commit:
+        view, source = self._view(), self._source(request.name)
+        status = view.source_statuses.get(source.name)
+        pending = promotion_of(view, source, view.now).pending if source.after and request.at_once else None
+        if (status is None or status.seen != request.commit) and (pending is None or pending.label != request.commit):
             raise Refused(
                 "source.stale",
                 f"source {request.name} has moved to another commit",

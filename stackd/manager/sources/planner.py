@@ -22,6 +22,7 @@ from stackd.engine.admit.inputs import Rejected
 from stackd.engine.admit.sources import HELD, UNAPPROVED, deferral_code
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
+from stackd.engine.state.promotion import promotion_of
 from stackd.engine.state.values import Wait, WaitReason
 from stackd.gitops.runner import DeployResult, select_stacks
 from stackd.gitops.settings import NO_SETTINGS, read_settings
@@ -35,6 +36,8 @@ from stackd.manager.sources.approvals import deployed_manifests
 from stackd.manager.sources.deployer import Deployment, SourceDeployer
 from stackd.manager.sources.dry_run import approved_copy
 from stackd.manager.sources.plan_text import masked, outline, with_positions
+from stackd.manager.sources.promotion import commit_to_plan
+from stackd.manager.views.promotion import promotion_view
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.source_map import SourceMap
@@ -47,8 +50,8 @@ CHECKOUT_LABEL = "working tree"
 class SourcePreviews(Protocol):
     """Reads sources for plans, independently of the polls that deploy them."""
 
-    async def read(self, source: Source, ref: str) -> Preview:
-        """Read the newest commit of a source, with `ref` merged into it unless that is "". Raises StackdError."""
+    async def read(self, source: Source, ref: str, commit: str = "") -> Preview:
+        """Read the merge of `ref` into a source's branch, or else `commit`, or else its newest commit. Raises StackdError."""
         ...
 
     def archive(self, digest: str) -> Mapping[str, bytes] | None:
@@ -112,7 +115,7 @@ class SourcePlanner:
             return Preview(_snapshot_of(request.checkout, NamedEnvironment(source.environment, source.suffix)))
         if self._previews is None:
             raise Refused("source.unreadable", f"cannot plan source {source.name}: this manager doesn't read sources")
-        return await self._previews.read(source, request.ref)
+        return await self._previews.read(source, request.ref, commit_to_plan(self._writer, source, request.commit))
 
     async def _plan(
         self, source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, values: bool, is_trusted: bool
@@ -146,7 +149,12 @@ class SourcePlanner:
             )
         finally:
             abandoned.set()
-        return replace(plan, deferred=tuple(_deferrals(source, snapshot.label, drafted)) if plan.changes else ())
+        deferred = list(_deferrals(source, snapshot.label, drafted))
+        if source.after and promotion_of(writer.view, source, writer.now).commit != snapshot.label:
+            waiting = promotion_view(writer.view, source, writer.now)
+            is_next = waiting is not None and waiting.commit == snapshot.label
+            deferred.insert(0, f"the commit {waiting.message if waiting and is_next else f'waits for {source.after}'}")
+        return replace(plan, deferred=tuple(deferred) if plan.changes else ())
 
     def _sign(self, *effect: object) -> str:
         """Return the digest of a plan. It is keyed, because viewers see it and the effect includes passwords."""

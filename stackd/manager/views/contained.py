@@ -184,7 +184,7 @@ class ContainedViews:
             source,
             "source",
             source.name,
-            lambda: source_view(self.view, source, stacks, looked_at),
+            lambda: source_view(self.view, source, stacks, looked_at, self.now),
             lambda error: placeholder(
                 SourceView, name=source.name, kind=source.kind.value, standing="error", error=error, error_code=FAULT
             ),

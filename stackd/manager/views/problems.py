@@ -67,7 +67,7 @@ _NEXT_FOR_NO_NODE = {
 }
 """Generic fix for an unschedulable task, by reason code. Used when nodes are not compared individually."""
 
-_EXPECTED = ("suspended", "held", "window")
+_EXPECTED = ("suspended", "held", "window", "promotion")
 """Kinds of warnings about a git source that only reflect an operator's decision."""
 
 _NEXT_FOR_NODE = "run `stackd node inspect {}` for details"
@@ -432,8 +432,14 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             why = f"the window opens at {wait.until}" if wait.until else "the window never opens"
             then = f"run `stackd approve {source.name} --now` to deploy them immediately"
             yield problem("window", KNOW, what, why, then, since=wait.since)
+    if (promotion := source.promotion) is not None:
+        why = f"it deploys only commits that have converged on {promotion.after} and stayed healthy there"
+        now = f"run `stackd approve {source.name} --now` to deploy it immediately"
+        then = now if promotion.state == "healthy" else f"run `stackd history --source {promotion.after}` for details"
+        yield problem("promotion", KNOW, f"{source.name}: {promotion.message}", why, then)
     if source.held_prune:
-        lost = "points to a new location, which lacks" if source.moved else "no longer has"
+        place = "location, environment or suffix" if source.environment or source.suffix else "location"
+        lost = f"points to a new {place}, which lacks" if source.moved else "no longer has"
         what = f"source {source.name} {lost} {', '.join(source.held_prune)}"
         then = f"run `stackd sync {source.name} --approve-prune` to remove them, or restore their files to keep them"
         yield problem(

@@ -17,6 +17,7 @@ from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.previews import preview_view
 from stackd.manager.views.problems import is_rolled_back, rollback_cause
+from stackd.manager.views.promotion import promotion_view
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.service_health import reported_health
 from stackd.manager.views.sharing import source_warnings
@@ -85,7 +86,9 @@ def _stack_sync(view: View, stack: Stack) -> str:
     return "error" if status is not None and status.error else "synced"
 
 
-def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_at: Instant | None) -> SourceView:
+def source_view(
+    view: View, source: Source, stacks: Iterable[StackView], looked_at: Instant | None, now: Instant | None = None
+) -> SourceView:
     """Return the API representation of a git repository or directory that the cluster deploys from. `stacks` are the stacks
     deployed from it.
 
@@ -97,7 +100,8 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
     reverts = source.reverts or (revision is not None and revision.reverts)  # enabled in the source's settings file
     if source.hold is not None:  # the latest revision is a rollback
         revision = latest_revision(view, source.name)
-    stacks = list(stacks)
+    stacks, promotion = list(stacks), promotion_view(view, source, now or view.now)
+    standing = _source_state(source, status, revision, [stack.health for stack in stacks])
     return SourceView(
         name=source.name,
         kind=source.kind.value,
@@ -113,7 +117,7 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
         error_code=status.error_code if status else "",
         held_prune=status.held_prune if status else (),
         warnings=source_warnings(view, status) if status else (),
-        standing=_source_state(source, status, revision, [stack.health for stack in stacks]),
+        standing="waiting" if promotion and standing in ("", RevisionState.CONVERGED) else standing,
         moved=source.moved,
         skipped=tuple(
             SkippedFileView(path=one.path, reason=one.reason, stack=one.stack) for one in (status.skipped if status else ())
@@ -132,6 +136,9 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
         new_names=source.new_names,
         environment=source.environment,
         suffix=source.suffix,
+        after=source.after,
+        after_seconds=source.after_time_ns / SECOND,
+        promotion=promotion,
         untold=status.untold if status else "",
         waits=tuple(map(_wait_view, status.waits)) if status and not source.suspension else (),
     )

@@ -80,9 +80,9 @@ def _affects_health(problem: ProblemView) -> bool:
 def _sync(sources: tuple[SourceView, ...], stacks: tuple[StackView, ...]) -> str:
     if any(source.error for source in sources):
         return "error"
-    if any(not source.seen for source in sources):
+    if any(not (source.seen or source.promotion) for source in sources):
         return "unknown"
-    waiting = any(source.held_prune or source.awaits or source.hold or source.waits for source in sources)
+    waiting = any(source.held_prune or source.awaits or source.hold or source.waits or source.promotion for source in sources)
     return "out-of-sync" if waiting or any(stack.sync != "synced" for stack in stacks) else "synced"
 
 

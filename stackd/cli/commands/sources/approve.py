@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import click
 
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
@@ -14,6 +16,7 @@ from stackd.base.time import Duration
 from stackd.cli.commands.sources.status import format_status
 from stackd.cli.commands.stacks.source_plan import waiting_plan
 from stackd.cli.core.confirm import confirm, will_ask, yes_option
+from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document, format_details
@@ -30,7 +33,7 @@ _REVISION = 12
 )
 @click.argument("source", default="")
 @click.argument("commit", default="")
-@click.option("--now", is_flag=True, help="Deploy immediately, even outside the source's deployment windows.")
+@click.option("--now", is_flag=True, help="Deploy immediately, even outside deployment windows or before --after-time is over.")
 @click.option("--plan", "digest", metavar="DIGEST", help="Exit with 3 unless the commit still has the effect of this plan.")
 @yes_option
 @wait_options
@@ -46,14 +49,23 @@ def approve(
 
     SOURCE is required if several sources have pending commits. If COMMIT (or a prefix) is given, only that commit is approved.
     To require approvals, use `stackd source update NAME --approval manual` or the settings file in the repository.
+
+    With --now, a source that follows another takes that source's newest commit, unless the commit has failed there.
     """
     with invocation.daemon() as daemon:
         one = _find_pending_source(daemon, source, now)
-        waiting = one.awaits or one.seen
+        waiting = _waiting_commit(one, commit, now=now)
         if not waiting.startswith(commit):
             hint = f"run `stackd approve {one.name}` to approve the pending commit"
             raise Refused("source.stale", f"the pending commit of {one.name} is {waiting[:_REVISION]}, not {commit}", hint=hint)
-        digest = _review(daemon, invocation, one, digest, yes=yes)
+        if (
+            (promotion := one.promotion) is not None
+            and (promotion.commit, promotion.state) == (waiting, "rolling")
+            and not detach
+        ):
+            with contextlib.suppress(RolloutFailed, RolledBack, Superseded):  # the manager decides whether that matters
+                wait_for_sources(daemon, invocation, promotion.after, (), timeout)
+        digest = _review(daemon, invocation, one, waiting, digest, yes=yes)
         earlier = daemon.call(SERVICES, ListRequest()).items
         daemon.call(APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now, plan=digest))
         click.echo(f"Approved: {waiting[:_REVISION]} of {one.name}.", err=True)
@@ -64,11 +76,22 @@ def approve(
     click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
 
 
-def _review(daemon: Daemon, invocation: Invocation, source: SourceView, digest: str | None, *, yes: bool) -> str:
+def _waiting_commit(source: SourceView, prefix: str, *, now: bool) -> str:
+    """Return the commit to approve. With `now`, that is the one which waits on the source that this one follows, unless the
+    source's own waiting commit is named, or is the only one that works.
+    """
+    own, promotion = source.awaits or source.seen, source.promotion
+    if not now or promotion is None or not promotion.commit:
+        return own
+    prefers_own = own.startswith(prefix) if prefix else promotion.state not in ("healthy", "rolling")
+    return own if prefers_own and (source.awaits or source.waits) else promotion.commit
+
+
+def _review(daemon: Daemon, invocation: Invocation, source: SourceView, commit: str, digest: str | None, *, yes: bool) -> str:
     """Show the plan of the waiting commit, and ask on a terminal. Return the digest of the plan that the user has agreed to, or
     "" if there is none. Raises Refused("plan.stale") if the plan's digest is not `digest`.
     """
-    commit, asks = source.awaits or source.seen, will_ask(invocation, yes=yes)
+    asks = will_ask(invocation, yes=yes)
     if asks:
         click.echo(_describe_commit(daemon, source, commit), err=True)
     request = PlanSourceRequest(source=source.name, commit=commit)
@@ -84,7 +107,7 @@ def _review(daemon: Daemon, invocation: Invocation, source: SourceView, digest: 
 
 def _describe_commit(daemon: Daemon, source: SourceView, commit: str) -> str:
     """Describe a commit that awaits approval: its author and subject, and the stacks that wait."""
-    known = daemon.call(HISTORY, HistoryRequest(source=source.name, passed=True)).items
+    known = daemon.call(HISTORY, HistoryRequest(source=source.after or source.name, passed=True)).items
     found = next((one for one in known if one.commit == commit), None)
     return format_details(
         {
@@ -100,16 +123,17 @@ def _describe_commit(daemon: Daemon, source: SourceView, commit: str) -> str:
 
 def _find_pending_source(daemon: Daemon, name: str, now: bool) -> SourceView:
     """Return the git source (a repository that the cluster deploys from) that has a commit waiting for manual approval. With
-    `now`, a commit waiting for the hours in which deployments are allowed also counts. An empty `name` searches all sources.
+    `now`, a commit waiting for the hours in which deployments are allowed, or for another source, also counts. An empty
+    `name` searches all sources.
 
     Raises NotFound if there is none, or Refused if there are several.
     """
     named = [one for one in daemon.call(SOURCES, Empty()).items if name in ("", one.name)]
-    waiting = [one for one in named if one.awaits or (now and one.waits)]
+    waiting = [one for one in named if one.awaits or (now and (one.waits or (one.promotion and one.promotion.commit)))]
     if not waiting:
         hint = (
-            "use --now to deploy a commit that is waiting for its deployment window"
-            if any(one.waits for one in named)
+            "use --now to deploy a commit that is waiting for its deployment window or for another source"
+            if not now and any(one.waits or one.promotion for one in named)
             else None
         )
         raise NotFound("source.nothing_waits", f"no commit{f' of {name}' if name else ''} is waiting for approval", hint=hint)

@@ -25,6 +25,13 @@ _OPTIONS = (
         help="Environment whose overlays, stack.NAME.yaml and .env.NAME, are merged into each stack.",
     ),
     click.option("--suffix", metavar="TEXT", callback=reject_empty, help="Text to append to stack names, such as -staging."),
+    click.option(
+        "--after",
+        metavar="SOURCE",
+        callback=reject_empty,
+        help="Deploy only commits that have converged on this source, with the image digests that it ran.",
+    ),
+    click.option("--after-time", type=DURATION, help="Time for which a commit must stay healthy on that source (default: 0)."),
     click.option("--interval", type=DURATION, help="Interval between polls of the repository (default: 30s)."),
     click.option("--ssh-key", metavar="FILE", help="SSH private key without a passphrase. Requires --known-hosts."),
     click.option("--known-hosts", metavar="FILE", help="SSH host key of the server, as printed by `ssh-keyscan HOST`."),
@@ -60,6 +67,8 @@ _NAMES = (
     "path",
     "environment",
     "suffix",
+    "after",
+    "after_time",
     "interval",
     "ssh_key",
     "known_hosts",
@@ -94,6 +103,8 @@ def _request_fields(
     path: str | None,
     environment: str | None,
     suffix: str | None,
+    after: str | None,
+    after_time: Duration | None,
     interval: Duration | None,
     ssh_key: str | None,
     known_hosts: str | None,
@@ -115,6 +126,7 @@ def _request_fields(
         "environment": environment,
         "suffix": suffix,
     }
+    source_options |= {"after": after, "after_time_ns": after_time}
     if allowed:
         source_options["allowed"] = allowed
     if approval:

@@ -81,6 +81,7 @@ def inspect(invocation: Invocation, name: str) -> None:
         "stackd source add infra --git git@git.example.org:ops.git --ssh-key deploy_key --known-hosts git_host",
         "stackd source add infra --git https://git.example.org/ops.git --token-file - < token",
         "stackd source add staging --git https://git.example.org/ops.git --environment staging --suffix -staging",
+        "stackd source add production --git https://git.example.org/ops.git --environment production --after staging",
     )
 )
 @click.argument("name")
@@ -108,6 +109,7 @@ def add(invocation: Invocation, name: str, git: str, source_options: dict[str, A
 @click.option("--no-allow", is_flag=True, help="Reset the allowed host paths to the cluster setting.")
 @click.option("--no-environment", is_flag=True, help="Stop merging the overlays of an environment.")
 @click.option("--no-suffix", is_flag=True, help="Stop appending a suffix to stack names.")
+@click.option("--no-after", is_flag=True, help="Stop following another source, and deploy the newest commit.")
 @_DETACH
 @output_option("table", "json")
 @host_option
@@ -122,6 +124,7 @@ def update(
     no_allow: bool,
     no_environment: bool,
     no_suffix: bool,
+    no_after: bool,
     detach: bool,
 ) -> None:
     """Update a source's location, credentials or settings."""
@@ -129,7 +132,10 @@ def update(
         raise click.UsageError("--no-credentials cannot be combined with a key, token or certificate")
     if no_credentials:
         source_options["credentials"] = NO_CREDENTIALS
-    for option, is_reset in (("signers", no_signers), ("environment", no_environment), ("suffix", no_suffix)):
+    if no_after:
+        source_options.setdefault("after_time_ns", 0)
+    resets = {"signers": no_signers, "environment": no_environment, "suffix": no_suffix, "after": no_after}
+    for option, is_reset in resets.items():
         if is_reset and option in source_options:
             raise click.UsageError(f"--no-{option} cannot be combined with --{option}")
         if is_reset:
@@ -156,9 +162,19 @@ def rm(invocation: Invocation, names: tuple[str, ...], with_stacks: bool) -> Non
     Their stacks keep running, but are no longer managed by any source.
     """
     with invocation.daemon() as daemon:
-        for name in names:
+        for name in _followers_first(daemon, names):
             daemon.call(REMOVE_SOURCE, RemoveSourceRequest(name=name, with_stacks=with_stacks))
             click.echo(name)
+
+
+def _followers_first(daemon: Daemon, names: tuple[str, ...]) -> list[str]:
+    """Order sources so that each can be removed: before the source that it follows."""
+    upstream = {one.name: one.after for one in daemon.call(SOURCES, Empty()).items if one.after} if len(names) > 1 else {}
+
+    def depth(name: str) -> int:
+        return 1 + depth(upstream[name]) if name in upstream else 0
+
+    return sorted(names, key=depth, reverse=True)
 
 
 class _UntilType(DurationType):
@@ -239,7 +255,8 @@ def _save_source(invocation: Invocation, request: PutSourceRequest, *, detach: b
     """
     sync_error: StackdError | None = None
     with invocation.daemon() as daemon:
-        if (request.environment or request.suffix) and not daemon.call(SOURCES, Empty()).has_environments:
+        is_new_feature = request.environment or request.suffix or request.after or request.after_time_ns
+        if is_new_feature and not daemon.call(SOURCES, Empty()).has_environments:
             message = f"cannot save source {request.name}: the manager runs an older stackd, which has no environments"
             raise Refused("cluster.upgrading", message, hint="upgrade all managers")
         one = daemon.call(PUT_SOURCE, request)

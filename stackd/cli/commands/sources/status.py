@@ -81,6 +81,8 @@ def sync(
             what = ", ".join(waiting.stack for waiting in one.waits if waiting.stack) or one.awaits[:_REVISION]
             hint = f"run `stackd source inspect {one.name}` for the reason, or `stackd approve {one.name}` to deploy it"
             raise Refused("source.waits", f"source {one.name}: {what} is waiting to be deployed", hint=hint)
+        if wait and one.promotion is not None and source in ("", one.name):
+            raise Refused("source.waits", f"source {one.name} {one.promotion.message}", hint="run `stackd status` later")
 
 
 def format_status(status: StatusView, now: Instant) -> str:

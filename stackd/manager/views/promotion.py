@@ -1,0 +1,47 @@
+"""The public view of what a source with `--after` waits for."""
+
+from __future__ import annotations
+
+from stackd.api.environments import PromotionView
+from stackd.api.views import rfc3339
+from stackd.base.time import MINUTE, SECOND, Instant, after
+from stackd.engine.admit.revisions import FAILURES
+from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.promotion import promotion_of
+from stackd.engine.state.values import RevisionState
+from stackd.engine.state.view import View
+
+
+def promotion_view(view: View, source: Source, now: Instant) -> PromotionView | None:
+    """Return the upstream commit that `source` waits for, or None if it follows no source or has caught up with it."""
+    if not source.after:
+        return None
+    commit, _, pending = promotion_of(view, source, now)
+    if pending is None:
+        message = f"waits for {source.after} (nothing is deployed there yet)"
+        return None if commit else PromotionView(after=source.after, commit="", state="none", message=message)
+    until = after(pending.healthy_since, source.after_time_ns)
+    state, why = _state_of(pending, until - now)
+    return PromotionView(
+        after=source.after,
+        commit=pending.label,
+        state=state,
+        message=f"waits for {source.after} ({pending.label[:8]}, {why})",
+        until=rfc3339(until) if state == "healthy" else None,
+    )
+
+
+def _state_of(revision: Revision, left_ns: int) -> tuple[str, str]:
+    if revision.state is RevisionState.ROLLING:
+        return "rolling", "still rolling out"
+    if revision.state in FAILURES:
+        return "failed", f"failed there: {revision.message}"
+    if revision.left:
+        return "incomplete", f"not deployed there: {', '.join(revision.left)}"
+    if revision.stacks and not revision.manifests:
+        return "incomplete", "its image digests are no longer stored"
+    if not revision.healthy_since:
+        return "unhealthy", "not healthy there, or changed by hand"
+    unit, name = (MINUTE, "minute") if left_ns > MINUTE else (SECOND, "second")
+    number = max(1, -(-left_ns // unit))
+    return "healthy", f"{number} {name}{'s' if number > 1 else ''} left"
