@@ -91,13 +91,22 @@ def _service(image: str, *, privileged: bool) -> ServiceSpec:
 
 
 class FaultyNode(LiveManager):
-    """A live manager on whose node tasks with the image `bad` fail as soon as they start."""
+    """A live manager on whose node tasks with an image in `broken`, at first only `bad`, fail as soon as they start."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self.broken = {"bad"}
 
     def _operate(self, task_id: str) -> None:
         task = self.view.tasks.get(task_id)
         status = self.view.statuses.get(task_id)
         spec = self.view.specs.get(task.spec) if task is not None else None
-        if status is None or spec is None or spec.spec.container.image != "bad" or status.state is not TaskState.READY:
+        if (
+            status is None
+            or spec is None
+            or spec.spec.container.image not in self.broken
+            or status.state is not TaskState.READY
+        ):
             return super()._operate(task_id)
         failed = msgspec.structs.replace(status, state=TaskState.FAILED, message="exit 1", last_lines=("no such table",))
         self._group.create_task(self._report(ReportTasks(node_id=NODE, statuses=(failed,))))

@@ -9,6 +9,7 @@ from msgspec import structs
 
 from stackd.api.control.plans import PlanSourceRequest
 from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
 from stackd.engine.schedule.filters import FETCHES_FILES
 from stackd.engine.state.model import Source
@@ -22,6 +23,7 @@ from stackd.gitops.snapshot import Preview
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.sources.promotion import PromotedCommits
 from stackd.simulation.loop import VirtualClock
 from stackd.spec.files import Packed
 from stackd.spec.named_environment import NamedEnvironment
@@ -36,6 +38,7 @@ class PlannedSource:
         self.manager = manager
         self.files: dict[str, str] = {}
         self.branches: dict[str, dict[str, str]] = {}
+        self.commits: dict[str, dict[str, str]] = {}
         self.missing: set[str] = set()
         self._archives: dict[str, dict[str, bytes]] = {}
         self._tags = TagResolver(lambda: manager.view, self._digest, self.missing.__contains__)
@@ -63,18 +66,20 @@ class PlannedSource:
         self.branches[ref] = self.files | files
         return self._snapshot_of(self.branches[ref]).label
 
-    async def sync(self) -> None:
+    async def sync(self, **options) -> None:
         deployer = SourceDeployer(self.manager.writer, self.manager.key, self._replicate, self._tags, at_once)
-        await SourceRunner(self.name, self, deployer, VirtualClock()).sync_now()
+        follows = self.manager.view.sources.get(self.name).after
+        provider = PromotedCommits(self.name, self, self.manager.writer, 30 * SECOND) if follows else self
+        await SourceRunner(self.name, provider, deployer, VirtualClock()).sync_now(**options)
 
     async def plan(self, *, values: bool = True):
         return await self.planner.plan(PlanSourceRequest(source=self.name), values=values)
 
-    async def snapshot(self):
-        return self._snapshot_of(self.files)
+    async def snapshot(self, commit=""):
+        return self._snapshot_of(self.commits[commit] if commit else self.files)
 
-    async def read(self, source, ref):
-        newest = self._snapshot_of(self.files)
+    async def read(self, source, ref, commit=""):
+        newest = await self.snapshot(commit)
         return Preview(self._snapshot_of(self.branches[ref]), newest.label) if ref else Preview(newest)
 
     def archive(self, digest):
@@ -96,7 +101,9 @@ class PlannedSource:
         reading = StackReader({}, named_environment=environment).read(
             GitTree(entries, _TextBlobs(), "", MountPacker(self)), "ops"
         )
-        return reading.snapshot(hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest())
+        label = hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()
+        self.commits[label] = files
+        return reading.snapshot(label)
 
     async def _digest(self, image: str) -> str:
         return self.manager.registry.get(image, "")

@@ -1,0 +1,259 @@
+"""Tests of a source that deploys only what has been healthy in another (`--after`)."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
+from stackd.api.control.service import STATUS
+from stackd.api.control.sources import (
+    APPROVE_SOURCE,
+    PUT_SOURCE,
+    REMOVE_SOURCE,
+    ApproveSourceRequest,
+    PutSourceRequest,
+    RemoveSourceRequest,
+)
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import StackdError
+from stackd.base.time import MINUTE
+from stackd.engine.admit.inputs import ReportTasks, ScaleService
+from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.slots.manifest_retention import REVISIONS_KEPT_WHOLE
+from stackd.engine.state.task_state import TaskState
+from stackd.simulation.loop import run
+from stackd.simulation.stacks import a_service, a_stack
+from tests.support.builders.commits import FaultyNode
+from tests.support.builders.live_manager import ANN, NODE, play
+from tests.support.builders.planned_source import PlannedSource, app
+
+TESTED, NEWER = (f"sha256:{digit * 64}" for digit in "12")
+
+
+class Pipeline:
+    """The sources `staging` and `production`, which waits 30 minutes for it."""
+
+    def __init__(self, manager) -> None:
+        self.manager = manager
+        self.staging, self.production = PlannedSource(manager, "staging"), PlannedSource(manager, "production")
+        self.production.commits = self.staging.commits
+
+    async def start(self, **production) -> Pipeline:
+        """Add the sources, and take `app:1` through both."""
+        await self.staging.add(environment="staging", suffix="-staging")
+        self.production.commit({".stackd.yaml": "environments: {staging: {}, production: {}}"})
+        self.staging.commit(self.production.files)
+        await self.production.add(environment="production", after="staging", after_time_ns=30 * MINUTE, **production)
+        assert await self.image_after(0) is None
+        await self.push("app:1")
+        await self.image_after(31)
+        return self
+
+    async def push(self, image: str, **files: str) -> str:
+        """Deploy a commit to staging, wait for its result, and return its ID."""
+        self.staging.commit({"shop.yaml": app(image), **{f"{name}.yaml": text for name, text in files.items()}})
+        await self.staging.sync()
+        await self.manager.until(lambda: latest_revision(self.manager.view, "staging").finished_at)
+        return latest_revision(self.manager.view, "staging").label
+
+    async def image_after(self, minutes: float) -> str | None:
+        """Let time pass, sync production, and return its image."""
+        await asyncio.sleep(60 * minutes)
+        await self.production.sync()
+        return self.container().image if self.manager.view.service_named("shop_web") else None
+
+    def container(self):
+        return self.manager.view.specs.get(self.manager.service("shop_web").spec).spec.container
+
+    async def waits(self) -> str:
+        status = await self.manager.calls.call(STATUS, Empty(), ANN)
+        return next((one.what for one in status.problems if one.kind == "promotion"), "")
+
+    async def approve_now(self, commit: str) -> str:
+        """Run `stackd approve --now`, and return the code of its error, if any."""
+        return await self.call(APPROVE_SOURCE, ApproveSourceRequest(name="production", commit=commit, at_once=True))
+
+    async def call(self, method, request) -> str:
+        try:
+            await self.manager.calls.call(method, request, ANN)
+        except StackdError as error:
+            return error.code
+        return ""
+
+
+def with_pipeline(story, **production):
+    async def main(manager):
+        await story(await Pipeline(manager).start(**production))
+
+    play(main, FaultyNode())
+
+
+def test_a_commit_reaches_production_after_its_time_and_status_counts_down():
+    async def story(pipeline):
+        commit = await pipeline.push("app:2")
+        assert await pipeline.image_after(18.5) == "app:1"
+        assert await pipeline.waits() == f"production: waits for staging ({commit[:8]}, 12 minutes left)"
+        plan = await pipeline.production.plan()
+        assert (plan.commit.id, plan.refused, plan.changes, "12 minutes left" in plan.deferred[0]) == (commit, "", True, True)
+        assert (await pipeline.image_after(12), await pipeline.waits()) == ("app:2", "")
+
+    with_pipeline(story)
+
+
+def test_production_runs_the_digest_that_staging_ran_also_after_a_manual_change():
+    async def story(pipeline):
+        pipeline.manager.registry["app:2"] = TESTED
+        await pipeline.push("app:2")
+        pipeline.manager.registry["app:2"] = NEWER
+        await pipeline.image_after(31)
+        assert pipeline.container().digest == TESTED
+        await pipeline.manager.apply(a_stack("shop", a_service(image="other:1")), adopt=True)
+        await pipeline.production.sync(adopt=True)
+        assert pipeline.container().digest == TESTED
+
+    with_pipeline(story)
+
+
+def test_a_failed_commit_is_never_promoted_but_the_one_that_passed_before_it_is():
+    async def story(pipeline):
+        await pipeline.push("app:2")
+        await asyncio.sleep(31 * 60)
+        commit = await pipeline.push("bad")
+        pipeline.manager.node_works = False  # simulating the crash loop would only take time
+        assert await pipeline.image_after(31) == "app:2"
+        assert "failed there: shop-staging_web" in await pipeline.waits()
+        assert await pipeline.approve_now(commit) == "promotion.untested"
+
+    with_pipeline(story)
+
+
+def test_a_commit_that_was_replaced_too_early_is_not_promoted_unless_no_stack_changed():
+    async def story(pipeline):
+        await pipeline.push("app:2")
+        await asyncio.sleep(20 * 60)
+        await pipeline.push("app:3")
+        assert await pipeline.image_after(20) == "app:1"
+        await pipeline.push("app:3", notes="title: no stack")
+        assert await pipeline.image_after(11) == "app:3"
+
+    with_pipeline(story)
+
+
+@pytest.mark.parametrize("event", ["crash", "change by hand"])
+def test_the_time_starts_again_after_trouble_on_staging(event):
+    async def story(pipeline):
+        manager, name = pipeline.manager, "shop-staging_web"
+        await pipeline.push("app:2")
+        await asyncio.sleep(20 * 60)
+        if event == "crash":
+            (running,) = (
+                one for task in manager.tasks(name) if (one := manager.view.status_of(task.id)).state is TaskState.RUNNING
+            )
+            await manager.submit(ReportTasks(node_id=NODE, statuses=(replace(running, state=TaskState.FAILED),)))
+        else:
+            await manager.writer.execute(ScaleService(name=name, replicas=0, principal=ANN.principal, override=True))
+            assert await pipeline.image_after(31) == "app:1"
+            await pipeline.staging.sync()
+        assert await pipeline.image_after(20) == "app:1"
+        assert await pipeline.image_after(12) == "app:2"
+
+    with_pipeline(story)
+
+
+def test_a_rollback_on_staging_withdraws_a_commit_and_never_moves_production_back():
+    async def story(pipeline):
+        first = latest_revision(pipeline.manager.view, "staging").id
+        await pipeline.push("app:2")
+        assert await pipeline.image_after(31) == "app:2"
+        await pipeline.push("app:3")
+        await asyncio.sleep(31 * 60)
+        assert await pipeline.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision=first)) == ""
+        assert (await pipeline.image_after(31), await pipeline.waits()) == ("app:2", "")
+
+    with_pipeline(story)
+
+
+def test_a_commit_that_was_rolled_back_in_production_is_not_promoted_again():
+    async def story(pipeline):
+        await pipeline.push("app:2")
+        await pipeline.image_after(31)
+        await pipeline.manager.settle()
+        assert await pipeline.call(ROLLBACK_REVISION, RollbackRevisionRequest(source="production")) == ""
+        assert await pipeline.image_after(31) == "app:1"
+        await pipeline.push("app:3")
+        assert await pipeline.image_after(31) == "app:3"
+
+    with_pipeline(story)
+
+
+def test_approve_now_lets_a_fix_through_even_if_another_service_was_broken_before():
+    async def story(pipeline):
+        assert await pipeline.approve_now(await pipeline.push("app:2", mail=app("mail:1"))) == ""
+        assert await pipeline.image_after(0) == "app:2"
+        await pipeline.manager.settle()
+        pipeline.manager.broken.add("mail:1")
+        (task,) = pipeline.manager.tasks("mail-staging_web")
+        failed = replace(pipeline.manager.view.status_of(task.id), state=TaskState.FAILED)
+        await pipeline.manager.submit(ReportTasks(node_id=NODE, statuses=(failed,)))
+        await asyncio.sleep(60)
+        commit = await pipeline.push("app:3")
+        assert "failed there: mail-staging_web" in await pipeline.waits()
+        assert (await pipeline.approve_now(commit), await pipeline.image_after(0)) == ("", "app:3")
+
+    with_pipeline(story)
+
+
+def test_a_commit_with_a_skipped_stack_is_not_promoted():
+    async def story(pipeline):
+        pipeline.staging.commit({".stackd.yaml": pipeline.staging.files[".stackd.yaml"] + "\non_error: skip-stack"})
+        with pytest.raises(StackdError, match="skipped stack new-staging"):
+            await pipeline.push("app:2", **{"new": app(), "new.staging": "services: {web: {prots: []}}"})
+        assert await pipeline.image_after(31) == "app:1"
+        assert "not deployed there: new-staging" in await pipeline.waits()
+
+    with_pipeline(story)
+
+
+def test_the_digests_outlive_many_other_deployments():
+    async def story(pipeline):
+        pipeline.manager.registry["app:2"] = TESTED
+        await pipeline.push("app:2")
+        pipeline.manager.registry["app:2"] = NEWER
+        for number in range(REVISIONS_KEPT_WHOLE + 2):
+            await pipeline.manager.apply(a_stack("other", a_service(image=f"other:{number}", replicas=0)))
+        assert (await pipeline.image_after(31), pipeline.container().digest) == ("app:2", TESTED)
+
+    with_pipeline(story)
+
+
+def test_a_new_leader_continues_the_time():
+    async def story():
+        async with FaultyNode().running() as first:
+            before = await Pipeline(first).start()
+            await before.push("app:2")
+            await asyncio.sleep(20 * 60)
+        async with FaultyNode(first.log).running() as second:
+            pipeline = Pipeline(second)
+            pipeline.production.commits = before.staging.commits
+            assert (await pipeline.image_after(9), await pipeline.image_after(2)) == ("app:1", "app:2")
+
+    run(story())
+
+
+def test_a_source_cannot_follow_itself_or_nothing_and_a_followed_one_cannot_be_removed():
+    async def story(pipeline):
+        requests = [
+            PutSourceRequest(name="staging", after="production"),
+            PutSourceRequest(name="staging", after="staging"),
+            PutSourceRequest(name="staging", after_time_ns=1),
+            PutSourceRequest(name="production", after="stagign"),
+            PutSourceRequest(name="production", ref="release"),
+        ]
+        codes = [await pipeline.call(PUT_SOURCE, replace(one, git="https://git.test/ops.git")) for one in requests]
+        assert codes == ["promotion.source.bad"] * len(requests)
+        assert await pipeline.call(REMOVE_SOURCE, RemoveSourceRequest(name="staging")) == "promotion.followed"
+
+    with_pipeline(story)
