@@ -21,6 +21,8 @@ import msgspec
 from stackd.api.control import service as control
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
+from stackd.api.control.revisions import DIFF, DiffRequest
+from stackd.api.control.sources import APPROVE_SOURCE, PUT_SOURCE, ApproveSourceRequest, PutSourceRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc import codec
 from stackd.api.rpc.method import Caller, Empty, Unary
@@ -130,6 +132,8 @@ CONFIG = {"Data": "YQ==", "Templating": {"Name": "golang"}}
 
 LIMIT = StackLimit(stacks=("shop", "shop-*"), hosts=("*.test", "*.*.test"), allowed=("/srv/shop",))
 LIMITED = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ci"), role=UserRole.DEPLOYER, limit=LIMIT)
+_REPOSITORY = "https://git.test/ops.git"
+_PREVIEW = "services: {web: {image: web, ports: ['8080:80'], volumes: ['data:/data']}}\nvolumes: {data: {}}"
 
 _LISTS = (control.STATUS, control.STACKS, control.NODES, control.NETWORKS, control.CONFIGS)
 _INTERNAL = ("engine.fault", "api.internal")
@@ -152,6 +156,7 @@ class Round:
             await self._live.submit(RaiseLevel(level=FEATURE_LEVEL))
             await self._live.submit(PutUser(name="ci", role=LIMITED.role, principal=ANN.principal, limit=LIMIT))
             await self._live.apply(self._stack)
+            await self._live.calls.call(PUT_SOURCE, PutSourceRequest(name="staging", new=True, git=_REPOSITORY), ANN)
             await self._docker("services/create", SERVICE)
             await self._live.submit(UpdateNode(id=NODE, principal=ANN.principal, labels=((ENTRY_LABEL, "80:443"),)))
             for _ in range(CASES):
@@ -163,8 +168,8 @@ class Round:
     async def _case(self) -> None:
         entry_points: tuple[Callable[[], Awaitable[object]], ...] = (
             *(self._stack_file, self._apply, self._docker_update) * 3,
-            *(self._docker_create, self._command, self._node_label),
             *(self._user, self._limited_user),
+            *(self._docker_create, self._command, self._node_label, self._environment),
         )
         before = self._objects()
         try:
@@ -261,6 +266,28 @@ class Round:
         before = self._live.service("hello").spec_version
         codec.encode(await self._live.calls.call(method, request, LIMITED))
         assert self._live.service("hello").spec_version == before
+
+    async def _environment(self) -> None:
+        follower = PutSourceRequest(
+            name=f"new{self.accepted}",
+            new=True,
+            git=_REPOSITORY,
+            environment="qa",
+            suffix="-qa",
+            after="staging",
+            after_time_ns=9,
+        )
+        stacks = (load(_PREVIEW, name="pr").spec,)
+        commands: tuple[tuple[Unary[Any, Any], Any], ...] = (
+            (PUT_SOURCE, follower),
+            (APPROVE_SOURCE, ApproveSourceRequest(name="staging", commit="1", at_once=True)),
+            (DIFF, DiffRequest(before="staging", after="staging")),
+            (control.APPLY, control.ApplyRequest(stacks=stacks, files=("a",), environment="preview", preview_ns=10**9)),
+        )
+        method, request = self._random.choice(commands)
+        odd = odd_record(self._random, msgspec.structs.replace(request, stacks=()) if method is control.APPLY else request)
+        self.last = request = msgspec.structs.replace(odd, stacks=stacks, files=("a",)) if method is control.APPLY else odd
+        codec.encode(await self._live.calls.call(method, request, ANN))
 
     async def _node_label(self) -> None:
         self.last = labels = ((ENTRY_LABEL, odd_text(self._random, "80:443")),)
