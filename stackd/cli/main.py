@@ -44,7 +44,7 @@ SECTIONS = {
         CommandEntry("sync", "sources.status:sync", "Sync sources now instead of at the next poll."),
         CommandEntry("approve", "sources.approve:approve", "Approve and deploy a pending commit."),
         CommandEntry("history", "sources.history:history", "List recent revisions, or show the changes of one."),
-        CommandEntry("diff", "sources.rollback:diff", "Show the changes between two revisions."),
+        CommandEntry("diff", "sources.rollback:diff", "Show the changes between two revisions or sources."),
         CommandEntry("rollback", "sources.rollback:rollback", "Roll back all stacks to an earlier revision."),
     ),
     "Monitor and debug": (
