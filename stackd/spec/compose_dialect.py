@@ -23,7 +23,21 @@ Definition = TypeVar("Definition", NetworkDocument, VolumeDocument)
 PROJECT_NAME = "COMPOSE_PROJECT_NAME"
 """The variable that Compose sets to the project's name, and that names the project if `.env` sets it."""
 
-_SETS = ("cap_add", "cap_drop", "devices", "dns", "dns_opt", "dns_search", "environment", "expose", "labels", "ports", "tmpfs")
+_SETS = (
+    "annotations",
+    "cap_add",
+    "cap_drop",
+    "device_cgroup_rules",
+    "devices",
+    "dns",
+    "dns_opt",
+    "dns_search",
+    "environment",
+    "expose",
+    "labels",
+    "ports",
+    "tmpfs",
+)
 """The lists of a service in which Compose accepts the same item twice."""
 
 _WORKING_DIRECTORY = re.compile(r"\$(?:PWD|\{PWD\})(?=[/:]|$)")

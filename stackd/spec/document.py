@@ -13,6 +13,7 @@ import msgspec
 from msgspec import field
 
 from stackd.base.time import Duration
+from stackd.spec.block_io import BlockIo
 from stackd.spec.nodes import Node
 from stackd.spec.stack import BackupSettings, Route
 
@@ -254,6 +255,8 @@ class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     path: str
+    annotations: dict[str, str] = field(default_factory=dict)
+    blkio_config: BlockIo = BlockIo()
     build: BuildDocument = BuildDocument()
     cap_add: tuple[str, ...] = ()
     cap_drop: tuple[str, ...] = ()
@@ -265,12 +268,15 @@ class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
     container_name: str = ""
     cpu_period: int = 0
     cpu_quota: int = 0
+    cpu_rt_period: int = 0
+    cpu_rt_runtime: int = 0
     cpu_shares: int = 0
     cpus: str = ""
     cpuset: str = ""
     credential_spec: CredentialDocument = CredentialDocument()
     depends_on: dict[str, DependencyDocument | None] = field(default_factory=dict)
     deploy: DeployDocument = DeployDocument()
+    device_cgroup_rules: tuple[str, ...] = ()
     devices: tuple[str, ...] = ()
     dns: tuple[str, ...] = ()
     dns_opt: tuple[str, ...] = ()
@@ -299,6 +305,7 @@ class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
     memswap_limit: int = 0
     network_mode: str = ""
     networks: dict[str, AttachmentDocument | None] = field(default_factory=dict)
+    oom_kill_disable: bool | None = None
     oom_score_adj: int = 0
     pid: str = ""
     pids_limit: int = 0
@@ -317,6 +324,7 @@ class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
     stdin_open: bool | None = None
     stop_grace_period: Duration | None = None
     stop_signal: str = ""
+    storage_opt: dict[str, str] = field(default_factory=dict)
     sysctls: dict[str, str] = field(default_factory=dict)
     tmpfs: tuple[str, ...] = ()
     tty: bool | None = None

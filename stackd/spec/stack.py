@@ -14,6 +14,7 @@ from stackd.base.ids import BlobDigest
 from stackd.base.levels import members_since, since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import MINUTE, SECOND, Duration
+from stackd.spec.block_io import BlockIo
 from stackd.spec.canary import CanarySettings
 
 REPLICAS_MAX = 100_000
@@ -190,6 +191,8 @@ class Device(Record):
 
 ALL_DEVICES = -1
 
+CDI_DRIVER = "cdi"
+
 
 class DeviceRequest(Record):
     """A request for GPUs or similar devices, which Docker Engine passes to a device driver. It selects the devices by `count`
@@ -244,6 +247,7 @@ class ContainerSpec(Record):
     - `pull_policy`: a Compose pull policy.
     - `digest`: the digest that the image tag resolved to when the service was last defined, or "" if unknown.
     - `host_namespaces`: those of HOST_NAMESPACES that the task shares with its node.
+    - `cpu_rt_period`, `cpu_rt_runtime`: in microseconds.
     """
 
     image: str
@@ -286,6 +290,13 @@ class ContainerSpec(Record):
     digest: Annotated[str, since(4)] = ""
     host_namespaces: Annotated[tuple[str, ...], since(6)] = ()
     device_requests: Annotated[tuple[DeviceRequest, ...], since(6)] = ()
+    annotations: Annotated[Pairs, since(6)] = ()
+    blkio_config: Annotated[BlockIo | None, since(6)] = None
+    cpu_rt_period: Annotated[int, since(6)] = 0
+    cpu_rt_runtime: Annotated[int, since(6)] = 0
+    device_cgroup_rules: Annotated[tuple[str, ...], since(6)] = ()
+    oom_kill_disable: Annotated[bool, since(6)] = False
+    storage_opt: Annotated[Pairs, since(6)] = ()
 
 
 class Placement(Record):

@@ -20,6 +20,7 @@ from stackd.spec.cron import parse_schedule
 from stackd.spec.nodes import shortened
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
 from stackd.spec.read.resources import cpu_list
+from stackd.spec.read.runtime_options import cgroup_rule
 from stackd.spec.routing.validation import route_errors
 from stackd.spec.shorthand import TMPFS_OPTION
 from stackd.spec.stack import (
@@ -106,12 +107,14 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
 
 
 def _invalid_kernel_settings(spec: TaskSpec) -> Iterator[InvalidValue]:
-    """Yield the invalid namespaces, CPU lists and tmpfs options of a task spec, which executors pass on as written."""
+    """Yield the invalid namespaces, CPU lists, device rules and tmpfs options of a task spec, which executors pass on as written."""
     for name in spec.container.host_namespaces:
         if name not in HOST_NAMESPACES:
             yield InvalidValue("spec.value.choice", f'unknown namespace "{shortened(name)}"')
     if spec.limits.cpuset:
         yield from _parse_errors(cpu_list, spec.limits.cpuset)
+    for rule in spec.container.device_cgroup_rules:
+        yield from _parse_errors(cgroup_rule, rule)
     for option in (option for mount in spec.container.mounts for option in mount.tmpfs_options):
         if not TMPFS_OPTION.fullmatch(option):
             yield InvalidValue("spec.tmpfs.bad", f'unknown tmpfs option "{shortened(option)}"')

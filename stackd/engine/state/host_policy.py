@@ -173,6 +173,10 @@ def _privilege_access(container: ContainerSpec) -> Iterator[HostAccess]:
         yield HostAccess(f"uses the host's {name} namespace", name)
     if container.device_requests:
         yield HostAccess("requests GPUs", "gpus", GPU_DEVICES)
+    for rule in container.device_cgroup_rules:  # numbers can name any device, including the host's disks
+        yield HostAccess(f"requests the device cgroup rule {rule}", "device_cgroup_rules")
+    if container.annotations:  # runtimes take instructions from them, such as properties of the systemd unit
+        yield HostAccess("passes annotations to the container runtime", "annotations")
     if container.privileged:
         yield HostAccess("requests privileged mode", "privileged")
     for name in container.cap_add:

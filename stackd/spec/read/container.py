@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 
 from stackd.base.errors import StackdError
 from stackd.spec import shorthand
@@ -11,6 +12,9 @@ from stackd.spec.nodes import shortened
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.value import Value
+
+CDI_DEVICE = re.compile(r"[a-zA-Z][\w.-]{0,252}/[a-zA-Z][\w.-]{0,62}=[a-zA-Z0-9][\w.:-]{0,252}", re.ASCII)
+"""Matches the name of a device in the Container Device Interface, such as `nvidia.com/gpu=all`."""
 
 _TEST_FORMS = ("CMD", "CMD-SHELL", "NONE")
 _SHELL_OPERATORS = frozenset({"|", "||", "&&", ">", "2>&1"})
@@ -147,10 +151,12 @@ def read_shm_size(value: Value) -> str:
 
 
 def read_devices(value: Value) -> tuple[str, ...]:
-    """Read `devices` as `SOURCE[:TARGET[:rwm]]` strings. The long syntax is converted to this form."""
-    return tuple(
-        _long_device(item) if item.is_mapping() else item.sound_text(shorthand.device) for item in value.distinct_items()
-    )
+    """Read `devices` as `SOURCE[:TARGET[:rwm]]` strings or CDI names. The long syntax is converted to this form."""
+    return tuple(_long_device(item) if item.is_mapping() else item.sound_text(_device) for item in value.distinct_items())
+
+
+def _device(text: str) -> object:
+    return CDI_DEVICE.fullmatch(text) or shorthand.device(text)
 
 
 def _long_device(value: Value) -> str:
@@ -159,6 +165,8 @@ def _long_device(value: Value) -> str:
         value.error("spec.device.bad", f"{value.path} has no source", "set source to the device path on the node")
     source = fields.read("source", Value.text, "")
     target = fields.read("target", Value.text, "") or source
+    if source == target and CDI_DEVICE.fullmatch(source):
+        return source
     text = ":".join((source, target, fields.read("permissions", Value.text, "") or "rwm"))
     if source:
         value.check_meaning(shorthand.device, text)

@@ -53,6 +53,12 @@ ULIMIT = _keys("soft hard")
 
 DEVICE = _keys("source target permissions")
 
+BLOCK_IO = _keys("weight weight_device device_read_bps device_read_iops device_write_bps device_write_iops")
+
+DEVICE_WEIGHT = _keys("path weight")
+
+DEVICE_RATE = _keys("path rate")
+
 PORT = _keys(
     "target published protocol mode host_ip",
     ignored={
@@ -198,15 +204,18 @@ SERVICE = _keys(
     " oom_score_adj pid pids_limit platform ports privileged profiles pull_policy read_only restart runtime secrets"
     " security_opt shm_size stdin_open stop_grace_period stop_signal sysctls tmpfs tty ulimits user userns_mode volumes"
     " cgroup cpu_period cpu_quota cpu_shares cpus cpuset gpus mem_limit mem_reservation memswap_limit scale uts"
+    " annotations blkio_config cpu_rt_period cpu_rt_runtime device_cgroup_rules oom_kill_disable storage_opt"
     f" working_dir {EXTENSION}",
-    "annotations blkio_config cpu_rt_period cpu_rt_runtime device_cgroup_rules label_file models oom_kill_disable provider"
-    " storage_opt use_api_socket",
+    "label_file models provider",
     ignored=_SERVICE_WITHOUT_EFFECT,
     elsewhere=_WITHIN_DEPLOY | _within("deploy", _DEPLOY) | _within(EXTENSION, SERVICE_EXTENSION),
     cpu_count="use cpus: this key is for Windows containers",
     cpu_percent="use cpus: this key is for Windows containers",
     post_start="run the command from the entrypoint",
+    pre_start="use a service with deploy.mode: replicated-job, and name it in depends_on",
     pre_stop="handle the stop_signal in the application",
+    pull_refresh_after="use pull_policy: every_DURATION, such as every_12h",
+    use_api_socket="mount /var/run/docker.sock",
     volume_driver="define the volume at the top level, with its driver",
     volumes_from="define the volume at the top level, and mount it in each service",
 )

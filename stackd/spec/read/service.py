@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
 from stackd.spec import shorthand
+from stackd.spec.block_io import BlockIo
 from stackd.spec.document import (
     AttachmentDocument,
     BuildDocument,
@@ -37,10 +38,12 @@ from stackd.spec.read.extension import read_service_extension
 from stackd.spec.read.mounts import read_mounts, read_references
 from stackd.spec.read.ports import read_ports
 from stackd.spec.read.resources import read_cpus, read_cpuset, read_gpus, read_memory, read_swap_limit
+from stackd.spec.read.runtime_options import read_block_io, read_cgroup_rules, read_microseconds
 from stackd.spec.read.value import EXTENSION, Fields, Value
 from stackd.spec.stack import MAX_CPU_SHARES, REPLICAS_MAX, DependencyCondition
 
-_PULL_POLICIES = ("always", "missing", "never", "if_not_present", "build")
+_PULL_POLICIES = ("always", "missing", "never", "if_not_present", "build", "daily", "weekly")
+_PULL_INTERVAL = re.compile(r"every_([0-9]{1,9}[wdhms]){1,5}")
 _ISOLATIONS = ("default", "process", "hyperv")
 _PROFILE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
@@ -75,6 +78,8 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
     return ServiceDocument(
         name=name,
         path=value.path,
+        annotations=fields.read("annotations", Value.labels, {}),
+        blkio_config=fields.read("blkio_config", read_block_io, BlockIo()),
         build=fields.read("build", _build, BuildDocument()),
         cap_add=fields.read("cap_add", _capabilities, ()),
         cap_drop=fields.read("cap_drop", _capabilities, ()),
@@ -86,12 +91,15 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         container_name=fields.read("container_name", Value.text, ""),
         cpu_period=fields.read("cpu_period", lambda field: field.integer(0, 1_000_000), 0),
         cpu_quota=fields.read("cpu_quota", lambda field: field.integer(-1), 0),
+        cpu_rt_period=fields.read("cpu_rt_period", read_microseconds, 0),
+        cpu_rt_runtime=fields.read("cpu_rt_runtime", read_microseconds, 0),
         cpu_shares=fields.read("cpu_shares", lambda field: field.integer(0, MAX_CPU_SHARES), 0),
         cpus=fields.read("cpus", read_cpus, ""),
         cpuset=fields.read("cpuset", read_cpuset, ""),
         credential_spec=fields.read("credential_spec", read_credentials, CredentialDocument()),
         depends_on=fields.read("depends_on", _dependencies, {}),
         deploy=fields.read("deploy", read_deploy, DeployDocument()),
+        device_cgroup_rules=fields.read("device_cgroup_rules", read_cgroup_rules, ()),
         devices=fields.read("devices", read_devices, ()),
         dns=fields.read("dns", read_name_servers, ()),
         dns_opt=fields.read("dns_opt", Value.distinct_texts, ()),
@@ -119,6 +127,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         memswap_limit=fields.read("memswap_limit", read_swap_limit, 0),
         network_mode=fields.read("network_mode", Value.text, ""),
         networks=fields.read("networks", _networks, {}),
+        oom_kill_disable=fields.read("oom_kill_disable", Value.boolean, None),
         oom_score_adj=fields.read("oom_score_adj", lambda field: field.integer(-1000, 1000), 0),
         pid=fields.read("pid", lambda field: "" if field.is_empty() else field.text(), ""),
         pids_limit=fields.read("pids_limit", lambda field: field.integer(-1), 0),
@@ -137,6 +146,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         stdin_open=fields.read("stdin_open", Value.boolean, None),
         stop_grace_period=fields.read("stop_grace_period", duration, None),
         stop_signal=fields.read("stop_signal", lambda field: field.sound_text(shorthand.signal), ""),
+        storage_opt=fields.read("storage_opt", Value.options, {}),
         sysctls=fields.read("sysctls", Value.labels, {}),
         tmpfs=fields.read("tmpfs", _tmpfs, ()),
         tty=fields.read("tty", Value.boolean, None),
@@ -284,8 +294,9 @@ def _profile(text: str) -> str:
 
 
 def _pull_policy(value: Value) -> str:
-    """Read `pull_policy`. Compose's periodic policies such as `daily` are not supported."""
-    return value.choice(_PULL_POLICIES)
+    """Read `pull_policy`, which may also be an interval such as `every_12h`."""
+    is_interval = value.is_text() and _PULL_INTERVAL.fullmatch(value.text())
+    return value.text() if is_interval else value.choice(_PULL_POLICIES)
 
 
 def _tmpfs(value: Value) -> tuple[str, ...]:

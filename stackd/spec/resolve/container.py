@@ -11,9 +11,22 @@ from collections.abc import Iterable
 from stackd.base.records import pairs
 from stackd.base.time import Duration
 from stackd.spec import shorthand
+from stackd.spec.block_io import BlockIo
 from stackd.spec.document import HealthcheckDocument, ServiceDocument, UlimitDocument
+from stackd.spec.read.container import CDI_DEVICE
 from stackd.spec.shorthand import parse_or_default
-from stackd.spec.stack import ContainerSpec, Device, DeviceRequest, FileRef, Healthcheck, LogDriver, Mount, MountType, Ulimit
+from stackd.spec.stack import (
+    CDI_DRIVER,
+    ContainerSpec,
+    Device,
+    DeviceRequest,
+    FileRef,
+    Healthcheck,
+    LogDriver,
+    Mount,
+    MountType,
+    Ulimit,
+)
 
 _DEFAULT = ContainerSpec(image="")
 
@@ -64,7 +77,14 @@ def container_of(
         isolation=service.isolation,
         security_options=tuple(sorted(set(service.security_opt))),
         host_namespaces=tuple(name for name in ("cgroup", "uts") if getattr(service, name) == "host"),
-        device_requests=_device_requests(service),
+        device_requests=(*_device_requests(service), *_cdi_requests(service.devices)),
+        annotations=pairs(service.annotations),
+        blkio_config=None if service.blkio_config == BlockIo() else service.blkio_config,
+        cpu_rt_period=service.cpu_rt_period,
+        cpu_rt_runtime=service.cpu_rt_runtime,
+        device_cgroup_rules=tuple(sorted(set(service.device_cgroup_rules))),
+        oom_kill_disable=bool(service.oom_kill_disable),
+        storage_opt=pairs(service.storage_opt),
     )
 
 
@@ -119,6 +139,12 @@ def _device_requests(service: ServiceDocument) -> tuple[DeviceRequest, ...]:
         )
         for one, capabilities in written
     )
+
+
+def _cdi_requests(devices: tuple[str, ...]) -> tuple[DeviceRequest, ...]:
+    """Return the request for those of a service's `devices` that are CDI names, if there are any."""
+    names = tuple(sorted(set(filter(CDI_DEVICE.fullmatch, devices))))
+    return (DeviceRequest(capabilities=(), driver=CDI_DRIVER, device_ids=names),) if names else ()
 
 
 def effective_capabilities(add: tuple[str, ...], drop: tuple[str, ...]) -> tuple[tuple[str, ...], tuple[str, ...]]:

@@ -422,7 +422,7 @@ def _rights(architecture: str) -> tuple[Key, ...]:
             "ContainerSpec.pull_policy",
             "pull_policy",
             Refused("agent.docker.image", "`never`, if the image is not on the node"),
-            Note("`always` is only valid for tasks that run an image"),
+            Note("`always` and intervals are only valid for tasks that run an image"),
             container={"image": "absent:1", "pull_policy": "never"},
             group="pull",
         ),
@@ -974,9 +974,33 @@ def _compose() -> tuple[Key, ...]:
         ),
         Key(
             "ContainerSpec.device_requests",
-            "gpus",
+            "gpus, CDI devices",
             Note("passed to the device driver"),
             Note("refused: needs Docker Engine"),
+        ),
+        Key(
+            "ContainerSpec.device_cgroup_rules",
+            "device_cgroup_rules",
+            Inspect("HostConfig.DeviceCgroupRules", ["c 189:* rmw"]),
+            Note("not needed: no cgroup restricts devices"),
+            container={"device_cgroup_rules": ("c 189:* rmw",)},
+            group="shares",
+        ),
+        Key(
+            "ContainerSpec.annotations",
+            "annotations",
+            Since(
+                (1, 43),
+                Inspect("HostConfig.Annotations", {"team": "shop"}),
+                Refused("agent.docker.unsupported", "the Docker API version is too old"),
+            ),
+            Note("no effect"),
+            container={"annotations": (("team", "shop"),)},
+            group="annotations",
+        ),
+        *(
+            Key(f"ContainerSpec.{name}", name, Note("if the host supports it"), Note("refused: needs Docker Engine"))
+            for name in ("blkio_config", "cpu_rt_period", "cpu_rt_runtime", "oom_kill_disable", "storage_opt")
         ),
         Key("Mount.seeded_from", "volumes: writable ./FOLDER in git", **both(Note("the agent seeds the volume"))),
         Key("Pool.aux_addresses", "networks.ipam.config.aux_addresses", **both(Note("never assigned to tasks"))),

@@ -18,6 +18,7 @@ from stackd.spec import shorthand
 from stackd.spec.interpolate import escaped
 from stackd.spec.load import load_document
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
+from stackd.spec.read.container import CDI_DEVICE
 from stackd.spec.render import render
 from tests.support.stack_files.official_client import differences
 
@@ -95,6 +96,8 @@ def _mount(mount: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _device(device: Any) -> Any:
+    if isinstance(device, str) and CDI_DEVICE.fullmatch(device):
+        return {"source": device, "target": device, "permissions": "rwm"}
     parsed = shorthand.device(device) if isinstance(device, str) else None
     return {"source": parsed.source, "target": parsed.target, "permissions": parsed.permissions} if parsed else device
 
@@ -106,6 +109,7 @@ def _conditions(dependencies: Any) -> dict[str, str]:
 
 
 _RULES: Mapping[str, Callable[[Any], Any]] = {
+    "blkio_config": lambda config: json.loads(json.dumps(config).lower()),  # Compose prints some keys in Go's spelling
     "configs": _files("/"),
     "depends_on": _conditions,
     "devices": lambda devices: _sorted(map(_device, devices)),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from stackd.engine.state.host_policy import denied_access, host_access_of
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
@@ -117,3 +118,34 @@ def test_included_override_that_names_a_file_of_the_first_directory_causes_a_war
     }
     (warning,) = load("include: [{path: [shop/stack.yaml, override.yaml]}]", files=files).warnings
     assert (warning.code, warning.position.file.endswith("override.yaml")) == ("spec.include.path", True)
+
+
+def test_cdi_name_under_devices_becomes_a_device_request():
+    container = a_service("devices: [/dev/dri, nvidia.com/gpu=all, {source: 'nvidia.com/gpu=0:1'}]").task.container
+    assert [device.source for device in container.devices] == ["/dev/dri"]
+    names = ("nvidia.com/gpu=0:1", "nvidia.com/gpu=all")
+    assert container.device_requests == (DeviceRequest(capabilities=(), driver="cdi", device_ids=names),)
+
+
+@pytest.mark.parametrize("written", ["400ms", "400000", "'400000'"])
+def test_real_time_budget_is_a_duration_or_a_number_of_microseconds(written):
+    assert a_service(f"cpu_rt_runtime: {written}").task.container.cpu_rt_runtime == 400_000
+
+
+@pytest.mark.parametrize(
+    ("settings", "code"),
+    [
+        ("device_cgroup_rules: ['c 189 rmw']", "spec.device.bad"),
+        ("devices: [nvidia.com/gpu]", "spec.device.bad"),
+        ("blkio_config: {weight: 5}", "spec.value.range"),
+        ("blkio_config: {device_read_bps: [{path: /dev/sda}]}", "spec.device.bad"),
+        ("pull_policy: every_day", "spec.value.choice"),
+    ],
+)
+def test_invalid_runtime_option_is_an_error(settings, code):
+    assert problem_of(service_file(settings)).code == code
+
+
+@pytest.mark.parametrize("settings", ["device_cgroup_rules: ['b 8:* rw']", "annotations: {org.systemd.property.A: b}"])
+def test_runtime_option_that_can_control_the_host_needs_full_host_access(settings):
+    assert denied_access(host_access_of(a_service(settings).task), ["/"])

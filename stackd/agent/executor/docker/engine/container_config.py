@@ -14,7 +14,19 @@ from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
 from stackd.base.records import Pairs
 from stackd.base.time import SECOND
-from stackd.spec.stack import ContainerSpec, DeviceRequest, Healthcheck, LogDriver, Mount, MountType, Port, Resources, TaskSpec
+from stackd.spec.block_io import BlockIo, DeviceRate
+from stackd.spec.stack import (
+    CDI_DRIVER,
+    ContainerSpec,
+    DeviceRequest,
+    Healthcheck,
+    LogDriver,
+    Mount,
+    MountType,
+    Port,
+    Resources,
+    TaskSpec,
+)
 
 TASK_LABEL = "stackd.task"
 DATA_LABEL = "stackd.data"
@@ -80,6 +92,8 @@ def check_supported(spec: TaskSpec, api: ApiVersion, system: str) -> None:
     mounts = container.mounts
     wanted = (
         ("healthcheck.start_interval", (1, 44), check is not None and check.start_interval_ns > 0),
+        ("annotations", (1, 43), bool(container.annotations)),
+        ("a CDI device", (1, 44), any(request.driver == CDI_DRIVER for request in container.device_requests)),
         ("volume.subpath", (1, 45), any(mount.subpath for mount in mounts if mount.type is MountType.VOLUME)),
         ("an image mount", (1, 48), any(mount.type is MountType.IMAGE for mount in mounts)),
     )
@@ -218,6 +232,13 @@ def _host_config(context: TaskContext, files: Iterable[FileMount], endpoints: Se
                 "LogConfig": _log_config(task.log),
                 "Runtime": container.runtime,
                 "Isolation": container.isolation,
+                "Annotations": dict(container.annotations),
+                "CpuRealtimePeriod": container.cpu_rt_period,
+                "CpuRealtimeRuntime": container.cpu_rt_runtime,
+                "DeviceCgroupRules": list(container.device_cgroup_rules),
+                "OomKillDisable": container.oom_kill_disable,
+                "StorageOpt": dict(container.storage_opt),
+                **_block_io(container.blkio_config or BlockIo()),
             }
         ),
     }
@@ -233,12 +254,26 @@ def _tmpfs_options(mount: Mount) -> str:
     return ",".join(filter(None, (size, mode, "ro" if mount.read_only else "", *mount.tmpfs_options)))
 
 
+def _block_io(config: BlockIo) -> Body:
+    def rates(limits: Iterable[DeviceRate]) -> list[Body]:
+        return [{"Path": limit.path, "Rate": limit.rate} for limit in limits]
+
+    return {
+        "BlkioWeight": config.weight,
+        "BlkioWeightDevice": [{"Path": one.path, "Weight": one.weight} for one in config.weight_device],
+        "BlkioDeviceReadBps": rates(config.device_read_bps),
+        "BlkioDeviceReadIOps": rates(config.device_read_iops),
+        "BlkioDeviceWriteBps": rates(config.device_write_bps),
+        "BlkioDeviceWriteIOps": rates(config.device_write_iops),
+    }
+
+
 def _device_request(request: DeviceRequest) -> Body:
     return {
         "Driver": request.driver,
         "Count": request.count,
         "DeviceIDs": list(request.device_ids),
-        "Capabilities": [list(request.capabilities)],
+        "Capabilities": [list(request.capabilities)] if request.capabilities else None,
         "Options": dict(request.options),
     }
 

@@ -96,7 +96,10 @@ def _unsupported(container: ContainerSpec, node: NodeDescription, has_image: boo
         if name != "userns":  # tasks run in the host's user namespace anyway
             yield f"sharing the host's {name} namespace requires the Docker executor"
     if container.device_requests:
-        yield "gpus requires the Docker executor; without it, list the GPU's device files under devices"
+        yield "gpus and CDI devices require the Docker executor; without it, list the device files under devices"
+    for key in ("blkio_config", "cpu_rt_period", "cpu_rt_runtime", "oom_kill_disable", "storage_opt"):
+        if getattr(container, key):
+            yield f"{key} requires the Docker executor"
     if container.isolation not in ("", "default"):
         yield f"isolation {container.isolation} is only supported on Windows"
     if container.credentials is not None:

@@ -1,0 +1,71 @@
+"""Reads the service keys that are passed to the container runtime as they are, such as `blkio_config`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from stackd.base.errors import StackdError
+from stackd.spec import shorthand
+from stackd.spec.block_io import MAX_WEIGHT, MIN_WEIGHT, BlockIo, DeviceRate, DeviceWeight
+from stackd.spec.nodes import shortened
+from stackd.spec.read import keys
+from stackd.spec.read.amounts import number_or_text
+from stackd.spec.read.value import Keys, Value
+
+MAX_MICROSECONDS = 2**31 - 1
+
+_CGROUP_RULE = re.compile(r"[acb] ([0-9]{1,10}|\*):([0-9]{1,10}|\*) [rwm]{1,3}")
+
+
+def read_cgroup_rules(value: Value) -> tuple[str, ...]:
+    return tuple(item.sound_text(cgroup_rule) for item in value.distinct_items())
+
+
+def cgroup_rule(text: str) -> str:
+    """Return `text` if it is a rule of the kernel's device cgroup. Raises StackdError `spec.device.bad`."""
+    if _CGROUP_RULE.fullmatch(text):
+        return text
+    hint = 'write TYPE MAJOR:MINOR PERMISSIONS, such as "c 189:* rmw"'
+    raise StackdError("spec.device.bad", f'"{shortened(text)}" is not a valid device cgroup rule', hint=hint)
+
+
+def read_microseconds(value: Value) -> int:
+    """Read a number of microseconds, or a duration with a unit."""
+    if not value.is_text() or value.text().isdecimal():
+        return value.integer(0, MAX_MICROSECONDS)
+    return value.parsed(shorthand.duration, 0) // 1000
+
+
+def read_block_io(value: Value) -> BlockIo:
+    fields = value.fields(keys.BLOCK_IO)
+    weights = fields.read("weight_device", lambda field: _per_device(field, keys.DEVICE_WEIGHT, "weight", _weight), [])
+    return BlockIo(
+        weight=fields.read("weight", _weight, 0),
+        weight_device=tuple(DeviceWeight(path=path, weight=weight) for path, weight in weights),
+        device_read_bps=fields.read("device_read_bps", _rates, ()),
+        device_read_iops=fields.read("device_read_iops", _rates, ()),
+        device_write_bps=fields.read("device_write_bps", _rates, ()),
+        device_write_iops=fields.read("device_write_iops", _rates, ()),
+    )
+
+
+def _weight(value: Value) -> int:
+    return value.integer(MIN_WEIGHT, MAX_WEIGHT)
+
+
+def _rates(value: Value) -> tuple[DeviceRate, ...]:
+    rates = _per_device(value, keys.DEVICE_RATE, "rate", lambda field: number_or_text(field, shorthand.byte_size, 0))
+    return tuple(DeviceRate(path=path, rate=rate) for path, rate in rates)
+
+
+def _per_device(value: Value, known: Keys, name: str, read: Callable[[Value], int]) -> list[tuple[str, int]]:
+    """Read a list of mappings, each with a device's `path` and the number `name`."""
+    found = []
+    for item in value.items():
+        fields = item.fields(known)
+        if "path" in fields and name in fields:
+            found.append((fields["path"].sound_text(shorthand.absolute_path), read(fields[name])))
+        elif item.is_mapping():
+            item.meaning_error("spec.device.bad", f"{item.path} is incomplete", f"set both path and {name}")
+    return found
