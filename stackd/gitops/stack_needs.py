@@ -19,6 +19,7 @@ from stackd.spec.compose_dialect import PROJECT_NAME
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.load import LoadedStack, load_document
 from stackd.spec.load_context import LoadContext
+from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.resolve.stack import resolve
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import ExternalKind, StackSpec
@@ -40,7 +41,7 @@ class SeededVolume:
 class StackNeeds:
     """A stack's needs: allowlist entries, external objects, variables without a value, and files that git doesn't have. Of
     those, `secret_files` are env files and secrets, which may be committed encrypted. `errors` are its other errors, which need
-    a change of its files. `stack` is incomplete if anything is missing.
+    a change of its files. `images` must be built. `stack` is incomplete if anything is missing.
     """
 
     stack: LoadedStack
@@ -50,6 +51,7 @@ class StackNeeds:
     secret_files: tuple[str, ...] = ()
     volumes: tuple[SeededVolume, ...] = ()
     errors: tuple[Problem, ...] = ()
+    images: tuple[str, ...] = ()
 
     @property
     def file(self) -> str:
@@ -127,6 +129,7 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
         files=tuple(sorted({_from_root(file, name) for name in missing.values()})),
         secret_files=tuple(_from_root(file, name) for one, name in missing.items() if _SECRET_KEY.match(one.message)),
         volumes=_seeded_volumes(file, spec),
+        images=tuple(_quoted(one) for one in warnings if one.code == NEEDS_BUILD),
         errors=(*(one for one in errors if one not in unset and one not in missing), *stack.unsupported_keys()),
     )
 

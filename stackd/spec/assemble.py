@@ -161,7 +161,7 @@ class _Assembler:
     def _overridden(self, stack: StackDocument, root: Node, upper: StackDocument) -> StackDocument:
         """Merge an override file, whose YAML tree is `root` and whose content is `upper`, into `stack`."""
         lower = self._apply_merge_tags(stack, root)
-        merged = merge_stacks(lower, upper)
+        merged = merge_stacks(lower, upper, as_compose=self._as_compose)
         if not self._as_compose:
             return merged
         objects = compose_dialect.merge_definitions(lower, upper)
@@ -173,6 +173,7 @@ class _Assembler:
         interpolate(root, place.environment, self._problems, as_compose=self._as_compose)
         if self._as_compose:
             compose_dialect.drop_repeated_items(root)
+            compose_dialect.mark_cleared_entrypoints(root)
 
     def _stack_of(self, root: Node, display_path: str, place: _FileContext) -> StackDocument:
         """Convert one stack file's YAML tree to typed services, networks and so on, after interpolating variables. Everything
@@ -320,6 +321,8 @@ class _Assembler:
             self._services[key] = None  # marks the service as in progress, to detect a cycle
             written = file.written.services[name]
             document = rebased_service(self._with_env_files(written, file), file.context.folder)
+            if written.label_files:
+                document = msgspec.structs.replace(document, labels=self._file_labels(written, file) | document.labels)
             if written.base is not None:
                 document = self._extended(document, written.base, file, depth)
             self._services[key] = document
@@ -353,7 +356,8 @@ class _Assembler:
         if node is not None:
             self.sources.add_base(service.path, node)
         own = _service_node(file.root, service.name)
-        return merge_services(base if own is None else self._apply_merge_tags(base, own), service)
+        lower = base if own is None else self._apply_merge_tags(base, own)
+        return merge_services(lower, service, as_compose=self._as_compose)
 
     def _base_file(self, located: Located[Base], file: _File) -> _File | None:
         """Return the file that `extends` refers to. Its services are read on demand, since the others may be anything."""
@@ -375,6 +379,16 @@ class _Assembler:
         if self._ports_left < 0:
             message = f"the stack publishes more than {MAX_PORTS} ports"
             self._problems.error("spec.limit.ports", message, self.sources.key(service.path), "publish fewer ports")
+
+    def _file_labels(self, written: WrittenService, file: _File) -> dict[str, str]:
+        """Return the labels in a service's `label_file` entries, which have Compose's syntax for env files."""
+        labels: dict[str, str] = {}
+        for located in written.label_files:
+            path = posixpath.join(file.context.folder, located.value)
+            if (data := self._read(path, located)) is not None and self._fits_env_limit(data, located):
+                text = FileText(data, self._load_context.shown(path))
+                labels |= dotenv.parse(text, labels, self._problems, as_compose=True)
+        return labels
 
     # Environments
 

@@ -82,6 +82,18 @@ def drop_repeated_items(root: Node) -> None:
                 node.items = [item for item in node.items if last[_identity(item, key)] is item]
 
 
+def mark_cleared_entrypoints(root: Node) -> None:
+    """Write each `entrypoint: []` or `entrypoint: ""` as `[""]`, Docker's notation for no entrypoint at all. To the Docker CLI,
+    the first two select the image's entrypoint.
+    """
+    for service in _children(_child(root, "services")):
+        node = _child(service, "entrypoint")
+        if isinstance(node, Scalar) and node.value == "":
+            node.value = '""'
+        elif isinstance(node, Sequence) and not node.items:
+            node.items = [Scalar(node.source, node.line, node.column, node.length, "", "", plain=False, end_line=node.line)]
+
+
 def _identity(item: Node, key: str) -> object:
     if not isinstance(item, Scalar):
         return id(item)
@@ -103,7 +115,7 @@ def _children(node: Node | None) -> list[Node]:
 def merge_definitions(lower: StackDocument, upper: StackDocument) -> StackDocument:
     """Return `upper` with the services and objects of `lower` added. Those that both define are merged, and `upper` wins."""
     services = {
-        name: merge_services(lower.services[name], one) if name in lower.services else one
+        name: merge_services(lower.services[name], one, as_compose=True) if name in lower.services else one
         for name, one in upper.services.items()
     }
     return replace(

@@ -8,6 +8,7 @@ keys out of the task spec and lists them in `ServiceSpec.compose_keys`. The mana
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 
 from msgspec.structs import replace
@@ -18,8 +19,13 @@ from stackd.spec.stack import ComposeKey, KeyEffect, NetworkAttachment, ServiceS
 NAMESPACE_KEYS = {"pid": "pid", "ipc": "ipc", "cgroupns_mode": "cgroup", "userns_mode": "userns"}
 """Maps each formerly ignored key to the kernel namespace that its value `host` shares with the node."""
 
-CONFIRMABLE = ("container_name", "expose", "ipv4_address", "ipv6_address", "links", "network_mode", *NAMESPACE_KEYS)
+ADDRESS_KEYS = ("ipv4_address", "ipv6_address", "mac_address")
+
+CONFIRMABLE = ("container_name", "domainname", "expose", *ADDRESS_KEYS, "links", "network_mode", *NAMESPACE_KEYS)
 """The keys that `x-stackd.confirm` may name."""
+
+MAC_ADDRESS = re.compile(r"[0-9a-f][02468ace](:[0-9a-f]{2}){5}")
+"""Matches a unicast MAC address in its canonical form."""
 
 UNSUPPORTED = "spec.key.unsupported"
 
@@ -50,6 +56,8 @@ def _with_key(task: TaskSpec, key: ComposeKey) -> TaskSpec:
     if key.name in NAMESPACE_KEYS:
         shared = tuple(sorted({*task.container.host_namespaces, NAMESPACE_KEYS[key.name]}))
         return replace(task, container=replace(task.container, host_namespaces=shared))
+    if key.name == "domainname":
+        return replace(task, container=replace(task.container, domainname=key.value))
     if key.name == "network_mode":
         ports = task.ports if key.value == "bridge" else ()  # Docker discards them as well
         return replace(task, networks=(NetworkAttachment(network=key.value),), ports=ports)
@@ -57,6 +65,8 @@ def _with_key(task: TaskSpec, key: ComposeKey) -> TaskSpec:
 
 
 def _attachment_with(attachment: NetworkAttachment, key: ComposeKey) -> NetworkAttachment:
+    if key.name == "mac_address":
+        return replace(attachment, mac_address=key.value) if attachment.network == key.network else attachment
     if attachment.network in PREDEFINED_NETWORKS or key.network not in ("", attachment.network):
         return attachment
     if key.name in ("ipv4_address", "ipv6_address"):

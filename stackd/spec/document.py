@@ -85,6 +85,7 @@ class AttachmentDocument(msgspec.Struct, frozen=True, kw_only=True):
     driver_opts: dict[str, str] = field(default_factory=dict)
     ipv4_address: str = ""
     ipv6_address: str = ""
+    mac_address: str = ""
 
 
 class HealthcheckDocument(msgspec.Struct, frozen=True, kw_only=True):
@@ -333,6 +334,7 @@ class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):
     userns_mode: str = ""
     uts: str = ""
     volumes: tuple[Located[MountDocument], ...] = ()
+    volumes_from: tuple[str, ...] = ()
     working_dir: str = ""
     extension: Extension = Extension()
     extras: dict[str, Any] = field(default_factory=dict)
@@ -411,3 +413,10 @@ class StackDocument(msgspec.Struct, frozen=True, kw_only=True):
     inactive_files: frozenset[tuple[str, str]] = frozenset()
     extension: Extension = Extension()
     extras: dict[str, Any] = field(default_factory=dict)
+
+    def service_for(self, reference: str) -> ServiceDocument | None:
+        """Return the service that `NAME`, `service:NAME` or `container:CONTAINER_NAME` refers to, or None."""
+        if not reference.startswith("container:"):
+            return self.services.get(reference.removeprefix("service:"))
+        name = reference.removeprefix("container:")
+        return next((service for service in self.services.values() if name and service.container_name == name), None)

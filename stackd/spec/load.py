@@ -39,6 +39,7 @@ from stackd.spec.load_context import DOCKER_FORMAT, FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
+from stackd.spec.resolve.built_images import built_image_name
 from stackd.spec.resolve.stack import resolve, stack_name
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import KeyEffect, StackSpec
@@ -122,7 +123,7 @@ def _with_built_images(loaded: LoadedDocument, builds: Mapping[str, BuildDocumen
     """Return the document with the image STACK-SERVICE, as in Compose, for each service in `builds` that names none."""
     services = dict(loaded.document.services)
     for name in builds:
-        default = re.sub("[-_]+", "-", f"{stack_name(loaded.document, loaded.around, loaded.problems)}-{name}".lower())
+        default = built_image_name(stack_name(loaded.document, loaded.around, loaded.problems), name)
         services[name] = msgspec.structs.replace(services[name], image=services[name].image or default, pull_policy="")
     return msgspec.structs.replace(loaded.document, services=services)
 

@@ -30,11 +30,11 @@ from stackd.spec.document import (
 T = TypeVar("T")
 
 
-def merge_stacks(base: StackDocument, upper: StackDocument) -> StackDocument:
+def merge_stacks(base: StackDocument, upper: StackDocument, *, as_compose: bool = False) -> StackDocument:
     """Merge the stack from a Compose override file, `upper`, into `base` and return the result."""
     services = dict(base.services)
     for name, service in upper.services.items():
-        services[name] = merge_services(services[name], service) if name in services else service
+        services[name] = merge_services(services[name], service, as_compose=as_compose) if name in services else service
     return replace(
         base,
         name=upper.name or base.name,
@@ -59,11 +59,11 @@ def with_defaults(stack: StackDocument) -> StackDocument:
     return replace(stack, services=services)
 
 
-def merge_services(base: ServiceDocument, upper: ServiceDocument) -> ServiceDocument:
+def merge_services(base: ServiceDocument, upper: ServiceDocument, *, as_compose: bool = False) -> ServiceDocument:
     """Merge the overriding service definition `upper` into a base definition. The result has the name and key path of
-    `upper`.
+    `upper`. With `as_compose`, ports on different host addresses are different ports.
     """
-    merged: ServiceDocument = merge_records(base, upper, _SPECIAL)
+    merged: ServiceDocument = merge_records(base, upper, _COMPOSE_SPECIAL if as_compose else _SPECIAL)
     return replace(merged, name=upper.name, path=upper.path)
 
 
@@ -164,3 +164,5 @@ _SPECIAL: Mapping[str, Callable[[Any, Any], Any]] = {
     "configs": _by(_source),
     "secrets": _by(_source),
 }
+
+_COMPOSE_SPECIAL = {**_SPECIAL, "ports": _by(lambda port: (_port(port), port.host_ip))}

@@ -235,6 +235,7 @@ class NetworkAttachment(Record):
     aliases: tuple[str, ...] = ()
     driver_options: Pairs = ()
     addresses: tuple[str, ...] = ()
+    mac_address: Annotated[str, since(6)] = ""
 
 
 class ContainerSpec(Record):
@@ -297,6 +298,7 @@ class ContainerSpec(Record):
     device_cgroup_rules: Annotated[tuple[str, ...], since(6)] = ()
     oom_kill_disable: Annotated[bool, since(6)] = False
     storage_opt: Annotated[Pairs, since(6)] = ()
+    domainname: Annotated[str, since(6)] = ""
 
 
 class Placement(Record):

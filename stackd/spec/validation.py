@@ -16,6 +16,7 @@ from stackd.base.records import Record
 from stackd.spec import constraints
 from stackd.spec.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MIN, CanarySettings
 from stackd.spec.canary_conflicts import canary_conflicts
+from stackd.spec.compose_keys import MAC_ADDRESS
 from stackd.spec.cron import parse_schedule
 from stackd.spec.nodes import shortened
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
@@ -107,10 +108,13 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
 
 
 def _invalid_kernel_settings(spec: TaskSpec) -> Iterator[InvalidValue]:
-    """Yield the invalid namespaces, CPU lists, device rules and tmpfs options of a task spec, which executors pass on as written."""
+    """Yield the invalid namespaces, MAC addresses, CPU lists, device rules and tmpfs options of a task spec, which executors pass on as written."""
     for name in spec.container.host_namespaces:
         if name not in HOST_NAMESPACES:
             yield InvalidValue("spec.value.choice", f'unknown namespace "{shortened(name)}"')
+    for one in spec.networks:
+        if one.mac_address and not MAC_ADDRESS.fullmatch(one.mac_address):
+            yield InvalidValue("spec.address.bad", f'"{shortened(one.mac_address)}" is not a valid MAC address')
     if spec.limits.cpuset:
         yield from _parse_errors(cpu_list, spec.limits.cpuset)
     for rule in spec.container.device_cgroup_rules:

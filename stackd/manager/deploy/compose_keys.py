@@ -28,6 +28,9 @@ from stackd.spec.compose_keys import UNSUPPORTED, key_path, with_keys
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 
+_AFTER_UPGRADE = ("domainname", "expose", "mac_address")
+"""The keys that stay ignored while an older manager couldn't store them, so that their stacks still deploy."""
+
 
 class KeyDecision(NamedTuple):
     """The stacks to deploy with their Compose keys applied, the keys that stay ignored, and the refusal if a key is
@@ -75,7 +78,7 @@ class _Decider:
             return manifest, []
         name = self._view.full_service_name(stack, service.name)
         present = self._view.service_named(name)
-        keys = [key for key in service.compose_keys if self.can_record or key.name != "expose"]
+        keys = [key for key in service.compose_keys if self.can_record or key.name not in _AFTER_UPGRADE]
         task = self.specs[manifest.spec].spec
         ignored = self._still_ignored(present, task, manifest.settings, keys) if present is not None else []
         active = [key for key in keys if key not in ignored]

@@ -38,15 +38,14 @@ class _Checker:
             earlier = self._earlier(service, port)
             if earlier is not None:
                 self._duplicate(service, located, earlier)
-            for address in {_ANY_ADDRESS, _address(port)}:
+            for address in {_ANY_ADDRESS, _family(port), port.host_ip}:
                 self._taken.setdefault((port.published, _protocol(port), address), _Listeners()).add(service, located)
 
     def _earlier(self, service: ServiceDocument, port: PortDocument) -> _Listener | None:
         """Return a published port seen earlier in the stack that conflicts with `port`. A port on all addresses conflicts with
-        every address.
+        every address, and one on 0.0.0.0 with every IPv4 address.
         """
-        wanted = _address(port)
-        for address in (wanted, "") if wanted else (_ANY_ADDRESS,):
+        for address in _overlapping(port):
             listeners = self._taken.get((port.published, _protocol(port), address))
             found = listeners.find_conflict(service, port) if listeners else None
             if found is not None:
@@ -154,6 +153,13 @@ class _Listeners:
         return self.of_service.get(service.name) or self.ingress
 
 
-def _address(port: PortDocument) -> str:
-    """Return the port's listen address, or "" for all addresses."""
-    return "" if port.host_ip == EVERY_IPV4 else port.host_ip
+def _family(port: PortDocument) -> str:
+    """Return the pseudo-address under which all ports of the same IP version are recorded."""
+    return "IPv6" if ":" in port.host_ip else "IPv4"
+
+
+def _overlapping(port: PortDocument) -> tuple[str, ...]:
+    """Return the addresses and pseudo-addresses on which another use of the port's number conflicts with it."""
+    if port.host_ip in ("", EVERY_IPV4):
+        return (_family(port),) if port.host_ip else (_ANY_ADDRESS,)
+    return (port.host_ip, "") if ":" in port.host_ip else (port.host_ip, "", EVERY_IPV4)

@@ -70,10 +70,9 @@ PORT = _keys(
 FILE_REFERENCE = _keys("source target uid gid mode")
 
 SERVICE_NETWORK = _keys(
-    "aliases driver_opts ipv4_address ipv6_address",
+    "aliases driver_opts ipv4_address ipv6_address mac_address",
     "gw_priority interface_name link_local_ips",
     ignored={
-        "mac_address": "the cluster assigns MAC addresses",
         "priority": "networks are attached in alphabetical order",
     },
 )
@@ -191,9 +190,7 @@ _SERVICE_WITHOUT_EFFECT = {
     "build": "only `stackd apply --build` builds images",
     "cgroup_parent": "the container runtime manages the cgroups of tasks",
     "develop": "it is only used by `docker compose watch`",
-    "domainname": "set hostname to the fully qualified name",
     "external_links": "services on the same network reach each other by name",
-    "mac_address": "the cluster assigns MAC addresses",
     "mem_swappiness": "the node's setting applies, as with Docker on cgroup v2",
 }
 
@@ -204,9 +201,9 @@ SERVICE = _keys(
     " oom_score_adj pid pids_limit platform ports privileged profiles pull_policy read_only restart runtime secrets"
     " security_opt shm_size stdin_open stop_grace_period stop_signal sysctls tmpfs tty ulimits user userns_mode volumes"
     " cgroup cpu_period cpu_quota cpu_shares cpus cpuset gpus mem_limit mem_reservation memswap_limit scale uts"
-    " annotations blkio_config cpu_rt_period cpu_rt_runtime device_cgroup_rules oom_kill_disable storage_opt"
-    f" working_dir {EXTENSION}",
-    "label_file models provider",
+    " annotations blkio_config cpu_rt_period cpu_rt_runtime device_cgroup_rules label_file oom_kill_disable storage_opt"
+    f" volumes_from working_dir {EXTENSION}",
+    "models provider",
     ignored=_SERVICE_WITHOUT_EFFECT,
     elsewhere=_WITHIN_DEPLOY | _within("deploy", _DEPLOY) | _within(EXTENSION, SERVICE_EXTENSION),
     cpu_count="use cpus: this key is for Windows containers",
@@ -217,7 +214,6 @@ SERVICE = _keys(
     pull_refresh_after="use pull_policy: every_DURATION, such as every_12h",
     use_api_socket="mount /var/run/docker.sock",
     volume_driver="define the volume at the top level, with its driver",
-    volumes_from="define the volume at the top level, and mount it in each service",
 )
 
 DEPLOY = replace(

@@ -58,11 +58,12 @@ class Base:
 
 @dataclass(frozen=True, slots=True)
 class WrittenService:
-    """A service as written in one file, before its env files and `extends` are applied."""
+    """A service as written in one file, before its env files, label files and `extends` are applied."""
 
     document: ServiceDocument
     env_files: tuple[Located[EnvFileDocument], ...] = ()
     base: Located[Base] | None = None
+    label_files: tuple[Located[str], ...] = ()
 
 
 def read_service(name: str, value: Value) -> WrittenService:
@@ -71,6 +72,7 @@ def read_service(name: str, value: Value) -> WrittenService:
         document=_service(name, value, fields),
         env_files=fields.read("env_file", _env_files, ()),
         base=fields.read("extends", _base, None),
+        label_files=fields.read("label_file", _label_files, ()),
     )
 
 
@@ -155,6 +157,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         userns_mode=fields.read("userns_mode", Value.text, ""),
         uts=fields.read("uts", lambda field: field.choice(("host",)), ""),
         volumes=fields.read("volumes", read_mounts, ()),
+        volumes_from=fields.read("volumes_from", Value.distinct_texts, ()),
         working_dir=fields.read("working_dir", lambda field: field.sound_text(shorthand.absolute_path), ""),
         extension=fields.read(EXTENSION, read_service_extension, Extension()),
         extras={name: entry for name, entry in fields.extras().items() if name != EXTENSION},
@@ -190,6 +193,11 @@ def _env_files(value: Value) -> tuple[Located[EnvFileDocument], ...]:
     items = value.distinct_items() if value.is_list() else [value]
     found = [Located(item.path, _env_file(item), item.node) for item in items]
     return tuple(entry for entry in found if entry.value.path)
+
+
+def _label_files(value: Value) -> tuple[Located[str], ...]:
+    items = value.distinct_items() if value.is_list() else [value]
+    return tuple(Located(item.path, path, item.node) for item in items if (path := item.filled_text()))
 
 
 def _env_file(value: Value) -> EnvFileDocument:
@@ -279,7 +287,13 @@ def _attachment(value: Value) -> AttachmentDocument:
         driver_opts=fields.read("driver_opts", Value.options, {}),
         ipv4_address=fields.read("ipv4_address", Value.text, ""),
         ipv6_address=fields.read("ipv6_address", Value.text, ""),
+        mac_address=fields.read("mac_address", _mac_address, ""),
     )
+
+
+def _mac_address(value: Value) -> str:
+    """Read a network's `mac_address`. Earlier releases ignored the key, so a value of another type is no error."""
+    return value.text() if value.is_text() else ""
 
 
 def _profiles(value: Value) -> tuple[str, ...]:

@@ -12,11 +12,12 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from stackd.spec.compose_keys import NAMESPACE_KEYS
+from stackd.spec.compose_keys import MAC_ADDRESS, NAMESPACE_KEYS
 from stackd.spec.deploy import GLOBAL_MODES, settings_of
 from stackd.spec.document import NetworkDocument, ServiceDocument, StackDocument
 from stackd.spec.names import name_of
 from stackd.spec.nodes import shortened
+from stackd.spec.path_problems import PathProblems
 from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.resolve.references import networks_of
 from stackd.spec.stack import ComposeKey, KeyEffect, UpdateOrder
@@ -35,9 +36,12 @@ _SHARED_NAMESPACE = (
 )
 
 
-def compose_keys_of(document: StackDocument, stack: str) -> dict[str, tuple[ComposeKey, ...]]:
+def compose_keys_of(document: StackDocument, stack: str, problems: PathProblems) -> dict[str, tuple[ComposeKey, ...]]:
     """Return the formerly ignored keys of each service. The alias of a link is a key of the service that it points to."""
-    found = {name: list(_own_keys(service, document, stack)) for name, service in document.services.items()}
+    found = {
+        name: [*_own_keys(service, document, stack), *_mac_addresses(service, document, stack, problems)]
+        for name, service in document.services.items()
+    }
     for name, key in _links(document):
         found[name].append(key)
     return {
@@ -59,9 +63,8 @@ def _own_keys(service: ServiceDocument, document: StackDocument, stack: str) -> 
         name, _, alias = link.partition(":")
         if alias not in ("", name):
             yield _unsupported("external_links", link, f'give the other service the network alias "{shortened(alias)}" instead')
-    drivers = {document.networks[key].driver for key in service.networks if key in document.networks}
-    if service.mac_address and drivers & {"macvlan", "ipvlan"}:
-        yield _unsupported("mac_address", service.mac_address, "MAC addresses are assigned automatically; remove the key")
+    if _ALIAS.fullmatch(service.domainname):
+        yield ComposeKey(name="domainname", value=service.domainname, effect=KeyEffect.NAMES)
 
 
 def _unsupported(name: str, value: str, reason: str, path: str = "") -> ComposeKey:
@@ -122,6 +125,36 @@ def _address_obstacle(text: str, version: int, network: NetworkDocument) -> str:
     if not network.external and not any(address in subnet for subnet in subnets):
         return "give the network a subnet that contains the address, under ipam.config"
     return ""
+
+
+def _mac_addresses(
+    service: ServiceDocument, document: StackDocument, stack: str, problems: PathProblems
+) -> Iterator[ComposeKey]:
+    """Yield a key for each network on which the service sets a MAC address. The service's own key is for its first network.
+
+    If the address can't be used, that is only a warning on a network where no other machine would see it.
+    """
+    for index, (key, attachment) in enumerate(sorted(networks_of(service).items())):
+        own = attachment.mac_address if attachment is not None else ""
+        if not (text := own or ("" if index else service.mac_address)):
+            continue
+        path = f"{service.path}.networks.{key}.mac_address" if own else f"{service.path}.mac_address"
+        address, network = text.lower().replace("-", ":"), document.networks.get(key)
+        if not (reason := _mac_obstacle(address, service)):
+            name = "bridge" if service.network_mode else name_of(stack, key, network)
+            yield ComposeKey(name="mac_address", value=address, effect=KeyEffect.REACH, network=name, path=path)
+        elif network is not None and network.driver in ("macvlan", "ipvlan"):
+            yield _unsupported("mac_address", text, reason, path)
+        else:
+            problems.key_warning("spec.key.ignored", f"{path} has no effect in a stack", path, reason)
+
+
+def _mac_obstacle(address: str, service: ServiceDocument) -> str:
+    if not MAC_ADDRESS.fullmatch(address):
+        return "write a unicast address such as 02:42:ac:11:00:02"
+    if service.network_mode not in ("", "bridge", "default"):
+        return "with this network_mode, the service has no interface of its own"
+    return _replica_obstacle(service)
 
 
 def _replica_obstacle(service: ServiceDocument) -> str:

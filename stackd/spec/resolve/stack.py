@@ -28,9 +28,11 @@ from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
+from stackd.spec.resolve.built_images import with_prebuilt_images
 from stackd.spec.resolve.compose_keys import compose_keys_of
 from stackd.spec.resolve.container import container_of, log_driver_of
 from stackd.spec.resolve.references import DEFAULT_NETWORK, ReferenceResolver
+from stackd.spec.resolve.volumes_from import with_inherited_volumes
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import (
     DEFAULT_DRAIN_TIME,
@@ -64,9 +66,10 @@ def resolve(document: StackDocument, around: LoadContext, sources: SourceMap, pr
     conflicts. Errors are added to `problems`, and the result is valid only if there are none.
     """
     stack = stack_name(document, around, problems)
-    if around.env_file_format == COMPOSE_FORMAT:
-        document = with_compose_meaning(document)
     path_problems = PathProblems(problems, sources)
+    if around.env_file_format == COMPOSE_FORMAT:
+        document = with_prebuilt_images(with_compose_meaning(document), stack, path_problems)
+    document = with_inherited_volumes(document, path_problems)
     resolver = _Resolver(document, stack, around, path_problems)
     spec = resolver.spec()
     check(document, stack, path_problems)
@@ -105,7 +108,7 @@ class _Resolver:
         self._load_context = around
         self._stack = stack
         self._problems = problems
-        self._compose_keys = compose_keys_of(document, stack)
+        self._compose_keys = compose_keys_of(document, stack, problems)
         self._references = ReferenceResolver(
             document, stack, around.files.directory, around.environment, problems, around.pack, around.kind_of
         )

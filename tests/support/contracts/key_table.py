@@ -1002,6 +1002,21 @@ def _compose() -> tuple[Key, ...]:
             Key(f"ContainerSpec.{name}", name, Note("if the host supports it"), Note("refused: needs Docker Engine"))
             for name in ("blkio_config", "cpu_rt_period", "cpu_rt_runtime", "oom_kill_disable", "storage_opt")
         ),
+        Key(
+            "ContainerSpec.domainname",
+            "domainname",
+            **both(Probe("grep -o 'mail.example.org' /etc/hosts", "mail.example.org", "the fully qualified name")),
+            container={"hostname": "mail", "domainname": "example.org"},
+            group="domain",
+        ),
+        Key(
+            "NetworkAttachment.mac_address",
+            "mac_address",
+            Probe("cat /sys/class/net/eth0/address", "02:00:00:aa:bb:cc", "the MAC address"),
+            Note("no effect"),
+            task={"networks": (NetworkAttachment(network="bridge", mac_address="02:00:00:aa:bb:cc"),)},
+            group="mac",
+        ),
         Key("Mount.seeded_from", "volumes: writable ./FOLDER in git", **both(Note("the agent seeds the volume"))),
         Key("Pool.aux_addresses", "networks.ipam.config.aux_addresses", **both(Note("never assigned to tasks"))),
     )

@@ -27,6 +27,7 @@ HOME = "/home/ann"
 NOT_COMPARED = {
     "build": "stackd prints only the keys that it uses",
     "env_file": "the variables are compared under environment",
+    "label_file": "the labels are compared under labels",
     "mem_swappiness": "has no effect",
 }
 
@@ -52,7 +53,8 @@ def comparable(service: Mapping[str, Any]) -> Any:
         key: _RULES.get(key, _same)(value) for key, value in service.items() if value is not None and key not in NOT_COMPARED
     }
     found.setdefault("networks", {} if "network_mode" in service else {"default": True})
-    implied = [link.partition(":")[0] for link in service.get("links", ())]  # Compose starts these first; stackd doesn't
+    # Compose lists these services under depends_on; stackd doesn't.
+    implied = [link.partition(":")[0] for key in ("links", "volumes_from") for link in service.get(key, ())]
     implied += [service.get(key, "").removeprefix("service:") for key in ("network_mode", "pid", "ipc")]
     found["depends_on"] = {name: condition for name, condition in found.get("depends_on", {}).items() if name not in implied}
     return _plain({key: value for key, value in found.items() if not key.startswith("x-")})
@@ -113,6 +115,7 @@ _RULES: Mapping[str, Callable[[Any], Any]] = {
     "configs": _files("/"),
     "depends_on": _conditions,
     "devices": lambda devices: _sorted(map(_device, devices)),
+    "entrypoint": lambda words: [] if words == [""] else words,
     "environment": lambda variables: {name: f"={value}" for name, value in variables.items() if value is not None},
     "extra_hosts": lambda hosts: sorted(host.replace("=", ":", 1) for host in hosts),
     "networks": lambda networks: {name: _plain(one) or True for name, one in networks.items()},

@@ -105,3 +105,16 @@ def test_volume_name_may_be_a_template():
     assert source("{{.Service.Name}}-data") == "{{.Service.Name}}-data"
     assert codes(source, "{{.Service.Nmae}}-data") == ["spec.template.bad"]
     assert codes(source, "../{{.Service.Name}}") == ["spec.name.bad"]
+
+
+@pytest.mark.parametrize("written", ["[]", "''"])
+def test_empty_entrypoint_clears_that_of_the_image_only_as_in_compose(written):
+    assert container(f"entrypoint: {written}").entrypoint == ("",)
+    assert container(f"entrypoint: {written}", syntax="docker").entrypoint is None
+
+
+def test_built_image_has_the_name_that_compose_gives_it_and_is_never_pulled():
+    text = "services: {app: {build: .}, named: {build: ., image: own, pull_policy: build}, pushed: {build: ., image: a/b}}"
+    containers = [service.task.container for service in load(text).services]
+    assert [(one.image, one.pull_policy) for one in containers] == [("shop-app", "never"), ("own", "never"), ("a/b", "")]
+    assert "spec.image.missing" in codes(load, text, syntax="docker")

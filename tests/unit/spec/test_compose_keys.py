@@ -149,3 +149,46 @@ def test_invalid_runtime_option_is_an_error(settings, code):
 @pytest.mark.parametrize("settings", ["device_cgroup_rules: ['b 8:* rw']", "annotations: {org.systemd.property.A: b}"])
 def test_runtime_option_that_can_control_the_host_needs_full_host_access(settings):
     assert denied_access(host_access_of(a_service(settings).task), ["/"])
+
+
+def test_volumes_from_adds_the_named_volumes_and_host_paths_of_a_chain_of_services():
+    text = """\
+services:
+  app: {image: a, container_name: php, volumes: ["html:/html", "/srv/a:/a", {type: tmpfs, target: /t}]}
+  cron: {image: a, volumes_from: ["container:php"], volumes: ["/srv/own:/a"]}
+  web: {image: a, volumes_from: ["cron:ro"]}
+volumes: {html: {name: html}}
+"""
+    mounts = [[(one.source, one.read_only) for one in service.task.container.mounts] for service in load(text).spec.services]
+    assert mounts[1:] == [[("/srv/own", False), ("html", False)], [("/srv/own", True), ("html", True)]]
+
+
+@pytest.mark.parametrize(
+    ("settings", "code"),
+    [
+        ("volumes_from: [other]", "spec.reference.undefined"),
+        ("volumes_from: [web]", "spec.dependency.cycle"),
+        ("volumes_from: [data]", "spec.key.unsupported"),
+    ],
+)
+def test_volumes_from_that_cannot_share_the_same_data_is_an_error(settings, code):
+    assert problem_of(f"services: {{web: {{image: a, {settings}}}, data: {{image: a, volumes: [/anonymous]}}}}").code == code
+
+
+def test_mac_address_of_the_service_is_for_its_first_network_and_needs_a_single_replica():
+    settings = "mac_address: 02-AA-00-00-00-01\nnetworks: {b: {mac_address: '02:aa:00:00:00:02'}, a: {}}"
+    (service,) = load(service_file(settings, "networks: {a: {}, b: {}}")).spec.services
+    assert [one.mac_address for one in effective_task(service).networks] == ["02:aa:00:00:00:01", "02:aa:00:00:00:02"]
+    scaled = "mac_address: '02:aa:00:00:00:01'\nscale: 2"
+    (warning,) = load(service_file(scaled)).warnings
+    (error,) = load(service_file(scaled, "networks: {default: {driver: macvlan}}")).unsupported_keys()
+    assert "single replica" in error.hint == warning.hint
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_conflict"),
+    [("0.0.0.0", "[::]", False), ("[::1]", "0.0.0.0", False), ("", "[::]", True), ("127.0.0.1", "0.0.0.0", True)],
+)
+def test_port_on_all_ipv4_addresses_leaves_the_ipv6_addresses_free(first, second, is_conflict):
+    text = service_file(f"ports: ['{first}:80:80', '{second}:80:80']")
+    assert problem_of(text).code == "spec.port.duplicate" if is_conflict else load(text)

@@ -23,7 +23,7 @@ def may_prestart(spec: TaskSpec, shared: Collection[Port]) -> bool:
     return (
         not _has_health_check(spec.container.healthcheck)
         and all(port in shared for port in spec.ports)
-        and all(one.network in PREDEFINED for one in spec.networks)
+        and all(one.network in PREDEFINED and not one.mac_address for one in spec.networks)
         and all(_is_safe_to_mount_early(mount) for mount in spec.container.mounts)
         and not spec.container.runtime
     )

@@ -34,6 +34,11 @@ MAX_HOSTS_LINES = 1000
 """Maximum number of entries in a hosts file. Resolvers read the whole file for every lookup."""
 
 
+def own_names(hostname: str, domain: str) -> str:
+    """Return the names for a task's own line in its hosts file. `hostname -f` prints the first."""
+    return f"{hostname}.{domain} {hostname}" if domain else hostname
+
+
 def static_hosts(hostname: str, address: str, extra_hosts: Iterable[str]) -> str:
     """Return the static part of a hosts file: loopback, the task's own name, and the extra hosts from its spec."""
     own = f"{address}\t{hostname}\n" if address else ""

@@ -107,6 +107,7 @@ def _needs(one: StackNeeds) -> dict[str, Sequence[str]]:
         "external_configs": one.externals(ExternalKind.CONFIG),
         "variables": one.variables,
         "files_not_in_git": one.files,
+        "images_to_build": one.images,
     }
 
 
@@ -161,6 +162,15 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
             *(["stackd secret keygen"] if secret_files else []),
             *(f"stackd secret encrypt {shown(path)}" for path in files if path in secret_files),
             *(f"{git} add --force {shlex.quote(path)}" for path in files),
+        ],
+        "Build these images, and push them to the cluster. Repeat that when their files change.": [
+            command
+            for one in stacks
+            if one.images
+            for command in (
+                f"docker compose -f {shown(one.file)} -p {one.spec.name} build",
+                *(f"stackd image push {shlex.quote(image)}" for image in one.images),
+            )
         ],
         _COPY_DATA: [_copy_command(folder, volume) for one in stacks for volume in one.volumes],
         "Check, commit and push, then deploy.": [

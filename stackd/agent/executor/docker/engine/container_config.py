@@ -76,12 +76,13 @@ class NetworkEndpoint:
     options: Pairs = ()
     addresses: tuple[str, ...] = ()
     links: tuple[str, ...] = ()
+    mac_address: str = ""
 
     @property
     def endpoint(self) -> Body:
         """Return the endpoint as Docker's `EndpointSettings` JSON."""
         fixed = {"IPv6Address" if ":" in address else "IPv4Address": address for address in self.addresses}
-        named = {"Aliases": list(self.aliases), "Links": list(self.links)}
+        named = {"Aliases": list(self.aliases), "Links": list(self.links), "MacAddress": self.mac_address}
         return _without_empty({**named, "DriverOpts": dict(self.options), "IPAMConfig": fixed})
 
 
@@ -92,6 +93,7 @@ def check_supported(spec: TaskSpec, api: ApiVersion, system: str) -> None:
     mounts = container.mounts
     wanted = (
         ("healthcheck.start_interval", (1, 44), check is not None and check.start_interval_ns > 0),
+        ("mac_address on several networks", (1, 44), sum(bool(one.mac_address) for one in spec.networks) > 1),
         ("annotations", (1, 43), bool(container.annotations)),
         ("a CDI device", (1, 44), any(request.driver == CDI_DRIVER for request in container.device_requests)),
         ("volume.subpath", (1, 45), any(mount.subpath for mount in mounts if mount.type is MountType.VOLUME)),
@@ -195,6 +197,8 @@ def create_body(
             "WorkingDir": spec.working_dir,
             "User": spec.user,
             "Hostname": spec.hostname,
+            "Domainname": spec.domainname,
+            "MacAddress": endpoints[0].mac_address if endpoints else "",  # before API 1.44, that of the endpoint is ignored
             "StopSignal": spec.stop_signal,
             "Tty": spec.tty,
             "OpenStdin": spec.stdin_open,

@@ -60,12 +60,14 @@ def has_egress(context: TaskContext) -> bool:
 
 def spec_for_docker(context: TaskContext) -> TaskSpec:
     """Return the task's spec with only the networks that Docker must connect. stackd's overlay networks are omitted, except
-    those that have Docker driver options.
+    those that have Docker driver options. Their MAC addresses are computed, so a fixed one goes to `eth0`.
     """
     own = overlay_attachments(context)
     rest = tuple(one for one in context.spec.networks if one not in own or _is_for_engine(context, one))
     if not rest and not has_egress(context):
         rest = (NetworkAttachment(network="none"),)
+    if not rest and (mac_address := next((one.mac_address for one in own if one.mac_address), "")):
+        rest = (NetworkAttachment(network="bridge", mac_address=mac_address),)
     return msgspec.structs.replace(context.spec, networks=rest)
 
 

@@ -160,7 +160,7 @@ def endpoints_of(
     """
     attachments = context.spec.networks
     found = [_endpoint(context, attachment, engine_name, tasks) for attachment in attachments]
-    found.sort(key=lambda one: one.name not in ("host", "none"))
+    found.sort(key=lambda one: (one.name not in ("host", "none"), not one.mac_address))
     internal = [a.network in context.networks and context.networks[a.network].internal for a in attachments]
     if found and context.spec.ports and all(internal):
         return (_DEFAULT, *found)
@@ -172,10 +172,10 @@ def _endpoint(
 ) -> NetworkEndpoint:
     name = engine_name(attachment.network)
     if attachment.network in PREDEFINED:
-        return NetworkEndpoint(name)
+        return NetworkEndpoint(name, mac_address=attachment.mac_address)
     links = _links(context.assignment.stack, attachment.network, tasks)
     names = service_names(context.assignment, attachment)
-    return NetworkEndpoint(name, names, attachment.driver_options, attachment.addresses, links)
+    return NetworkEndpoint(name, names, attachment.driver_options, attachment.addresses, links, attachment.mac_address)
 
 
 def _links(stack: str, network: str, tasks: Sequence[TaskContext]) -> tuple[str, ...]:

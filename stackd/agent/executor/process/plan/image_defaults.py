@@ -18,7 +18,7 @@ def with_image_defaults(container: ContainerSpec, image: ImageSettings) -> Conta
         command = image.command if command is None else command  # a custom entrypoint discards the image's CMD
     return msgspec.structs.replace(
         container,
-        entrypoint=entrypoint,
+        entrypoint=() if entrypoint == ("",) else entrypoint,
         command=command,
         env=(*image.env, *container.env),
         working_dir=container.working_dir or image.working_dir,
