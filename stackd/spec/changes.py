@@ -34,6 +34,7 @@ _SECTIONS = {
     "routes": "x-stackd.route",
     "docker_socket": "x-stackd.docker_socket",
     "exposed_ports": "expose",
+    "network_of": "network_mode",
     "limits.cpu_shares": "cpu_shares",
     "limits.cpuset": "cpuset",
     "limits.memory_swap_bytes": "memswap_limit",

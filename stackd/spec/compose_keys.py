@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from stackd.spec.names import PREDEFINED_NETWORKS
-from stackd.spec.stack import ComposeKey, KeyEffect, NetworkAttachment, ServiceSettings, ServiceSpec, TaskSpec
+from stackd.spec.stack import ComposeKey, Dependency, KeyEffect, NetworkAttachment, ServiceSettings, ServiceSpec, TaskSpec
 
 NAMESPACE_KEYS = {"pid": "pid", "ipc": "ipc", "cgroupns_mode": "cgroup", "userns_mode": "userns"}
 """Maps each formerly ignored key to the kernel namespace that its value `host` shares with the node."""
@@ -27,6 +27,8 @@ CONFIRMABLE = ("container_name", "domainname", "expose", *ADDRESS_KEYS, "links",
 MAC_ADDRESS = re.compile(r"[0-9a-f][02468ace](:[0-9a-f]{2}){5}")
 """Matches a unicast MAC address in its canonical form."""
 
+SERVICE_PREFIX = "service:"
+
 UNSUPPORTED = "spec.key.unsupported"
 
 
@@ -37,6 +39,9 @@ def with_keys(task: TaskSpec, settings: ServiceSettings, keys: Iterable[ComposeK
             continue
         if key.name == "expose":
             settings = replace(settings, exposed_ports=tuple(map(int, key.value.split())))
+        elif key.name == "network_mode" and key.value.startswith(SERVICE_PREFIX):
+            owner = key.value.removeprefix(SERVICE_PREFIX)
+            task, settings = replace(task, networks=(), network_of=owner), _with_dependency(settings, owner)
         else:
             task = _with_key(task, key)
     return task, settings
@@ -50,6 +55,14 @@ def effective_task(service: ServiceSpec) -> TaskSpec:
 def key_path(service: str, key: ComposeKey) -> str:
     """Return the path of a Compose key in the stack file, for looking up its position."""
     return key.path or f"services.{service}.{key.name}"
+
+
+def _with_dependency(settings: ServiceSettings, service: str) -> ServiceSettings:
+    if any(one.service == service for one in settings.depends_on):
+        return settings
+    return replace(
+        settings, depends_on=tuple(sorted((*settings.depends_on, Dependency(service=service)), key=lambda one: one.service))
+    )
 
 
 def _with_key(task: TaskSpec, key: ComposeKey) -> TaskSpec:

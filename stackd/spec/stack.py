@@ -349,6 +349,8 @@ class TaskSpec(Record):
     drain_time_ns: Annotated[Duration, since(4)] = DEFAULT_DRAIN_TIME
     docker_socket: Annotated[str, since(6)] = ""
     """The target of a mount of `/var/run/docker.sock` (`spec.docker_socket`). In a stored spec, "" is the Docker Engine."""
+    network_of: Annotated[str, since(6)] = ""
+    """The short name of the service in whose network namespace the task runs (`network_mode: service:NAME`), or ""."""
 
 
 class UpdateOrder(enum.StrEnum):

@@ -95,6 +95,9 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
         if port.protocol not in PROTOCOLS:
             yield InvalidValue("spec.port.bad", f'unknown protocol "{shortened(port.protocol)}"')
     yield from _invalid_kernel_settings(spec)
+    if spec.network_of and (spec.networks or spec.ports):
+        message = f"a service in the network of {shortened(spec.network_of)} cannot have networks or ports of its own"
+        yield InvalidValue("spec.key.unsupported", message)
     if not all(1 <= port <= LARGEST_PORT for port in settings.exposed_ports):
         yield InvalidValue(RANGE, f"exposed ports must be between 1 and {LARGEST_PORT}")
     for text in spec.placement.constraints:

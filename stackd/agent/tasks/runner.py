@@ -73,6 +73,10 @@ class TaskRunner:
         """Returns True while another task of the same slot is still stopping on this node."""
         self.is_volume_locked: Callable[[], bool] = lambda: False
         """Returns True while a volume that the task needs is locked for a backup, restore or move."""
+        self.has_lost_network: Callable[[], bool] = lambda: False
+        """Returns True if the task shares the network namespace of a task that has ended or is being stopped."""
+        self.is_network_in_use: Callable[[], bool] = lambda: False
+        """Returns True while another task runs in this task's network namespace."""
         self.fetch_files: Operation = _nothing
         """Downloads the files from the stack's git repository that the task bind-mounts."""
         self.archive_log: Operation = _nothing
@@ -196,12 +200,17 @@ class TaskRunner:
         """Return the lifecycle step (such as prepare, start or stop) that the task's current and desired states call for."""
         if not self._host_known:
             return self._adopt
+        is_wanted = self.assignment.desired <= TaskState.COMPLETE
+        if (self._is_host_stopping or not is_wanted) and self.is_started and self.is_network_in_use():
+            return self._await_network_users
         if self._is_host_stopping and self.is_started:
             return self._stop_for_host
         if self._is_host_stopping and not is_terminal(self.status.state) and self.assignment.desired <= TaskState.COMPLETE:
             return self._idle
         if self._fenced_off and not is_terminal(self.status.state) and self.assignment.desired <= TaskState.COMPLETE:
             return self._fence_off
+        if is_wanted and not is_terminal(self.status.state) and self.has_lost_network():
+            return self._stop_without_network
         match next_step(self.status.state, self.assignment.desired):
             case Step.ACCEPT:
                 return self._accept
@@ -257,7 +266,7 @@ class TaskRunner:
         """Return the lifecycle steps that are retried even after permanent errors. A task that can't be stopped may still be
         running.
         """
-        return self._adopt, self._stop, self._fence_off, self._stop_for_host, self._remove
+        return self._adopt, self._stop, self._fence_off, self._stop_for_host, self._stop_without_network, self._remove
 
     async def _retry(self, operation: Operation) -> None:
         backoff = Backoff(RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS)
@@ -324,6 +333,10 @@ class TaskRunner:
 
     async def _await_predecessor(self) -> None:
         self._set_message("waiting for the previous task in this slot to stop")
+        await self._idle()
+
+    async def _await_network_users(self) -> None:
+        self._set_message("waiting for the tasks that share its network to stop")
         await self._idle()
 
     async def _await_volume(self) -> None:
@@ -394,6 +407,12 @@ class TaskRunner:
             self._transition(TaskState.SHUTDOWN, "shutdown", exit_code=exit_code)
         else:
             self._transition(TaskState.FAILED, "shutdown", error="stopped because the host shut down", exit_code=exit_code)
+
+    async def _stop_without_network(self) -> None:
+        """Stop the task because the owner of its network namespace ends. It is FAILED, so that it is restarted."""
+        ended = await self.controller.stop()
+        error = f"stopped with the task of {self.spec.network_of}, whose network it shared"
+        self._transition(TaskState.FAILED, "shutdown", error=error, exit_code=None if ended is None else ended.code)
 
     async def _remove(self) -> None:
         await self.archive_log()

@@ -20,6 +20,7 @@ from stackd.agent.executor.network.dynamic_ports import IsFree, Listener, choose
 from stackd.agent.executor.pull_policy import pin_image_digest
 from stackd.agent.tasks.mounted_files import MountedFiles, NoFiles
 from stackd.agent.tasks.runner import RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS, TaskRunner
+from stackd.agent.tasks.shared_networks import SharedNetworks
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.api.agent.messages import Assignment, Assignments
 from stackd.base.errors import StackdError
@@ -74,6 +75,7 @@ class TaskSet:
         self._is_free = is_free
         self._files = files or NoFiles()
         self._runners: dict[TaskId, TaskRunner] = {}
+        self._shared_networks = SharedNetworks(self._runners)
         self._specs: dict[SpecDigest, TaskSpec] = {}
         self._contents: dict[BlobDigest, bytes] = {}
         self._networks: dict[str, NetworkSpec] = {}
@@ -236,6 +238,7 @@ class TaskSet:
             self._assign(assignment)
         for task_id in self._departed(message):
             self._runners[task_id].discard()
+        self._shared_networks.reconsider()
         for name in message.dropped:
             self._specs.pop(SpecDigest(name), None)
             self._contents.pop(BlobDigest(name), None)
@@ -307,6 +310,7 @@ class TaskSet:
         if self._archive_log is not None:
             runner.archive_log = partial(self._archive_log, stored.assignment, controller)
         self._runners[stored.assignment.id] = runner
+        self._shared_networks.add(runner)
         if self._fenced:
             runner.fence()
         if self._is_host_stopping:
@@ -348,6 +352,7 @@ class TaskSet:
     async def _run(self, runner: TaskRunner) -> None:
         await runner.run()
         del self._runners[runner.assignment.id]
+        self._shared_networks.remove(runner.assignment.id)
         await self._files.prune(lambda: [one.spec for one in self._runners.values()])
         if not self._runners:
             self._idle.set()

@@ -38,6 +38,7 @@ class Assignment(Record):
     - `attachments`: the task's addresses on cluster networks.
     - `runs_image`: run the image even without Docker, although the spec doesn't say so.
     - `is_canary`: report the last log lines also when the task is stopped, because they may explain its error responses.
+    - `network_task`: the task on the same node whose network namespace this one shares.
     """
 
     id: TaskId
@@ -57,6 +58,7 @@ class Assignment(Record):
     attachments: tuple[Attachment, ...] = ()
     runs_image: bool = False
     is_canary: bool = False
+    network_task: TaskId = TaskId("")
 
     @property
     def name(self) -> str:

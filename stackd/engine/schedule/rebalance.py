@@ -71,6 +71,7 @@ def _can_rebalance(draft: Draft, service: Service) -> bool:
     return (
         row is not None
         and not row.spec.fence
+        and not row.spec.network_of
         and not persistent_volumes(row.spec)
         and not row.spec.placement.spread
         and service.settings.mode is ServiceMode.REPLICATED

@@ -11,9 +11,10 @@ from functools import partial
 
 import msgspec
 
-from stackd.base.ids import NodeId, ServiceId, SpecDigest
+from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
 from stackd.engine.schedule.placement import PlacementFailure, TaskGroup, place
+from stackd.engine.schedule.shared_network import beside_network_users, find_network_owners
 from stackd.engine.schedule.stop_first_fallback import fall_back_to_stop_first
 from stackd.engine.schedule.volume_affinity import (
     blocked_by_volumes,
@@ -87,10 +88,13 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
         discounts = {task.id: found for task in batch if (found := reusable_resources(draft, service, task)) is not None}
         affinities = volume_affinities(draft, service, batch, volumes)
         blocked = blocked_by_volumes(draft, batch, affinities)
+        pinned = [pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked]
+        narrowed, pinned = beside_network_users(draft, service, spec, pinned)
+        shared = find_network_owners(draft, service, spec, pinned)
         group = TaskGroup(
             service=service,
-            spec=spec,
-            tasks=[pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked],
+            spec=narrowed,
+            tasks=shared.tasks,
             network_drivers=network_drivers(draft, spec),
             avoids=nodes_with_stale_copies(draft, volumes),
             beside={
@@ -100,18 +104,19 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
             },
         )
         placements = place(group, nodes, discounts)
-        placements.unplaced |= blocked
+        placements.unplaced |= blocked | shared.blocked
         if placements.unplaced:
             fall_back_to_stop_first(draft, group, nodes, placements)
         for task in batch:
             if task.id in placements.assigned:
-                assigned = _assign_task(draft, task, placements.assigned[task.id], placements.given.get(task.id, ()))
+                given, owner = placements.given.get(task.id, ()), shared.owners.get(task.id, TaskId(""))
+                assigned = _assign_task(draft, task, placements.assigned[task.id], given, owner)
                 hold_volumes(draft, service, assigned, volumes)
         _mark_pending(
             draft,
             service,
             [
-                (task, explain_affinity(draft, affinities.get(task.id), placements.unplaced[task.id]))
+                (task, explain_affinity(draft, affinities.get(task.id), shared.explain(task, placements.unplaced[task.id])))
                 for task in batch
                 if task.id in placements.unplaced
             ],
@@ -148,9 +153,9 @@ def any_node_encrypts(view: View) -> bool:
     return any(f"network:{ENCRYPTED}" in status.description.features for status in view.node_statuses.values())
 
 
-def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic) -> Task:
+def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic, network_task: TaskId) -> Task:
     task = draft.tasks.get(task.id) or task  # the allocator may have added addresses since the task was created
-    task = msgspec.structs.replace(task, node_id=node_id, generic=given)
+    task = msgspec.structs.replace(task, node_id=node_id, generic=given, network_task=network_task)
     draft.put(task)
     status = draft.status_of(task.id)
     draft.put(

@@ -327,6 +327,8 @@ class Task(Record, tag="task"):
     why_stopped: Annotated[str, since(2)] = ""
     failing_since: Annotated[Instant, since(2)] = Instant(0)
     is_canary: Annotated[bool, since(6)] = False
+    network_task: Annotated[TaskId, since(6)] = TaskId("")
+    """The task whose network namespace this one shares. The scheduler chooses it together with the node."""
 
     @property
     def key(self) -> str:

@@ -266,6 +266,7 @@ class NodeAssignments:
             attachments=task.attachments,
             runs_image=self._runs_image(task),
             is_canary=task.is_canary,
+            network_task=task.network_task,
         )
 
     def _runs_image(self, task: Task) -> bool:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from stackd.spec.compose_keys import MAC_ADDRESS, NAMESPACE_KEYS
+from stackd.spec.compose_keys import MAC_ADDRESS, NAMESPACE_KEYS, SERVICE_PREFIX
 from stackd.spec.deploy import GLOBAL_MODES, settings_of
 from stackd.spec.document import NetworkDocument, ServiceDocument, StackDocument
 from stackd.spec.names import name_of
@@ -30,10 +30,10 @@ _EXPOSED = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?(?:/tcp)?")
 
 _OWN_NAMESPACE = ("", "private", "shareable")
 
-_SHARED_NAMESPACE = (
-    "tasks are restarted, updated and moved one by one, so a task can't stay in another one's namespace; "
-    "run both programs in one image"
-)
+_SHARED_NAMESPACE = "tasks can share only a network namespace; run both programs in one image"
+
+_NETWORK_KEYS = ("networks", "ports", "hostname", "dns", "extra_hosts")
+"""The keys that Docker refuses for a container in the network namespace of another."""
 
 
 def compose_keys_of(document: StackDocument, stack: str, problems: PathProblems) -> dict[str, tuple[ComposeKey, ...]]:
@@ -52,7 +52,7 @@ def compose_keys_of(document: StackDocument, stack: str, problems: PathProblems)
 
 def _own_keys(service: ServiceDocument, document: StackDocument, stack: str) -> Iterator[ComposeKey]:
     if service.network_mode:
-        yield _network_mode(service)
+        yield _network_mode(service, document)
     yield from _namespaces(service)
     yield from _fixed_addresses(service, document, stack)
     if service.container_name != service.name and _ALIAS.fullmatch(service.container_name):
@@ -71,18 +71,46 @@ def _unsupported(name: str, value: str, reason: str, path: str = "") -> ComposeK
     return ComposeKey(name=name, value=shortened(value), effect=KeyEffect.UNSUPPORTED, reason=reason, path=path)
 
 
-def _network_mode(service: ServiceDocument) -> ComposeKey:
+def _network_mode(service: ServiceDocument, document: StackDocument) -> ComposeKey:
     mode = service.network_mode
-    if mode.startswith(("service:", "container:")):
-        return _unsupported(
-            "network_mode", mode, f"{_SHARED_NAMESPACE}, or send the traffic through the other service's proxy port"
-        )
+    if mode.startswith((SERVICE_PREFIX, "container:")):
+        return _shared_network(service, document)
     if mode not in ("host", "none", "bridge", "default"):
         return _unsupported("network_mode", mode, "use host, none or bridge, or list the network under networks")
     if service.networks:
         return _unsupported("network_mode", mode, "the service also lists networks; remove one of the two keys")
     effect = KeyEffect.HOST if mode == "host" else KeyEffect.REACH
     return ComposeKey(name="network_mode", value="bridge" if mode == "default" else mode, effect=effect)
+
+
+def _shared_network(service: ServiceDocument, document: StackDocument) -> ComposeKey:
+    """Return the key for `network_mode: service:NAME`, or for `container:NAME` with the `container_name` of a service."""
+    mode, owner = service.network_mode, document.service_for(service.network_mode)
+    if owner is None:
+        return _unsupported("network_mode", mode, "name a service of the same stack; move it here if another stack has it")
+    if owner.network_mode.startswith((SERVICE_PREFIX, "container:")):
+        return _unsupported("network_mode", mode, f'"{owner.name}" has no network of its own; name a service that has one')
+    if owner.network_mode == "host":
+        return ComposeKey(name="network_mode", value="host", effect=KeyEffect.HOST)
+    if _depends_on(owner, service.name, document):
+        return _unsupported("network_mode", mode, f'"{owner.name}" must start first; remove this service from its depends_on')
+    own = {key: getattr(service, key) for key in _NETWORK_KEYS} | {"x-stackd.route": service.extension.routes}
+    if conflict := next((key for key, value in own.items() if value), ""):
+        return _unsupported("network_mode", mode, f'move {conflict} to "{owner.name}", which owns the network')
+    return ComposeKey(name="network_mode", value=f"{SERVICE_PREFIX}{owner.name}", effect=KeyEffect.REACH)
+
+
+def _depends_on(service: ServiceDocument, name: str, document: StackDocument) -> bool:
+    """Return True if `service` waits for the service `name`, directly or through others."""
+    left, seen = [service], {service.name}
+    while left:
+        waiting = left.pop()
+        shared = [waiting.network_mode] if ":" in waiting.network_mode else []
+        for other in filter(None, map(document.service_for, (*waiting.depends_on, *shared))):
+            if other.name not in seen:
+                seen.add(other.name)
+                left.append(other)
+    return name in seen
 
 
 def _namespaces(service: ServiceDocument) -> Iterator[ComposeKey]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 
 import pytest
 
@@ -74,6 +75,7 @@ services:
   dns: {{{SLEEPER}, user: '{version}', container_name: lan-dns, networks: {{default: {{ipv4_address: 10.77.0.2}}}}}}
   client: {{{SLEEPER}, links: ["dns:resolver"], tmpfs: "/scratch:exec,uid=12"}}
   sealed: {{{SLEEPER}, network_mode: none}}
+  mail: {{{SLEEPER}, hostname: mail, domainname: example.org, mac_address: "02:00:00:aa:bb:cc", user: '{version}'}}
   open: {{{SLEEPER}, network_mode: host}}
 networks: {{default: {{ipam: {{config: [{{subnet: 10.77.0.0/24}}]}}}}}}
 """)
@@ -85,6 +87,9 @@ networks: {{default: {{ipam: {{config: [{{subnet: 10.77.0.0/24}}]}}}}}}
         assert "10.77.0.2\n" in run(node, "lan_dns", "cat /proc/net/fib_trie")
     lookup = 'python3 -c \'import socket; print(len({socket.gethostbyname(name) for name in ("dns", "lan-dns", "resolver")}))\''
     assert run(node, "lan_client", lookup) == "1"
+    assert run(node, "lan_mail", "python3 -c 'import socket; print(socket.getfqdn())'") == "mail.example.org"
+    assert run(node, "lan_mail", lookup) == "1"
+    assert not node.engine or run(node, "lan_mail", "cat /sys/class/net/eth0/address") == "02:00:00:aa:bb:cc"
     assert run(node, "lan_sealed", "tail -n +2 /proc/net/route") == ""
     assert run(node, "lan_open", "readlink /proc/self/ns/net") == os.readlink(
         f"/proc/{node.engine.pid if node.engine else node.pid}/ns/net"
@@ -115,3 +120,45 @@ def test_apply_builds_an_image_names_it_by_its_content_and_pushes_it(docker_node
     assert [apply("one"), apply("one"), apply("two")] == [(True, True), (False, False), (True, True)]
     assert run(node, "site_web", "cat /page; echo $WHO") == "twoyou"
     assert len(node.cli("image", "ls", "--pushed", "-o", "json").json()["items"]) == 2
+
+
+@pytest.mark.long
+def test_service_in_the_network_of_another_follows_it_through_updates_crashes_and_daemon_restarts(node):
+    def apply(vpn, app):
+        file = node.home / "home.yaml"
+        quick = "deploy: {restart_policy: {delay: 100ms}, update_config: {monitor: 2s}}"
+        file.write_text(f"""\
+services:
+  vpn: {{{SLEEPER}, {quick}, labels: {{v: '{vpn}'}}}}
+  app:
+    <<: {{{SLEEPER}, {quick}, labels: {{v: '{app}'}}}}
+    command: [python3, -m, http.server, "8000"]
+    network_mode: service:vpn
+  client: {{{SLEEPER}}}
+""")
+        done = node.cli("apply", "-f", file, seconds=120)
+        assert done.code == 0, done.out + done.err
+
+    def current(service):
+        return [task.id for task in node.tasks(f"home_{service}") if task.state == "running"]
+
+    def wait_reachable():
+        script = "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://vpn:8000', timeout=2)"
+        node.eventually(lambda: node.cli("exec", "home_client", "python3", "-c", script).code == 0, "the app answers as vpn")
+        running(node, "home_app")
+
+    apply(1, 1)
+    wait_reachable()
+    assert run(node, "home_app", "readlink /proc/self/ns/net") == run(node, "home_vpn", "readlink /proc/self/ns/net")
+    run(node, "home_app", "python3 -c 'import socket; socket.gethostbyname(\"client\")'")
+    for versions in ((2, 1), (3, 2), (3, 3)):
+        apply(*versions)
+        wait_reachable()
+    before = current("app")
+    node.stop()
+    node.start()
+    wait_reachable()
+    assert current("app") == before
+    os.kill(next(task.pid for task in node.tasks("home_vpn") if task.state == "running"), signal.SIGKILL)
+    node.eventually(lambda: current("app") not in ([], before), "the app is restarted")
+    wait_reachable()

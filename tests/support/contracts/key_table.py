@@ -1017,6 +1017,7 @@ def _compose() -> tuple[Key, ...]:
             task={"networks": (NetworkAttachment(network="bridge", mac_address="02:00:00:aa:bb:cc"),)},
             group="mac",
         ),
+        Key("TaskSpec.network_of", "network_mode: service", **both(AsDocker("needs a second task"))),
         Key("Mount.seeded_from", "volumes: writable ./FOLDER in git", **both(Note("the agent seeds the volume"))),
         Key("Pool.aux_addresses", "networks.ipam.config.aux_addresses", **both(Note("never assigned to tasks"))),
     )

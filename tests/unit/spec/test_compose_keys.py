@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.engine.state.host_policy import denied_access, host_access_of
-from stackd.spec.compose_keys import effective_task
+from stackd.spec.compose_keys import effective_task, with_keys
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import FileText, LoadContext
@@ -53,7 +53,9 @@ def test_link_alias_becomes_a_name_of_the_linked_service():
 @pytest.mark.parametrize(
     ("settings", "rest", "reason"),
     [
-        ("network_mode: container:vpn", "", "can't stay in another one's namespace"),
+        ("network_mode: container:vpn", "", "a service of the same stack"),
+        ("network_mode: service:web", "", "no network of its own"),
+        ("pid: service:web", "", "only a network namespace"),
         ("network_mode: host\nnetworks: [default]", "", "also lists networks"),
         ("networks: {default: {ipv4_address: 10.8.0.2}}", SUBNET, "a subnet that contains the address"),
         ("networks: {default: {ipv4_address: 10.9.0.2}}\nscale: 2", SUBNET, "single replica"),
@@ -192,3 +194,28 @@ def test_mac_address_of_the_service_is_for_its_first_network_and_needs_a_single_
 def test_port_on_all_ipv4_addresses_leaves_the_ipv6_addresses_free(first, second, is_conflict):
     text = service_file(f"ports: ['{first}:80:80', '{second}:80:80']")
     assert problem_of(text).code == "spec.port.duplicate" if is_conflict else load(text)
+
+
+def shared_network(app, vpn=""):
+    return load(f"services: {{app: {{image: a, {app}}}, vpn: {{image: b, container_name: gate, {vpn}}}}}")
+
+
+@pytest.mark.parametrize("mode", ["service:vpn", "container:gate"])
+def test_service_in_the_network_of_another_has_no_networks_and_starts_after_it(mode):
+    app, _ = shared_network(f"network_mode: '{mode}'").spec.services
+    task, settings = with_keys(app.task, app.settings, app.compose_keys)
+    assert (task.network_of, task.networks, [one.service for one in settings.depends_on]) == ("vpn", (), ["vpn"])
+    assert with_keys(task, settings, app.compose_keys) == (task, settings)
+
+
+def test_service_in_the_network_of_one_on_the_host_network_needs_host_access_itself():
+    app, _ = shared_network("network_mode: 'service:vpn'", "network_mode: host").spec.services
+    assert denied_access(host_access_of(effective_task(app)), [])
+
+
+@pytest.mark.parametrize(
+    ("app", "vpn", "reason"), [("ports: ['80:80']", "", "move ports"), ("", "depends_on: [app]", "start first")]
+)
+def test_shared_network_that_docker_would_refuse_is_reported(app, vpn, reason):
+    (problem,) = shared_network(f"network_mode: 'service:vpn', {app}", vpn).unsupported_keys()
+    assert reason in problem.hint

@@ -124,7 +124,7 @@ class DockerController:
             self._may_prestart = is_early and may_prestart(context.spec, shared)
             if connects or self._may_prestart:
                 files = (*files, *await asyncio.to_thread(self._host.container_networks.create_start_gate, context))
-        joined = await self._host.networks.join(context)
+        joined = await (self._owner_network() if context.spec.network_of else self._host.networks.join(context))
         body = create_body(context, self._host.data_id, files, joined)
         if engine_network is not None and context.spec.ports:
             body = with_shared_ports(
@@ -137,6 +137,13 @@ class DockerController:
             for network in joined[1:]:
                 await self._connect(network)
         return TaskHandle(container_id=self._container.id)
+
+    async def _owner_network(self) -> tuple[NetworkEndpoint, ...]:
+        """Return the network mode that joins the namespace of the task whose network this one shares."""
+        owner = await TaskContainer(self._host, self._context.assignment.network_task).find()
+        if owner is None:
+            raise TaskFault("agent.docker.network", f"no container of {self._context.spec.network_of} to share a network with")
+        return (NetworkEndpoint(f"container:{owner.id}"),)
 
     async def _adopt_offered(self, context: TaskContext, files: Sequence[FileMount]) -> TaskHandle | None:
         """Take over the Compose or Swarm container that is reserved for this task, if it matches the spec, or else return None.

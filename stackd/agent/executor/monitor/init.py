@@ -92,6 +92,8 @@ class TaskInit:
             return Launcher(plan, None, groups)
         os.umask(0o022)
         kernel.set_parent_death_signal(signal.SIGKILL)
+        if plan.network_pid:
+            kernel.setns(f"/proc/{plan.network_pid}/ns/net", kernel.CLONE_NEWNET)
         network = 0 if plan.host_network else kernel.CLONE_NEWNET
         kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC | network)
         kernel.set_hostname(plan.hostname)

@@ -98,6 +98,7 @@ class MonitorPlan:
     - `limit_groups`: `cgroup.procs` files of the cgroups to join.
     - `oom_counter`: file that contains a line `oom_kill N`.
     - `host_network`: stay in the host's network namespace.
+    - `network_pid`: with `host_network`, use that process's namespace instead, and kill the task when the process ends.
     - `terminal`: allocate a pseudoterminal.
     - `stdin_open`: without a terminal, keep stdin open instead of using /dev/null.
     - `sysctls`: paths under /proc/sys with their values.
@@ -135,6 +136,7 @@ class MonitorPlan:
     shm_bytes: int = 0
     read_only: bool = False
     host_network: bool = False
+    network_pid: int = 0
     terminal: bool = False
     stdin_open: bool = False
     rootless: bool = False

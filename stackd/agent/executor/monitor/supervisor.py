@@ -32,6 +32,7 @@ from stackd.agent.executor.monitor.identity import process_identity
 from stackd.agent.executor.monitor.init import TaskInit, setup_error_report
 from stackd.agent.executor.monitor.log_file import LogFile, NullLog
 from stackd.agent.executor.monitor.ports import PortReservations
+from stackd.util.syscalls import pidfd_open
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -126,6 +127,8 @@ class TaskSupervisor:
         write("started.new", b"")
         self._listen()
         self._watch_termination()
+        if self._plan.network_pid:
+            self._watch_network_owner(pidfd_open(self._plan.network_pid))
         for descriptor, stream in zip(self._outputs, "oe", strict=True):
             self._watch(descriptor, partial(self._copy, descriptor, stream))
 
@@ -191,6 +194,17 @@ class TaskSupervisor:
                 self._stop(self._plan.stop_signal, self._plan.stop_grace_seconds)
 
         self._watch(waker, terminated)
+
+    def _watch_network_owner(self, descriptor: int) -> None:
+        """Kill the task when the owner of its network ends. Without a VPN client, for example, traffic would bypass the tunnel."""
+
+        def ended() -> None:
+            self._unwatch(descriptor)
+            if self._init_pid:
+                self._error = self._error or "the task whose network it shared has ended"
+                self._kill()
+
+        self._watch(descriptor, ended)
 
     def _watch(self, descriptor: int, handler: Callable[[], None]) -> None:
         self._handlers[descriptor] = handler

@@ -19,6 +19,7 @@ from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.monitor_client import MonitorClient
 from stackd.agent.executor.process.plan.build import TaskAllocation, hosts_of, make_plan
 from stackd.agent.executor.process.plan.unsupported import host_network
+from stackd.agent.executor.process.shared_network import in_owner_network, owner_pid, without_own_network
 from stackd.agent.executor.task_dir import HOSTS_FILE, NetworkRecord, PortRecord, ResolverRecord, TaskDirectory, TaskRecord
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.base.errors import Retry, TaskFault
@@ -46,6 +47,8 @@ async def prepare_task(
     The task's templates must be expanded. Without an image, the task uses its registered root directory or the host's root.
     `assigned_port` is the host port that the task must listen on, or 0. Raises TaskFault and OSError.
     """
+    if context.spec.network_of and host.isolated:  # otherwise all tasks share the host's network anyway
+        context = without_own_network(host, context)
     spec = context.spec
     directory = host.directory(context.id)
     directory.make()
@@ -106,6 +109,8 @@ async def _spawn(
 ) -> tuple[MonitorClient, str]:
     """Start the monitor process that supervises the task, and return it with the PID of the task's init process."""
     plan = await in_thread(lambda: make_plan(context, node, allocation))
+    if context.spec.network_of and host.isolated:
+        plan = await in_thread(lambda: in_owner_network(host, context, plan))
     monitor, response = await MonitorClient.spawn(host.zygote, directory, plan)
     status, _, rest = response.partition(" ")
     if status == "refused":
@@ -116,6 +121,8 @@ async def _spawn(
         await monitor.ended()  # the monitor may write its error log after closing the socket
         error_output = directory.monitor_error() or "no reason given"
         raise TaskFault("agent.process.monitor", f"the task's monitor exited during setup: {error_output}")
+    if plan.network_pid:
+        owner_pid(host, context)  # the PID was still the owner's when the task entered its namespace
     return monitor, rest
 
 
