@@ -65,9 +65,7 @@ def container_body(view: View, reference: str, request: DockerApiRequest) -> Bod
 
 
 def container_of(view: View, task: Task) -> str:
-    """Return the ID of a task's container. A task without Docker gets a made-up one, which must differ from the task's own ID,
-    because `docker inspect` looks for a container before it looks for a task.
-    """
+    """Return the ID of a task's container. A task without Docker gets a made-up one, in Docker's format."""
     return view.status_of(task.id).container_id or hashlib.sha256(task.id.encode()).hexdigest()
 
 

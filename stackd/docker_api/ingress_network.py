@@ -8,32 +8,75 @@ first on an overlay network, or else a node's, where the ports are published.
 from __future__ import annotations
 
 import hashlib
+import ipaddress
+import re
 from collections.abc import Iterable
 
 from stackd.base.ids import NetworkId
+from stackd.docker_api.errors import already_exists, failed_precondition, invalid_argument, unimplemented
 from stackd.docker_api.nodes import LOOPBACK_ADDRESS
-from stackd.engine.state.model import Network
+from stackd.docker_api.refusals import network_exists
+from stackd.engine.state.model import Network, Service
 from stackd.engine.state.values import Attachment
 from stackd.engine.state.view import View
 from stackd.spec.stack import NetworkSpec, Port, PublishMode
 
 INGRESS = "ingress"
 
+REMOVED = NetworkSpec(name="")
+"""The value of `Cluster.docker_ingress` after a client has removed the network."""
+
+NO_EFFECT = "the ingress network is only listed: stackd's routing mesh uses neither its subnet nor its options"
+
+_DEFAULT = NetworkSpec(name=INGRESS)
+_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 _ID_LENGTH = 25
 
 
 def ingress_network(view: View) -> Network | None:
-    """Return a record for the `ingress` network, which isn't stored, or None if a real network has that name."""
+    """Return a record for the `ingress` network, or None if a client has removed it or a real network has its name."""
     cluster = view.cluster
-    if cluster is None or INGRESS in view.networks:
+    if cluster is None or not (spec := cluster.docker_ingress or _DEFAULT).name or spec.name in view.networks:
         return None
-    identifier = NetworkId(hashlib.sha256(f"{INGRESS} {cluster.id}".encode()).hexdigest()[:_ID_LENGTH])
-    at = cluster.created_at
-    return Network(name=INGRESS, id=identifier, spec=NetworkSpec(name=INGRESS), created_at=at, updated_at=at)
+    identifier = NetworkId(hashlib.sha256(f"{spec.name} {cluster.id}".encode()).hexdigest()[:_ID_LENGTH])
+    return Network(name=spec.name, id=identifier, spec=spec, created_at=cluster.created_at, updated_at=cluster.created_at)
 
 
 def is_ingress(view: View, network: Network) -> bool:
-    return network.name == INGRESS and INGRESS not in view.networks
+    return network.name not in view.networks and network == ingress_network(view)
+
+
+def ingress_user(view: View) -> Service | None:
+    """Return a service that publishes a port on the routing mesh, or None."""
+    for service in view.services.values():
+        if not service.removing and (row := view.specs.get(service.submitted.spec)) and uses_ingress(row.spec.ports):
+            return service
+    return None
+
+
+def check_removal(view: View) -> None:
+    """Raise HttpError if Swarm would refuse to remove the `ingress` network."""
+    if (service := ingress_user(view)) is not None:
+        raise failed_precondition(f"ingress network cannot be removed because service {service.id} depends on it")
+
+
+def check_replacement(view: View, spec: NetworkSpec) -> None:
+    """Raise HttpError if `spec` can't become the `ingress` network."""
+    if (present := ingress_network(view)) is not None:
+        raise already_exists(f"ingress network ({present.id}) is already present")
+    if spec.name in view.networks:
+        raise network_exists(spec.name)
+    if spec.driver != "overlay":
+        raise unimplemented("only overlay driver is currently supported for ingress network")
+    if not _NAME.fullmatch(spec.name):
+        raise invalid_argument("name must be valid as a DNS name component")
+    if spec.is_encrypted:
+        raise invalid_argument("the routing mesh cannot be encrypted with an option of the ingress network")
+    for pool in spec.pools:
+        try:
+            ipaddress.ip_network(pool.subnet, strict=False)
+        except ValueError:
+            raise invalid_argument(f"ipam configuration: invalid subnet {pool.subnet}") from None
 
 
 def uses_ingress(ports: Iterable[Port]) -> bool:

@@ -10,7 +10,7 @@ import msgspec
 from stackd.base.records import pairs
 from stackd.docker_api.fields import common_fields, format_time, with_stack
 from stackd.docker_api.filters import Filters
-from stackd.docker_api.ingress_network import ingress_network, is_ingress
+from stackd.docker_api.ingress_network import ingress_network, ingress_user, is_ingress
 from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Config, Network, Secret
@@ -69,7 +69,7 @@ def networks(view: View, request: DockerApiRequest) -> list[msgspec.Raw]:
     used = {one.network for task in view.tasks.values() if is_live(task) for one in task.attachments}
     used |= {one.network for container in view.guests.values() for one in container.attachments}
     used |= {one.network for endpoint in view.endpoints.values() for one in endpoint.virtual}
-    used |= {ingress.id} if (ingress := ingress_network(view)) else set()
+    used |= {ingress.id} if (ingress := ingress_network(view)) and ingress_user(view) else set()
     return [
         request.list_item(network, partial(network_body, view, network, request), partial(_network_placeholder, network))
         for network in sorted(_all_networks(view), key=lambda one: one.name)
@@ -95,7 +95,7 @@ def _ipam_options(network: Network, request: DockerApiRequest) -> dict[str, str]
 
 def _ipam(view: View, network: Network) -> list[Body]:
     status = view.network_statuses.get(network.id)
-    pools = status.pools if status is not None else ()
+    pools = status.pools if status is not None else network.spec.pools if is_ingress(view, network) else ()
     return [omit_empty(Subnet=pool.subnet, Gateway=pool.gateway, IPRange=pool.ip_range) for pool in pools]
 
 

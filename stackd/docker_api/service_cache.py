@@ -90,7 +90,7 @@ def _dependencies(view: View, service: Service, request: DockerApiRequest) -> It
         yield row
         if row is not None:
             if row.spec.ports:
-                yield from (view.node_statuses.get(request.leader), view.networks.get(INGRESS))
+                yield from (view.node_statuses.get(request.leader), view.networks.get(INGRESS), view.cluster)
             yield from (view.networks.get(one.network) for one in row.spec.networks)
             yield from (view.secrets.get(ref.source) for ref in row.spec.container.secrets)
             yield from (view.configs.get(ref.source) for ref in row.spec.container.configs)

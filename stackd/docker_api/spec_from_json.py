@@ -20,7 +20,7 @@ from stackd.base.ids import BlobDigest
 from stackd.base.numbers import INT64_MAX, UINT64_MAX
 from stackd.base.records import pairs
 from stackd.base.time import Duration
-from stackd.docker_api.errors import already_exists, invalid_argument
+from stackd.docker_api.errors import invalid_argument
 from stackd.docker_api.ingress_network import ingress_network
 from stackd.docker_api.privileges import options_of
 from stackd.docker_api.refusals import network_exists
@@ -415,8 +415,6 @@ def parse_network_spec(data: dict[str, Any]) -> tuple[NetworkSpec, str]:
     config_from = data.get("ConfigFrom") or {}
     if not isinstance(config_from, dict):
         raise bad_request("invalid request: ConfigFrom must be a JSON object")
-    if data.get("Ingress"):
-        raise already_exists("ingress network is already present: every node serves published ports without further setup")
     if data.get("ConfigOnly") or config_from.get("Network"):
         raise bad_request("cluster networks cannot take their configuration from a config-only network")
     if given.name in PREDEFINED:

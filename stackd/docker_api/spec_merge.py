@@ -7,6 +7,7 @@ sent would drop them. Only the fields that differ from the inspected spec are wr
 
 from __future__ import annotations
 
+from collections import deque
 from typing import TypeVar
 
 import msgspec
@@ -29,7 +30,9 @@ def merge_spec(stored: T, shown: T, sent: T) -> T:
         changed: T = msgspec.structs.replace(stored, **fields)
         return changed
     if isinstance(stored, tuple) and isinstance(shown, tuple) and isinstance(sent, tuple) and len(stored) == len(shown):
-        known = dict(zip(shown, stored, strict=True))
-        entries: T = tuple(known.get(entry, entry) for entry in sent)  # type: ignore[assignment]
+        known: dict[object, deque[object]] = {}  # entries can look alike, such as ports that differ only in their host IP
+        for appearance, entry in zip(shown, stored, strict=True):
+            known.setdefault(appearance, deque()).append(entry)
+        entries: T = tuple(known[entry].popleft() if known.get(entry) else entry for entry in sent)  # type: ignore[assignment]
         return entries
     return sent

@@ -346,8 +346,11 @@ class DockerApi:
             return await (local.inspect(request) if local else self._proxy(request))
         task = data["Config"]["Labels"][TASK_LABEL]
         match path[2]:
-            case "json" if word == task:  # `docker inspect TASK_ID` asks for the task only after a 404
-                raise HttpError(404, f"No such container: {word}: that is a task, whose container is named {data['Name'][1:]}")
+            case "json" if (
+                word == task
+            ):  # `docker exec` and `docker inspect` both ask this, so the answer describes both objects
+                described = await self._send_to_leader(request, ("tasks", task), method="GET")
+                return json_response(data | msgspec.json.decode(described.body))
             case "json":
                 return json_response(data)
             case "logs":

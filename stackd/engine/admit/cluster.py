@@ -70,6 +70,9 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     if given.docker_settings is not None:
         changed = msgspec.structs.replace(changed, docker_settings=given.docker_settings)
     changed = _with_log_retention(_with_pools(changed, given), given)
+    if given.docker_ingress is not None:
+        changed = msgspec.structs.replace(changed, docker_ingress=given.docker_ingress)
+    changed = _with_pools(changed, given)
     changed = with_ingress_settings(draft, changed, given.ingress)
     changed = with_audit_days(draft, changed, given.audit_days)
     changed = with_notification_targets(draft, changed, given.notify)

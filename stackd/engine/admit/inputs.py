@@ -238,6 +238,7 @@ class UpdateCluster(Record):
     data_path_port: Annotated[int | None, since(6)] = None
     log_retention_ns: Annotated[Duration | None, since(6)] = None
     log_max_bytes: Annotated[int | None, since(6)] = None
+    docker_ingress: Annotated[NetworkSpec | None, since(6)] = None
 
 
 class CreateNetwork(Record):

@@ -108,6 +108,7 @@ class Cluster(Record, tag="cluster"):
     - `key_round`: the number of key rotations requested for encrypted networks.
     - `backup`, `last_backup`: the backup schedule for the cluster state, and the latest result.
     - `docker_settings`: opaque JSON that is stored for Docker clients.
+    - `docker_ingress`: their replacement for the listed `ingress` network. It has no name if they have only removed that.
     - `ingress`: the settings of the ingress proxies.
     - `audit_days`: the retention of the audit log.
     - `paused_backups`: the volumes whose scheduled backups wait for a user to resume them.
@@ -148,6 +149,7 @@ class Cluster(Record, tag="cluster"):
     ingress: Annotated[IngressSettings, since(ROUTE_RULES_LEVEL)] = IngressSettings()
     certificate_expiries: Annotated[tuple[tuple[str, Instant], ...], since(6)] = ()
     log_retention: Annotated[LogRetention, since(6)] = LogRetention()
+    docker_ingress: Annotated[NetworkSpec | None, since(DOCKER_API_LEVEL)] = None
 
 
 ENTRY_LABEL = "stackd.entry"

@@ -15,10 +15,11 @@ from stackd.api.control.service import FileRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import Refused, StackdError
 from stackd.base.records import pairs
+from stackd.docker_api import ingress_network
 from stackd.docker_api.errors import OUT_OF_SEQUENCE, invalid_argument, unimplemented
 from stackd.docker_api.filters import PruneFilters
 from stackd.docker_api.objects import file_named, network_named
-from stackd.docker_api.refusals import Wording, creation_wording, removal_wording, service_wording, worded
+from stackd.docker_api.refusals import Wording, creation_wording, network_exists, removal_wording, service_wording, worded
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.services import service_named
 from stackd.docker_api.spec_format import as_swarm_stores, ignored_options_warnings, normalize_spec
@@ -48,12 +49,14 @@ from stackd.engine.admit.inputs import (
     ScaleService,
     SetSpec,
     StageContent,
+    UpdateCluster,
 )
 from stackd.engine.admit.objects import find_object
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.services import existing_spec
 from stackd.engine.admit.validation import check_service, check_stack_name
 from stackd.engine.state.model import DOCKER_API_LEVEL, Service, SpecRow
+from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.manager.control.objects import ObjectHandlers
@@ -62,7 +65,7 @@ from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.digest import spec_digest
 from stackd.spec.docker.body import NAMESPACE_LABEL, Body, omit_empty
 from stackd.spec.docker_socket import SOCKET_LABEL
-from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
+from stackd.spec.stack import ExternalKind, NetworkSpec, ServiceSettings, TaskSpec
 from stackd.takeover import swarm_types
 
 NO_LOGIN = "this client's registry credentials are not stored: run `stackd registry login` to set credentials for all nodes"
@@ -196,10 +199,28 @@ class DockerWrites:
     # Networks, configs and secrets
 
     async def _create_network(self, request: DockerRequest, caller: Caller) -> DockerResponse:
-        spec, stack = parse_network_spec(decode_json_object(request.body))
+        data = decode_json_object(request.body)
+        spec, stack = parse_network_spec(data)
+        if data.get("Ingress"):
+            ingress_network.check_replacement(self._view, spec)
+            await self._set_ingress_network(spec, caller)
+            warning = ingress_network.NO_EFFECT if spec.pools or spec.driver_options else ""
+            return _json_response(201, {"Id": network_named(self._view, spec.name).id, "Warning": warning})
+        if (
+            (cluster := self._view.cluster)
+            and cluster.docker_ingress
+            and spec.name
+            and cluster.docker_ingress.name == spec.name
+        ):
+            raise network_exists(spec.name)
         with _for(request, creation_wording(ExternalKind.NETWORK, spec.name)):
             await self._command(CreateNetwork(spec=spec, principal=caller.principal, role=caller.role, stack=stack))
         return _json_response(201, {"Id": self._id_of(ExternalKind.NETWORK, spec.name), "Warning": ""})
+
+    async def _set_ingress_network(self, spec: NetworkSpec, caller: Caller) -> None:
+        if not caller.role.allows(UserRole.ADMIN):
+            raise HttpError(403, "only an admin may remove or replace the ingress network")
+        await self._command(UpdateCluster(principal=caller.principal, docker_ingress=spec))
 
     async def _create_file(self, kind: ExternalKind, request: DockerRequest, caller: Caller) -> DockerResponse:
         body = convert_json(decode_json_object(request.body), swarm_types.ObjectSpec)
@@ -265,7 +286,9 @@ class DockerWrites:
 
     async def _remove(self, kind: ExternalKind, name: str, request: DockerRequest, caller: Caller) -> DockerResponse:
         if kind is ExternalKind.NETWORK and name not in self._view.networks:
-            raise HttpError(403, f"{name} is a pre-defined network and cannot be removed")
+            ingress_network.check_removal(self._view)
+            await self._set_ingress_network(ingress_network.REMOVED, caller)
+            return DockerResponse(status=204)
         with _for(request, removal_wording(self._view, kind, name)):
             await self._command(RemoveObject(kind=kind, name=name, principal=caller.principal, override=request.override))
         return DockerResponse(status=204)

@@ -101,6 +101,17 @@ def test_docker_container_commands_work_on_a_remote_task(tmp_path: Path) -> None
     with_docker(scenario)
 
 
+def test_task_id_works_with_both_docker_exec_and_docker_inspect() -> None:
+    async def scenario(host: DockerHost) -> None:
+        async with a_task(host) as (_, name):
+            task = name.rpartition(".")[2]
+            assert (await host.docker("exec", task, "echo", "inside")).out == "inside\n"
+            shown = await host.docker("inspect", "--format", "{{.ID}} {{.Status.State}} {{.State.Running}}", task)
+            assert shown.out == f"{task} running true\n"
+
+    with_docker(scenario)
+
+
 def test_docker_exec_forwards_terminal_size_and_ctrl_c() -> None:
     def size(terminal: int, rows: int, columns: int) -> None:
         fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))

@@ -16,6 +16,7 @@ from stackd.spec.stack import (
     ContainerSpec,
     Mount,
     MountType,
+    Port,
     Resources,
     Route,
     ServiceSettings,
@@ -39,9 +40,10 @@ def test_container_lookup_checks_the_local_docker_engine_before_the_cluster(engi
         assert (await host.request(f"GET /v1.41/containers/{json.loads(body)['Id'][:12]}/json HTTP/1.1"))[0] == 200
         status, body = await host.request("GET /v1.41/containers/there/json HTTP/1.1")
         assert status == (200 if engine is not None else 404)
-        for path in ("containers/nowhere/json", f"containers/{task.id}/json", f"images/{task.id}/json", f"volumes/{task.id}"):
+        for path in ("containers/nowhere/json", f"images/{task.id}/json", f"volumes/{task.id}"):
             assert (await host.request(f"GET /v1.41/{path} HTTP/1.1"))[0] == 404
-        assert f"shop_web.1.{task.id}".encode() in (await host.request(f"GET /v1.41/containers/{task.id}/json HTTP/1.1"))[1]
+        both = json.loads((await host.request(f"GET /v1.41/containers/{task.id}/json HTTP/1.1"))[1])
+        assert (both["ID"], both["Status"]["ContainerStatus"]["ContainerID"]) == (task.id, both["Id"])
 
     with_docker(scenario, engine)
 
@@ -172,3 +174,27 @@ def test_docker_api_rejects_unsupported_versions(version: str, status: int) -> N
         assert (await host.request(f"GET /v{version}/services HTTP/1.1"))[0] == status
 
     with_docker(scenario, FakeDockerEngine(api="1.41"))
+
+
+def test_service_update_keeps_ports_that_differ_in_their_host_ip_and_refuses_memory_above_the_swap_limit() -> None:
+    ports = tuple(Port(target=80, published=80, host_ip=address) for address in ("127.0.0.1", "::1"))
+    task = TaskSpec(
+        container=ContainerSpec(image="a:1"), ports=ports, limits=Resources(memory_bytes=64 << 20, memory_swap_bytes=96 << 20)
+    )
+
+    async def scenario(host: DockerHost) -> None:
+        await host.manager.writer.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await host.manager.apply(StackSpec(name="shop", services=(ServiceSpec(name="web", task=task),)))
+        shown = json.loads((await host.request("GET /v1.41/services/shop_web HTTP/1.1"))[1])
+        sent, path = shown["Spec"], f"/services/shop_web/update?version={shown['Version']['Index']}"
+        for limits in ({"MemoryBytes": 128 << 20}, {}):
+            status, body = await host.post(
+                path, {**sent, "TaskTemplate": {**sent["TaskTemplate"], "Resources": {"Limits": limits}}}
+            )
+            assert (status, "memswap_limit" in str(body)) == (400, True)
+        sent["EndpointSpec"]["Ports"].append({"TargetPort": 81, "PublishedPort": 81})
+        assert (await host.post(path, sent))[0] == 200
+        stored = host.manager.view.specs[host.manager.view.service_named("shop_web").submitted.spec].spec
+        assert stored.ports == (*ports, Port(target=81, published=81))
+
+    with_docker(scenario)
