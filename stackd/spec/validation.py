@@ -115,7 +115,7 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
 
 
 def _invalid_kernel_settings(spec: TaskSpec) -> Iterator[InvalidValue]:
-    """Yield the invalid namespaces, MAC addresses, CPU lists, device rules and tmpfs options of a task spec, which executors pass on as written."""
+    """Yield the invalid values among the settings that executors pass on as written, such as CPU lists and tmpfs options."""
     for name in spec.container.host_namespaces:
         if name not in HOST_NAMESPACES:
             yield InvalidValue("spec.value.choice", f'unknown namespace "{shortened(name)}"')

@@ -62,8 +62,8 @@ def find_network_owners(view: View, service: Service, spec: TaskSpec, tasks: Seq
 
 
 def beside_network_users(view: View, service: Service, spec: TaskSpec, tasks: list[Task]) -> tuple[TaskSpec, list[Task]]:
-    """Return the spec to schedule an owner with, and its tasks, narrowed to a node where the services that share its network can
-    run: one with their volumes, that satisfies their constraints. A need that no available node meets is left out.
+    """Return the spec to schedule an owner with, and its tasks, narrowed to a node where the services that share its network
+    can run: one with their volumes, that satisfies their constraints. A need that no available node meets is left out.
     """
     if service.settings.replicas != 1:
         return spec, tasks

@@ -39,10 +39,9 @@ def read_microseconds(value: Value) -> int:
 
 def read_block_io(value: Value) -> BlockIo:
     fields = value.fields(keys.BLOCK_IO)
-    weights = fields.read("weight_device", lambda field: _per_device(field, keys.DEVICE_WEIGHT, "weight", _weight), [])
     return BlockIo(
         weight=fields.read("weight", _weight, 0),
-        weight_device=tuple(DeviceWeight(path=path, weight=weight) for path, weight in weights),
+        weight_device=fields.read("weight_device", _weights, ()),
         device_read_bps=fields.read("device_read_bps", _rates, ()),
         device_read_iops=fields.read("device_read_iops", _rates, ()),
         device_write_bps=fields.read("device_write_bps", _rates, ()),
@@ -52,6 +51,11 @@ def read_block_io(value: Value) -> BlockIo:
 
 def _weight(value: Value) -> int:
     return value.integer(MIN_WEIGHT, MAX_WEIGHT)
+
+
+def _weights(value: Value) -> tuple[DeviceWeight, ...]:
+    weights = _per_device(value, keys.DEVICE_WEIGHT, "weight", _weight)
+    return tuple(DeviceWeight(path=path, weight=weight) for path, weight in weights)
 
 
 def _rates(value: Value) -> tuple[DeviceRate, ...]:

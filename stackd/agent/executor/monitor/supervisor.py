@@ -196,7 +196,7 @@ class TaskSupervisor:
         self._watch(waker, terminated)
 
     def _watch_network_owner(self, descriptor: int) -> None:
-        """Kill the task when the owner of its network ends. Without a VPN client, for example, traffic would bypass the tunnel."""
+        """Kill the task when the owner of its network ends. If that is a VPN client, traffic would bypass the tunnel."""
 
         def ended() -> None:
             self._unwatch(descriptor)
