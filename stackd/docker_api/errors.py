@@ -23,6 +23,7 @@ _STATUS = {
     "security.key.wrong_unlock_key": 401,
     "security.key.bad_unlock_key": 400,
     "security.token.bad": 400,
+    "security.root.damaged": 400,
     "cluster.authority.missing": 503,
     "daemon.locked": 503,
 }

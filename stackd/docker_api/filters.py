@@ -96,17 +96,14 @@ def has_label(labels: Mapping[str, str], wanted: str) -> bool:
 
 
 def decode_filters(text: str) -> dict[str, list[str]]:
-    """Decode the `filters` parameter. The Docker CLI encodes values as {"web": true}, and Docker's libraries as lists. Raises
-    HttpError(400).
+    """Decode the `filters` parameter. The Docker CLI encodes values as {"web": true}, and Docker's libraries as lists. As in
+    Docker, a value counts even if it is mapped to false. Raises HttpError(400).
     """
     try:
         decoded = msgspec.json.decode(text, type=dict[str, dict[str, bool] | list[str] | None] | None)
     except (msgspec.MsgspecError, UnicodeError) as error:
         raise HttpError(400, f"invalid filters: {error}") from error
-    return {
-        name: [key for key, on in values.items() if on] if isinstance(values, dict) else values or []
-        for name, values in (decoded or {}).items()
-    }
+    return {name: list(values or ()) for name, values in (decoded or {}).items()}
 
 
 @lru_cache(maxsize=64)

@@ -13,12 +13,13 @@ import re
 from collections.abc import Iterable
 
 from stackd.base.ids import NetworkId
-from stackd.docker_api.errors import already_exists, failed_precondition, invalid_argument, unimplemented
+from stackd.docker_api.errors import already_exists, failed_precondition, invalid_argument
 from stackd.docker_api.nodes import LOOPBACK_ADDRESS
 from stackd.docker_api.refusals import network_exists
 from stackd.engine.state.model import Network, Service
 from stackd.engine.state.values import Attachment
 from stackd.engine.state.view import View
+from stackd.http.messages import HttpError
 from stackd.spec.stack import NetworkSpec, Port, PublishMode
 
 INGRESS = "ingress"
@@ -67,7 +68,7 @@ def check_replacement(view: View, spec: NetworkSpec) -> None:
     if spec.name in view.networks:
         raise network_exists(spec.name)
     if spec.driver != "overlay":
-        raise unimplemented("only overlay driver is currently supported for ingress network")
+        raise HttpError(403, "Ingress network can only be global scope network: use the driver overlay")
     if not _NAME.fullmatch(spec.name):
         raise invalid_argument("name must be valid as a DNS name component")
     if spec.is_encrypted:

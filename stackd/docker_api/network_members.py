@@ -31,7 +31,7 @@ def network_members(view: View, network: Network, request: DockerApiRequest) -> 
     nodes = [node for name in sorted({task.node_id for task, _ in tasks}) if (node := view.nodes.get(name)) is not None]
     peers = [{"Name": hostname_of(view, node), "IP": _address(view, node.id)} for node in nodes]
     services = _services(view, network, tasks) if request.is_true("verbose") else None
-    return {"Containers": here or None, **omit_empty(Peers=peers, Services=services)}
+    return {"Containers": here or None, **omit_empty(Peers=peers, Services=services or None)}
 
 
 def _tasks_on(view: View, network: Network) -> Iterator[tuple[Task, Attachment]]:

@@ -59,7 +59,10 @@ def _port_conflict(view: View, name: str, spec: TaskSpec) -> Wording:
 def creation_wording(kind: ExternalKind, name: str) -> Wording:
     """Return Swarm's errors for creating a network, config or secret."""
     if kind is ExternalKind.NETWORK:
-        return {"object.exists": network_exists(name)}
+        return {
+            "object.exists": network_exists(name),
+            "object.name": invalid_argument("name must be valid as a DNS name component"),
+        }
     characters = "only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]"
     return {
         "object.exists": already_exists(f"{kind} {name} already exists"),

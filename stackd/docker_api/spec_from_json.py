@@ -148,7 +148,7 @@ def parse_service_spec(view: View, data: dict[str, Any]) -> ParsedService:
     given = convert_json({"Name": "", **data}, swarm_types.ServiceSpec)
     task, labels = given.task_template, dict(given.labels)
     if task.runtime not in ("", "container"):
-        raise bad_request("only container services are supported, not plugins")
+        raise bad_request("unsupported runtime: only container services are supported, not plugins")
     if task.container_spec is None:
         raise bad_request("mismatched Runtime and *Spec fields: a service needs a ContainerSpec")
     if len(given.name) > NAME_LENGTH:

@@ -42,6 +42,8 @@ Prune = Callable[[EngineProxy], Awaitable[list[str]]]
 LEADER_SECONDS = 2.0
 """Time that the creation of a local network waits for the names of the cluster's networks."""
 
+_NOT_ON_WORKER = "Cannot create a multi-host network from a worker node. Please create the network from a manager node."
+
 _MISSING = re.compile(r"network (\S+) not found")
 
 
@@ -179,6 +181,11 @@ class NetworkHandlers:
                     found = [one for one in known if one["Id"].startswith(word)]
                 if len(found) == 1:
                     return json_response(found[0])
+            case "POST", ("networks", "create"):
+                body = await request.body(BODY_BYTES)
+                if {name.lower(): value for name, value in decode_json_object(body).items()}.get("driver") == "overlay":
+                    raise HttpError(403, _NOT_ON_WORKER)
+                return await self._proxy(request, body)
         return await self._proxy(request, None)
 
 

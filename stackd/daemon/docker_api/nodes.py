@@ -15,6 +15,7 @@ from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import Refused
 from stackd.daemon.docker_api.leader_retry import ELECTION_SECONDS, call_leader
 from stackd.docker_api.errors import OUT_OF_SEQUENCE
+from stackd.docker_api.request import DockerApiRequest
 from stackd.engine.state.values import Availability, Role
 from stackd.http.messages import HttpError
 
@@ -37,7 +38,7 @@ def node_change(current: Any, version: str, body: bytes) -> UpdateNodeRequest:
         desired = msgspec.json.decode(body, type=NodeSpec)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise HttpError(400, f"invalid node spec: {error}") from error
-    if version != str(current["Version"]["Index"]):
+    if DockerApiRequest(path=(), query={"version": version}).version("node") != current["Version"]["Index"]:
         raise HttpError(500, OUT_OF_SEQUENCE)
     old_labels, labels = current["Spec"]["Labels"], desired.labels or {}
     return UpdateNodeRequest(

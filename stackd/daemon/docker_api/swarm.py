@@ -41,15 +41,20 @@ from stackd.api.node import (
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter
 from stackd.api.transport.addresses import ManagerAddress
-from stackd.base.errors import StackdError
-from stackd.base.time import SECOND
+from stackd.base.errors import Refused, StackdError
+from stackd.base.time import SECOND, Instant
 from stackd.daemon.docker_api.leader_retry import call_leader
-from stackd.daemon.roles.base import IDLE, LOCKED, MANAGER, NO_CLUSTER
+from stackd.daemon.roles.base import IDLE, LOCKED, MANAGER, NO_CLUSTER, WORKER
 from stackd.daemon.roles.worker import PROMOTION
 from stackd.docker_api import swarm
+from stackd.docker_api.errors import http_error
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import decode_json_object
-from stackd.engine.state.values import Availability, Role
+from stackd.engine.admit.cluster import with_address_pools
+from stackd.engine.admit.inputs import UpdateCluster
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.model import Cluster
+from stackd.engine.state.values import SYSTEM, Availability, Role
 from stackd.http.messages import HttpError
 from stackd.net.constants import DEFAULT_VXLAN_PORT
 
@@ -152,13 +157,14 @@ class SwarmHandlers:
             data_path_address=options.data_path_addr,
             data_path_port=0 if options.data_path_port == DEFAULT_VXLAN_PORT else options.data_path_port,
         )
-        node = (await own.call(INIT_CLUSTER, request, caller)).node_id
         networks = ClusterRequest(
             address_pools=options.default_addr_pool or None,
             subnet_bits=options.subnet_size if options.subnet_size not in (0, swarm.DEFAULT_SUBNET_BITS) else None,
         )
         if options.default_addr_pool:
             networks = msgspec.structs.replace(networks, subnet_bits=options.subnet_size or swarm.DEFAULT_SUBNET_BITS)
+        _check_address_pools(networks)  # first, so that a refused request leaves no cluster behind
+        node = (await own.call(INIT_CLUSTER, request, caller)).node_id
         if networks != ClusterRequest():
             await call_leader(self._cluster, UPDATE_CLUSTER, networks, caller)
         await self._apply_change(change, caller)
@@ -171,7 +177,7 @@ class SwarmHandlers:
     async def _join(self, options: swarm.JoinRequest, caller: Caller) -> None:
         own, availability = self._require_local("join"), _availability(options.availability)
         if not options.remote_addrs:
-            raise HttpError(400, "at least one manager address is required to join")
+            raise HttpError(400, "at least 1 RemoteAddr is required to join: give the address of a manager")
         for attempt, manager in enumerate(options.remote_addrs, 1):
             request = JoinClusterRequest(
                 token=options.join_token,
@@ -212,8 +218,11 @@ class SwarmHandlers:
 
     async def _unlock(self, key: str, caller: Caller) -> None:
         own = self._require_local("unlock")
-        if (await own.call(LOCAL_NODE, Empty(), caller)).state == IDLE:
+        state = (await own.call(LOCAL_NODE, Empty(), caller)).state
+        if state == IDLE:
             raise NO_CLUSTER
+        if state == WORKER:
+            raise Refused("daemon.not_a_manager", "only a manager can be locked")
         await own.call(UNLOCK, UnlockRequest(key=key), caller)
 
     async def _update(self, api_request: DockerApiRequest, body: bytes, caller: Caller, read: Read) -> None:
@@ -261,6 +270,15 @@ def _decode_body(body: bytes, form: type[T]) -> T:
         raise HttpError(400, f"invalid request: {error}") from error
 
 
+def _check_address_pools(request: ClusterRequest) -> None:
+    """Raise HttpError(400) if a new cluster would refuse the address pools or the subnet size."""
+    command = UpdateCluster(principal=SYSTEM, address_pools=request.address_pools, subnet_bits=request.subnet_bits)
+    try:
+        with_address_pools(Cluster(id="", created_at=Instant(0)), command)
+    except Refusal as refusal:
+        raise http_error(Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint or None)) from None
+
+
 def _listen(address: str) -> str:
     """Return the listen address that a Docker client asked for, or "" if it is just Docker's default, so that the address given
     when the stackd daemon was started applies.
@@ -272,4 +290,4 @@ def _availability(text: str) -> Availability:
     try:
         return Availability(text.lower() or Availability.ACTIVE)
     except ValueError:
-        raise HttpError(400, f'invalid availability "{text}": must be one of {", ".join(Availability)}') from None
+        raise HttpError(400, f'invalid Availability: "{text}": must be one of {", ".join(Availability)}') from None

@@ -69,10 +69,9 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
         changed = msgspec.structs.replace(changed, data_path_port=given.data_path_port)
     if given.docker_settings is not None:
         changed = msgspec.structs.replace(changed, docker_settings=given.docker_settings)
-    changed = _with_log_retention(_with_pools(changed, given), given)
+    changed = _with_log_retention(with_address_pools(changed, given), given)
     if given.docker_ingress is not None:
         changed = msgspec.structs.replace(changed, docker_ingress=given.docker_ingress)
-    changed = _with_pools(changed, given)
     changed = with_ingress_settings(draft, changed, given.ingress)
     changed = with_audit_days(draft, changed, given.audit_days)
     changed = with_notification_targets(draft, changed, given.notify)
@@ -115,7 +114,7 @@ def _with_log_retention(cluster: Cluster, given: UpdateCluster) -> Cluster:
     return msgspec.structs.replace(cluster, log_retention=LogRetention(age_ns=age, max_bytes=size))
 
 
-def _with_pools(cluster: Cluster, given: UpdateCluster) -> Cluster:
+def with_address_pools(cluster: Cluster, given: UpdateCluster) -> Cluster:
     """Return the cluster record with the requested address pools and subnet size, which apply to future networks."""
     if given.address_pools is None and given.subnet_bits is None:
         return cluster

@@ -20,6 +20,7 @@ from stackd.api.control.docker_api import (
 )
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
+from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.docker_api.errors import error_body, without_rpc_prefix
 from stackd.docker_api.events import DockerEventLog, EventQuery
@@ -40,6 +41,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.views.contained import AREA
+from stackd.spec import shorthand
 from stackd.spec.docker.body import Body
 
 AUDITED_REQUEST_LENGTH = 200
@@ -85,6 +87,10 @@ class DockerApiHandlers:
 
         Only users with at least the deployer role get a result, because the lookup uses the cluster's registry credentials.
         """
+        try:
+            shorthand.image(name)
+        except StackdError as error:
+            raise HttpError(400, f"invalid reference format: {error.message}") from error
         digest = await self._tags.digest(name) if caller.role.allows(UserRole.DEPLOYER) else ""
         if not digest:
             raise HttpError(404, f"cannot resolve image {name} in its registry")

@@ -179,7 +179,7 @@ class DockerWrites:
                     with _for(request, service_wording(view, service.name, merged.spec)):
                         await self._command(*inputs)
             case other:
-                raise HttpError(400, f'invalid rollback "{other}": use "previous" or "none"')
+                raise HttpError(400, f'unrecognized rollback option {other}: use "previous" or "none"')
         return _json_response(200, {"Warnings": warnings or None})
 
     def _spelling(self, request: DockerRequest, service: ParsedService, sent: Body, version: int = 0) -> list[Input]:
@@ -224,7 +224,7 @@ class DockerWrites:
 
     async def _create_file(self, kind: ExternalKind, request: DockerRequest, caller: Caller) -> DockerResponse:
         body = convert_json(decode_json_object(request.body), swarm_types.ObjectSpec)
-        if body.driver.name:
+        if body.driver.name and kind is ExternalKind.SECRET:
             raise HttpError(400, f"{kind} drivers are not supported: provide the content instead")
         labels = dict(body.labels)
         stack = labels.pop(NAMESPACE_LABEL, "")

@@ -19,7 +19,7 @@ def found(word: str) -> str:
     return find_one(("abc1=web", "abc2=db", "web=abc3"), word, "service", lambda one: one[:4].strip("="), lambda one: one[5:])
 
 
-@pytest.mark.parametrize("text", ['{"name":{"web":true,"db":false}}', '{"name":["web"]}'])
+@pytest.mark.parametrize("text", ['{"name":{"web":true}}', '{"name":{"web":false}}', '{"name":["web"]}'])
 def test_filters_accept_both_the_set_and_the_list_encoding(text: str) -> None:
     assert Filters(request_with(text), "name").values("name") == ["web"]
 
