@@ -21,12 +21,13 @@ class Answer(NamedTuple):
 
 
 class ApiClient:
-    """Sends requests in API version 1.41 to the socket at `path`."""
+    """Sends requests to the socket at `path`, in the API version that `prefix` selects."""
 
-    def __init__(self, path):
+    def __init__(self, path, prefix="/v1.41"):
         self.path = path
+        self.prefix = prefix
 
-    def request(self, method, path, body=None, *, headers=None, **query):
+    def request(self, method, path, /, body=None, *, headers=None, **query):
         """Send a request. A `body` that isn't bytes, and a query value that is a dict, are encoded as JSON."""
         parameters = urlencode({name: json.dumps(value) if isinstance(value, dict) else value for name, value in query.items()})
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
@@ -34,7 +35,7 @@ class ApiClient:
             connection.sock = socket.socket(socket.AF_UNIX)
             connection.sock.settimeout(TIMEOUT_SECONDS)
             connection.sock.connect(str(self.path))
-            target = f"{'' if path.startswith('/v1.') else '/v1.41'}{path}?{parameters}"
+            target = f"{'' if path.startswith('/v1.') else self.prefix}{path}?{parameters}"
             connection.request(method, target, data, {"Content-Type": "application/json", **(headers or {})})
             response = connection.getresponse()
             content = response.read()

@@ -39,3 +39,17 @@ def servers():
         scenarios.set_availability(Transcript(api), "drain")
         yield Servers(ApiClient(theirs.socket), api)
         assert "Traceback" not in cluster[0].log.read_text()
+
+
+@pytest.fixture
+def idle_pairs():
+    """Provide two Docker Engines and two stackd nodes that are in no cluster, each pair as (client, client, first address)."""
+    with ExitStack() as stack:
+        networks = [stack.enter_context(network_of_hosts(2)) for _ in Servers._fields]
+        theirs, ours = (
+            [stack.enter_context(private_dockerd(namespace=host.namespace)) for host in network.hosts] for network in networks
+        )
+        cluster = stack.enter_context(cluster_of(2, engines=ours, network=networks[1]))
+        sockets = [engine.socket for engine in theirs], [node.data / "docker.sock" for node in cluster.nodes]
+        yield [(*map(ApiClient, pair), network.hosts[0].address) for pair, network in zip(sockets, networks, strict=True)]
+        assert not [node.name for node in cluster.nodes if "Traceback" in node.log.read_text()]

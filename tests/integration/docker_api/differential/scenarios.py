@@ -139,6 +139,14 @@ def service_refusals(t):
         "unknown secret": {"Container.Secrets": [{**secret, "SecretID": "other", "SecretName": "other"}]},
         "unknown config": {"Container.Configs": [{**config, "ConfigID": "other", "ConfigName": "other"}]},
         "interval": {"Container.Healthcheck": {"Interval": 5}},
+        "plugin": {"TaskTemplate": {"Runtime": "plugin"}},
+        "runtime": {"TaskTemplate.Runtime": "other"},
+        "attachment": {"TaskTemplate": {"Runtime": "attachment", "NetworkAttachmentSpec": {"ContainerID": "a"}}},
+        "mount type": {"Container.Mounts": [{"Type": "other", "Target": "/a"}]},
+        "mount options": {"Container.Mounts": [{"Type": "volume", "Target": "/a", "BindOptions": {"Propagation": "other"}}]},
+        "negative delay": {"UpdateConfig": {"Delay": -1}},
+        "template": {"Container.Hostname": "{{.Other}}"},
+        "job update": {"Mode": {"ReplicatedJob": {}}, "UpdateConfig": {}},
     }
     for label, fields in cases.items():
         t.call(label, "POST", "/services/create", a_spec("web", **fields))
@@ -174,9 +182,15 @@ def filters(t):
     common = [{}, *({"label": values} for values in LABEL_FILTERS), {"name": ["test"], "label": ["app"]}]
     common += [{"name": values} for values in (["test"], ["prod", "test-"], ["shop"], ["^test$"], ["TEST"], {"test": True})]
     special = {
-        "services": [{"mode": ["global"]}, {"mode": ["replicated", "global"]}, {"runtime": ["container"]}, {"mode": ["other"]}],
+        "services": [
+            {"mode": ["global"]},
+            {"mode": ["replicated", "global"]},
+            {"runtime": ["container"]},
+            {"mode": ["other"]},
+            {"mode": ["replicated-job"]},
+        ],
         "secrets": [{"names": ["test"]}],
-        "configs": [],
+        "configs": [{"names": ["test"]}],
         "networks": [
             {"driver": ["overlay"]},
             {"scope": ["swarm"]},
@@ -187,7 +201,9 @@ def filters(t):
         "tasks": [{"service": ["test-shop"]}, {"service": ["other"]}, {"node": ["other"]}, {"_up-to-date": ["true"]}],
     }
     special["networks"] += [{"type": ["custom"]}, {"type": ["builtin"]}, {"dangling": ["true"]}, {"dangling": ["false"]}]
-    special["tasks"] += [{"desired-state": [state]} for state in ("running", "shutdown", "other")] + [{"runtime": ["plugin"]}]
+    special["tasks"] += [{"desired-state": [state]} for state in ("running", "shutdown", "accepted", "other")] + [
+        {"runtime": ["plugin"]}
+    ]
     for kind, cases in special.items():
         only = {"tasks": lambda tasks: sorted(t.names_of(task["ServiceID"] for task in tasks)), "networks": own_names}.get(
             kind, names
@@ -226,6 +242,8 @@ def files(t):
         spec = {"Name": "a", "Data": DATA}
         cases = [{}, {"Labels": {"a": ""}}, {"Templating": {"Name": "golang"}}, {"Name": "A.b_c"}]
         cases += [{"Name": ""}, {"Name": "a b"}, {"Data": ""}, {"Data": base64.b64encode(b"x" * 1_024_001).decode()}]
+        cases += [{"Name": "a" * 65}, {"Templating": {"Name": "other"}}, {"Data": "not base64"}, {"Driver": {"Name": "vault"}}]
+        cases += [{"Data": base64.b64encode(b"x" * size).decode()} for size in (511_999, 512_001) if kind == "secrets"]
         for number, case in enumerate(cases):
             if "ID" in (made := t.call(f"create {kind} {number}", "POST", f"/{kind}/create", {**spec, **case})):
                 t.get(f"read {kind} {number}", f"/{kind}/{made['ID']}")
@@ -254,11 +272,14 @@ def networks(t):
         {"Driver": "bridge", "Scope": "swarm"},
         {"Ingress": True},
         {"Name": "host"},
+        {"EnableIPv6": True, "IPAM": {"Config": [{"Subnet": "10.99.2.0/24"}, {"Subnet": "fd99::/64"}]}},
+        {"ConfigFrom": {"Network": "other"}},
+        {"Name": "a b"},
     ]
     for number, case in enumerate(cases):
         if "Id" in (made := t.call(f"create {number}", "POST", "/networks/create", {"Name": "a", "Driver": "overlay", **case})):
             t.wait(lambda: t.api.get("/networks/a")["Driver"])
-            t.get(f"read {number}", "/networks/a")
+            t.get(f"read {number}", "/networks/a", verbose=number % 2)
             t.get(f"list {number}", "/networks", filters={"name": ["a"], "scope": ["swarm"]})
             t.call(f"remove {number}", "DELETE", f"/networks/{made['Id']}")
     for first in ("overlay", "bridge"):
@@ -276,12 +297,21 @@ def nodes(t):
     path, spec = f"/nodes/{node['ID']}", node["Spec"]
     t.update("label", path, {**spec, "Labels": {"a": "1", "b": ""}})
     t.get("read", f"/nodes/{node['Description']['Hostname']}")
-    cases = [{"node.label": values} for values in (["a"], ["a=1", "b"], ["a=1", "c"])] + [{"label": ["a"]}, {"name": ["no"]}]
+    cases = [{"node.label": values} for values in (["a"], ["a=1", "b"], ["a=1", "c"])] + [
+        {"label": ["a"]},
+        {"name": ["no"]},
+        {"name": ["other"]},
+    ]
     cases += [{"role": [role]} for role in ("manager", "worker", "other")]
     for case in (*cases, *({"membership": [word]} for word in ("accepted", "pending", "other"))):
         t.get(f"list {json.dumps(case)}", "/nodes", only=len, filters=case)
     for label, case in {"role": {"Role": "boss"}, "availability": {"Availability": "a"}, "demote": {"Role": "worker"}}.items():
         t.update(label, path, {**spec, **case})
+    t.get("list by ID prefix", "/nodes", only=len, filters={"id": [node["ID"][:9]]})
+    t.get("read by ID prefix", path[:16], only=lambda one: one["ID"] == node["ID"])
+    t.update("name", path, {**spec, "Name": "own"})
+    t.get("named", path, only=lambda one: one["Spec"])
+    t.call("version", "POST", f"{path}/update", spec)
     t.call("stale", "POST", f"{path}/update", spec, version=1)
     t.call("remove", "DELETE", path, force=1)
     t.update("unlabel", path, spec)
@@ -300,6 +330,7 @@ def swarm(t):
         "labels": {"Labels": {"a": "1"}},
         "history": {"Orchestration": {"TaskHistoryRetentionLimit": 3}},
         "raft": {"Raft": {**spec["Raft"], "SnapshotInterval": 5000, "KeepOldSnapshots": 2}},
+        "ticks": {"Raft": {"LogEntriesForSlowFollowers": 400, "ElectionTick": 12, "HeartbeatTick": 2}},
         "heartbeat": {"Dispatcher": {"HeartbeatPeriod": 9 * SECOND}},
         "expiry": {"CAConfig": {"NodeCertExpiry": 48 * 3600 * SECOND}},
         "log driver": {"TaskDefaults": {"LogDriver": {"Name": "json-file", "Options": {"max-size": "1m"}}}},
@@ -317,8 +348,13 @@ def swarm(t):
         t.note(f"version after {label}", t.version("/swarm") > before["Version"]["Index"] or None)
         t.get(f"unlock key after {label}", "/swarm/unlockkey", only=lambda body: bool(body["UnlockKey"]))
     before = t.api.get("/swarm")
-    t.update("rotate token", "/swarm", before["Spec"], rotateWorkerToken="true")
-    t.note("tokens", {role: token != before["JoinTokens"][role] for role, token in t.api.get("/swarm")["JoinTokens"].items()})
+    for flag in ("rotateWorkerToken", "rotateManagerToken"):
+        t.update(flag, "/swarm", before["Spec"], **{flag: "true"})
+        tokens = t.api.get("/swarm")["JoinTokens"]
+        t.note(f"tokens after {flag}", {role: token != before["JoinTokens"][role] for role, token in tokens.items()})
+    t.update("null", "/swarm", b"null")
+    t.update("root without a key", "/swarm", {**spec, "CAConfig": {"SigningCACert": "junk"}})
+    t.update("external CA", "/swarm", {**spec, "CAConfig": {"ExternalCAs": [{"Protocol": "other", "URL": "", "CACert": ""}]}})
     t.call("stale", "POST", "/swarm/update", spec, version=1)
     t.update("flag", "/swarm", spec, rotateWorkerToken="maybe")
     t.call("not locked", "POST", "/swarm/unlock", {"UnlockKey": "a"})
@@ -375,6 +411,8 @@ def tasks(t):
         "job": a_spec("job", Mode={"ReplicatedJob": {}}, **{"Container.Args": ["true"]}),
         "stuck": a_spec("stuck", Mode={}, **{"TaskTemplate.Placement": {"Constraints": ["node.labels.a==b"]}}),
     }
+    t.call("create network", "POST", "/networks/create", {"Name": "net", "Driver": "overlay", "Attachable": True})
+    specs["stuck"]["TaskTemplate"]["Networks"] = [{"Target": "net"}]
     for name, spec in specs.items():
         t.call(f"create {name}", "POST", "/services/create", spec)
     for name, state in {"web": "running", "each": "running", "job": "complete", "stuck": "pending"}.items():
@@ -385,11 +423,12 @@ def tasks(t):
 
         (task,) = t.wait(settled)
         t.get(f"task of {name}", f"/tasks/{task['ID']}")
-        t.get(f"container by task ID of {name}", f"/containers/{task['ID']}/json")
+        t.get(f"container by task ID of {name}", f"/containers/{task['ID']}/json", only=bool)
         if state == "running":
             t.wait(lambda task=task: b"two" in t.api.get(f"/tasks/{task['ID']}/logs", stdout=1))
             for query in ({}, {"details": 1}, {"timestamps": 1}, {"tail": 1}, {"since": 7_000_000_000}):
                 t.get(f"logs of {name} {query}", f"/services/{name}/logs", stdout=1, **query)
+            t.get(f"tasks of the node for {name}", "/tasks", only=len, filters={"node": ["node1"], "service": [name]})
             t.get(f"task logs of {name}", f"/tasks/{task['ID']}/logs", stdout=1, stderr=1)
     t.get("status", "/services", only=lambda items: {one["Spec"]["Name"]: one["ServiceStatus"] for one in items}, status=1)
     for value in ("true", "false"):
@@ -431,3 +470,12 @@ def containers(t):
         "list", "/containers/json", only=lambda items: [one["Command"] for one in items], all=1, filters={"network": ["open"]}
     )
     t.call("remove", "DELETE", "/containers/one")
+    t.call("create unconnected", "POST", "/containers/create", {**body, "HostConfig": {}}, name="two")
+    for network in ("open", "closed", "other"):
+        for action in ("connect", "disconnect"):
+            t.call(f"{action} {network}", "POST", f"/networks/{network}/{action}", {"Container": "two"})
+            t.get(
+                f"after {action} {network}", "/containers/two/json", only=lambda one: sorted(one["NetworkSettings"]["Networks"])
+            )
+    t.call("connect an unknown container", "POST", "/networks/open/connect", {"Container": "other"})
+    t.call("remove unconnected", "DELETE", "/containers/two")

@@ -44,6 +44,8 @@ def field_values(ids):
             "Target": "/g",
             "VolumeOptions": {"DriverConfig": {"Name": "local", "Options": {"a": "b"}}},
         },
+        {"Type": "bind", "Source": "/tmp", "Target": "/i", "Consistency": "cached"},
+        {"Type": "npipe", "Source": "/tmp", "Target": "/j"},
         {"Type": "tmpfs", "Target": "/h", "TmpfsOptions": {"SizeBytes": 1 << 20, "Mode": 0o700}},
     ]
     gpus = [{"DiscreteResourceSpec": {"Kind": "gpu", "Value": 2}}, {"NamedResourceSpec": {"Kind": "gpu", "Value": "a"}}]
@@ -61,6 +63,7 @@ def field_values(ids):
             {},
             {"SELinuxContext": {"Disable": True}},
             {"CredentialSpec": {"File": "a"}, "SELinuxContext": {"User": "u"}},
+            {"CredentialSpec": {"Registry": "a"}, "SELinuxContext": {"Role": "r", "Type": "t", "Level": "s0"}},
         ],
         "Init": [True, False],
         "StopSignal": ["SIGTERM", "9"],
@@ -77,7 +80,10 @@ def field_values(ids):
         "Hosts": [["10.99.0.1 a b"]],
         "DNSConfig": [{}, {"Nameservers": ["10.99.0.1"], "Search": ["lan"], "Options": ["ndots:1"]}],
         "Secrets": files("Secret", "secret", "/run/secrets/password", "/etc/a", "a/b"),
-        "Configs": files("Config", "config", "/config", "app.conf", "/etc/a"),
+        "Configs": [
+            *files("Config", "config", "/config", "app.conf", "/etc/a"),
+            [{"ConfigID": ids["Config"], "ConfigName": "config", "Runtime": {}}],
+        ],
         "Isolation": ["", "default", "process"],
         "Sysctls": [{"net.core.somaxconn": "1024"}],
         "CapabilityAdd": [["NET_ADMIN", "CAP_CHOWN"]],
@@ -113,6 +119,7 @@ def field_values(ids):
         {"TargetPort": 80, "PublishedPort": 8080},
         {"Name": "dns", "Protocol": "udp", "TargetPort": 53, "PublishedPort": 5353, "PublishMode": "ingress"},
         {"Protocol": "tcp", "TargetPort": 81, "PublishedPort": 81, "PublishMode": "host"},
+        {"Protocol": "sctp", "TargetPort": 83, "PublishedPort": 83},
         {"TargetPort": 82, "PublishMode": "host"},
     ]
     return {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -9,37 +10,80 @@ from pathlib import Path
 import pytest
 
 import stackd
-from tests.integration.docker_api.differential import scenarios
+from tests.integration.docker_api.differential import coverage, scenarios, system_scenarios
 from tests.integration.docker_api.differential.exceptions import EXCEPTIONS, is_explained
 from tests.integration.docker_api.differential.transcript import Transcript, mismatches
 
-pytestmark = pytest.mark.needs("docker", "net")
+needs_servers = pytest.mark.needs("docker", "net")
 
-COMPACT = ("service_updates", "service_endpoints", "service_refusals", "files", "networks", "nodes", "events", "containers")
-LONG = ("service_fields", "filters", "swarm", "root_rotation", "tasks")
+COMPACT = (
+    scenarios.service_updates,
+    scenarios.service_endpoints,
+    scenarios.service_refusals,
+    scenarios.files,
+    scenarios.networks,
+    scenarios.nodes,
+    scenarios.events,
+    scenarios.containers,
+    system_scenarios.protocol,
+)
+LONG = (
+    scenarios.service_fields,
+    scenarios.filters,
+    scenarios.swarm,
+    scenarios.root_rotation,
+    scenarios.tasks,
+    system_scenarios.ingress_network,
+    system_scenarios.task_containers,
+    system_scenarios.failed_updates,
+)
 SCENARIOS = [
-    *(pytest.param(getattr(scenarios, name), id=name) for name in COMPACT),
-    *(pytest.param(getattr(scenarios, name), id=name, marks=pytest.mark.long) for name in LONG),
+    *(pytest.param(scenario, id=scenario.__name__) for scenario in COMPACT),
+    *(pytest.param(scenario, id=scenario.__name__, marks=pytest.mark.long) for scenario in LONG),
     pytest.param(partial(scenarios.service_updates, rounds=150), id="service_updates_many", marks=pytest.mark.long),
 ]
 
 
-def record(scenario, api):
-    transcript = Transcript(api)
-    try:
-        scenario(transcript)
-    finally:
-        scenarios.clear(transcript)
-    return transcript
+def compare(name, record, sides):
+    """Record a scenario on Swarm and on stackd, and check the answers and the list of covered requests."""
+    with ThreadPoolExecutor() as pool:
+        swarm, ours = pool.map(record, sides)
+    if os.environ.get("REWRITE"):
+        coverage.record_covered(name, ours.requests)
+    unexplained = [text for mismatch in mismatches(swarm, ours) if not is_explained(text := f"{name}: {mismatch}")]
+    assert not unexplained, "\n".join(unexplained)
+    assert ours.requests == coverage.covered().get(name), "run the scenario with REWRITE=1 to update covered.txt"
 
 
+@needs_servers
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_stackd_answers_as_swarm_does(servers, scenario, request):
-    with ThreadPoolExecutor() as pool:
-        swarm, ours = pool.map(partial(record, scenario), servers)
-    found = (f"{request.node.callspec.id}: {mismatch}" for mismatch in mismatches(swarm, ours))
-    unexplained = [mismatch for mismatch in found if not is_explained(mismatch)]
-    assert not unexplained, "\n".join(unexplained)
+    def record(api):
+        transcript = Transcript(api)
+        try:
+            scenario(transcript)
+        finally:
+            scenarios.clear(transcript)
+        return transcript
+
+    compare(request.node.callspec.id, record, servers)
+
+
+@needs_servers
+@pytest.mark.long
+def test_nodes_form_and_leave_a_cluster_as_in_swarm(idle_pairs):
+    def record(pair):
+        transcript = Transcript(pair[0])
+        system_scenarios.membership(transcript, *pair[1:])
+        return transcript
+
+    compare("membership", record, idle_pairs)
+
+
+def test_every_served_route_and_filter_has_a_scenario():
+    assert {"POST /services/*/update", "ANY /swarm/init", "GET /tasks?node", "GET /events?scope"} <= coverage.served()
+    assert set(coverage.covered()) == {"membership", *(scenario.id for scenario in SCENARIOS)}
+    assert coverage.uncovered() == []
 
 
 def test_each_exception_is_a_row_of_the_manual():

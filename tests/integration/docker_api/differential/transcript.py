@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import re
 from typing import Any, NamedTuple
 
+from tests.integration.docker_api.differential.coverage import features_of
 from tests.support.clients.docker_api import ApiClient
 from tests.support.hosts.node import WAIT_SECONDS, poll_until
 
@@ -40,18 +42,27 @@ class Transcript:
     def __init__(self, api: ApiClient):
         self.api = api
         self.answers = {}
+        self.requests = set()
+        """The recorded requests in the notation of `coverage`."""
         self._names = {}
 
-    def call(self, label, method, path, body=None, *, only=None, **query):
+    def through(self, api: ApiClient):
+        """Return a client for another node that records into this transcript."""
+        other = copy.copy(self)
+        other.api = api
+        return other
+
+    def call(self, label, method, path, body=None, /, *, only=None, with_headers=(), headers=None, **query):
         """Send a request, record its status and body, and return the body. `only` reduces a successful body first."""
-        answer = self.api.request(method, path, body, **query)
+        answer = self.api.request(method, path, body, headers=headers, **query)
+        self.requests |= features_of(method, path, query)
         if answer.status == 201:
             self.name(answer.body.get("ID") or answer.body["Id"], body.get("Name") or "unnamed")
         shown = only(answer.body) if only is not None and answer.status < 400 else answer.body
-        self.note(label, {"status": answer.status, "body": shown})
+        self.note(label, {"status": answer.status, "body": shown, **{name: answer.headers.get(name) for name in with_headers}})
         return answer.body
 
-    def get(self, label, path, **options):
+    def get(self, label, path, /, **options):
         return self.call(label, "GET", path, **options)
 
     def note(self, label, value):
