@@ -217,4 +217,4 @@ def test_network_spec_is_parsed_with_its_address_pools_and_stack() -> None:
     assert (stack, spec.labels, spec.attachable) == ("shop", (("a", "b"),), True)
     assert spec.pools == (Pool(subnet="10.9.0.0/24", gateway="10.9.0.1"),)
     with pytest.raises(HttpError):
-        parse_network_spec({**data, "Ingress": True})
+        parse_network_spec({**data, "ConfigOnly": True})

@@ -330,7 +330,7 @@ def swarm(t):
         "labels": {"Labels": {"a": "1"}},
         "history": {"Orchestration": {"TaskHistoryRetentionLimit": 3}},
         "raft": {"Raft": {**spec["Raft"], "SnapshotInterval": 5000, "KeepOldSnapshots": 2}},
-        "ticks": {"Raft": {"LogEntriesForSlowFollowers": 400, "ElectionTick": 12, "HeartbeatTick": 2}},
+        "ticks": {"Raft": {**spec["Raft"], "LogEntriesForSlowFollowers": 400, "ElectionTick": 12, "HeartbeatTick": 2}},
         "heartbeat": {"Dispatcher": {"HeartbeatPeriod": 9 * SECOND}},
         "expiry": {"CAConfig": {"NodeCertExpiry": 48 * 3600 * SECOND}},
         "log driver": {"TaskDefaults": {"LogDriver": {"Name": "json-file", "Options": {"max-size": "1m"}}}},

@@ -198,3 +198,18 @@ def test_service_update_keeps_ports_that_differ_in_their_host_ip_and_refuses_mem
         assert stored.ports == (*ports, Port(target=81, published=81))
 
     with_docker(scenario)
+
+
+def test_ingress_network_can_be_replaced_once_it_is_removed_but_not_by_an_encrypted_one() -> None:
+    async def scenario(host: DockerHost) -> None:
+        async def create(**fields: object) -> int:
+            return (await host.post("/networks/create", {"Name": "mesh", "Driver": "overlay", "Ingress": True, **fields}))[0]
+
+        await host.manager.writer.submit(RaiseLevel(level=FEATURE_LEVEL))
+        assert await create() == 409
+        assert (await host.request("DELETE /v1.41/networks/ingress HTTP/1.1"))[0] == 204
+        assert [await create(Options={"encrypted": ""}), await create(), await create(Ingress=False)] == [400, 201, 409]
+        listed = json.loads((await host.request("GET /v1.41/networks HTTP/1.1"))[1])
+        assert [(one["Name"], one["Ingress"]) for one in listed] == [("mesh", True)]
+
+    with_docker(scenario, None)
