@@ -31,6 +31,10 @@ def canary_conflicts(spec: TaskSpec, mode: ServiceMode) -> Iterator[CanaryConfli
         yield CanaryConflict("the old and the new task would listen on the same ports of the host", "use an overlay network")
     if any(one.addresses for one in spec.networks):
         yield CanaryConflict("only one task can have its fixed IP address", "connect by service name")
+    if any(one.mac_address for one in spec.networks):
+        yield CanaryConflict("only one task can have its fixed MAC address", "remove `mac_address`")
+    if spec.network_of:
+        yield CanaryConflict("the old and the new task would listen in the same network namespace", "remove `network_mode`")
     if spec.fence:
         yield CanaryConflict("`fence` forbids two tasks of one replica", "remove `fence`")
 
