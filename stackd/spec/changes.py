@@ -27,6 +27,7 @@ _SECTIONS = {
     "reservations": "deploy.resources.reservations",
     "placement": "deploy.placement",
     "each_deploy": "x-stackd.run",
+    "run": "x-stackd.run",
     "backup": "x-stackd.backup",
     "pin_image": "x-stackd.pin_image",
     "canary": "x-stackd.update.canary",

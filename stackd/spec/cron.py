@@ -1,13 +1,14 @@
 """Parses and evaluates cron schedules such as `30 3 * * mon-fri` and `@daily`.
 
-A time skipped by a daylight saving change fires when it would have without the change. A repeated time fires once. As in cron,
-if both the day of the month and the weekday are restricted, a day matches if either one does.
+A time skipped by a daylight saving change fires when it would have without the change. A repeated time fires once, unless
+the schedule is for every hour: that one keeps its intervals. As in cron, if both the day of the month and the weekday are
+restricted, a day matches if either one does.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from functools import lru_cache
@@ -33,6 +34,9 @@ _FIELDS: tuple[tuple[str, int, int, tuple[str, ...]], ...] = (
 _SHORT = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 _PART = re.compile(r"(\*|\w+)(?:-(\w+))?(?:/(\d+))?")
 _FORM = 'five fields, such as "0 3 * * *" for daily at 03:00, or one of ' + ", ".join(_SHORT)
+
+_CLOCK_SHIFT = timedelta(minutes=30)
+"""The most that a daylight saving change within an hour can move one of its minutes beyond its first and last."""
 
 YEARS = 8
 """Number of years to search for a cron schedule's next run, enough to always include February 29."""
@@ -84,21 +88,43 @@ def load_time_zone(name: str) -> ZoneInfo:
         raise StackdError("spec.schedule.zone", f'unknown time zone "{shortened(name)}"', hint=hint) from None
 
 
+@lru_cache(1024)
 def next_after(schedule: Schedule, zone: ZoneInfo, at: Instant) -> Instant | None:
     """Return the schedule's first run after `at` in the given time zone, or None if it never runs."""
     moment = datetime.fromtimestamp(at // SECOND, UTC)
     first = moment.astimezone(zone).date() - timedelta(days=1)  # a time skipped at midnight falls on the next day
     for offset in range(YEARS * 366):
         day = first + timedelta(days=offset)
-        if schedule.has(day) and (found := min((one for one in _moments(schedule, zone, day) if one > moment), default=None)):
+        if schedule.has(day) and (found := _first_on(schedule, zone, day, moment)):
             return Instant(round(found.timestamp()) * SECOND)
     return None
 
 
-def _moments(schedule: Schedule, zone: ZoneInfo, day: date) -> Iterator[datetime]:
-    for hour in schedule.hours:
-        for minute in schedule.minutes:
-            yield datetime.combine(day, time(hour, minute), zone).astimezone(UTC)
+def next_times(expression: str, time_zone: str, at: Instant, count: int = 3) -> tuple[str, ...]:
+    """Return the next runs of a cron expression after `at`, as RFC 3339 times in its time zone. Raises StackdError."""
+    schedule, zone = parse_schedule(expression), load_time_zone(time_zone)
+    times: list[str] = []
+    while len(times) < count and (found := next_after(schedule, zone, at)) is not None:
+        times.append(datetime.fromtimestamp(found // SECOND, zone).isoformat())
+        at = found
+    return tuple(times)
+
+
+def _first_on(schedule: Schedule, zone: ZoneInfo, day: date, after: datetime) -> datetime | None:
+    """Return the schedule's first run on a local day that is later than `after`, or None."""
+    folds = (0, 1) if len(schedule.hours) == 24 else (0,)
+
+    def moments(hour: int, minutes: Iterable[int]) -> Iterator[datetime]:
+        for minute in minutes:
+            readings = [datetime.combine(day, time(hour, minute, fold=fold), zone).astimezone(UTC) for fold in folds]
+            yield from (readings[0], max(readings))  # the second reading is later only for a repeated time
+
+    found = None
+    for hour in sorted(schedule.hours):
+        ends = list(moments(hour, (0, 59)))
+        if max(ends) + _CLOCK_SHIFT > after and (found is None or min(ends) - _CLOCK_SHIFT < found):
+            found = min(filter(None, (found, *(one for one in moments(hour, schedule.minutes) if one > after))), default=None)
+    return found
 
 
 def _numbers(word: str, name: str, lowest: int, highest: int, words: tuple[str, ...]) -> frozenset[int]:

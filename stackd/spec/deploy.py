@@ -82,6 +82,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         drain_start_first=extension.drain == "start-first",
         when_lost=enum_or_default(WhenLost, extension.when_lost, WhenLost.WAIT),
         each_deploy=extension.run == "each-deploy",
+        run=extension.trigger,
         backup=extension.backup,
         pin_image=bool(extension.pin_image),
         canary=_canary(extension.canary),
@@ -124,10 +125,13 @@ def _dependency(name: str, document: DependencyDocument | None) -> Dependency:
 
 
 def restart_of(service: ServiceDocument) -> RestartPolicy:
-    """Return the restart policy from `deploy.restart_policy`, else from `restart`, else the default."""
+    """Return the restart policy from `deploy.restart_policy`, else from `restart`, else the default. A job that runs on a
+    schedule or by hand is not retried by default.
+    """
     if service.deploy.restart_policy is not None:
         return _restart(service.deploy.restart_policy)
-    return shorthand.parse_or_default(shorthand.restart, service.restart, None) or RestartPolicy()
+    default = RestartPolicy() if service.extension.trigger is None else RestartPolicy(condition=RestartCondition.NONE)
+    return shorthand.parse_or_default(shorthand.restart, service.restart, None) or default
 
 
 def _restart(document: RestartDocument) -> RestartPolicy:

@@ -15,6 +15,7 @@ from msgspec import field
 from stackd.base.time import Duration
 from stackd.spec.block_io import BlockIo
 from stackd.spec.nodes import Node
+from stackd.spec.run import RunDocument, RunSettings, run_settings
 from stackd.spec.stack import BackupSettings, Route
 
 T_co = TypeVar("T_co", covariant=True)
@@ -238,13 +239,18 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     drain_time: Duration | None = None
     when_lost: str = ""
     progress_deadline: Duration | None = None
-    run: str = ""
+    run: str | RunDocument = ""
     backup: BackupSettings | None = None
     routes: tuple[Located[Route], ...] = ()
     docker_socket: str = ""
     confirm: tuple[str, ...] = ()
     env_file: str = ""
     canary: CanaryDocument | None = None
+
+    @property
+    def trigger(self) -> RunSettings | None:
+        """Return the settings of a job that runs on a schedule or by hand, or None for any other service."""
+        return run_settings(self.run)
 
 
 class ServiceDocument(msgspec.Struct, frozen=True, kw_only=True):

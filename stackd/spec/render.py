@@ -139,7 +139,7 @@ def _extension(section: Extension) -> dict[str, Any]:
         "docker_socket": section.docker_socket,
         "volumes": volumes,
         "update": {**deadline, **canary} or None,
-        "run": section.run,
+        "run": section.run if isinstance(section.run, str) else _record(section.run),
         "backup": _backup(section.backup) if section.backup is not None else None,
         "confirm": list(section.confirm),
         "route": [_route(one.value) for one in section.routes],

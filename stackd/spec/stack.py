@@ -16,6 +16,7 @@ from stackd.base.records import Pairs, Record
 from stackd.base.time import MINUTE, SECOND, Duration
 from stackd.spec.block_io import BlockIo
 from stackd.spec.canary import CanarySettings
+from stackd.spec.run import RunSettings
 
 REPLICAS_MAX = 100_000
 """Maximum number of replicas of a service. It keeps a typo from exhausting memory. Swarm has no such limit."""
@@ -497,6 +498,7 @@ class ServiceSettings(Record):
     - `max_concurrent`: 0 runs all completions of a job at once.
     - `drain_start_first`: start a task's replacement before stopping it on a drained node.
     - `each_deploy`: rerun a job whenever anything else in its stack is deployed.
+    - `run`: set for a job that runs on a schedule or by hand.
     - `routes`: the host names that ingress nodes route to the service.
     - `pin_image`: keep the digest of the image tag when anything but the image changes.
     - `exposed_ports`: the TCP ports that the service's `expose` key lists.
@@ -518,6 +520,7 @@ class ServiceSettings(Record):
     exposed_ports: Annotated[tuple[int, ...], since(6)] = ()
     pin_image: Annotated[bool, since(6)] = False
     canary: Annotated[CanarySettings | None, since(6)] = None
+    run: Annotated[RunSettings | None, since(6)] = None
 
 
 class KeyEffect(enum.StrEnum):

@@ -1,5 +1,5 @@
-"""Checks the time zones of backup schedules. This reads the host's time zone database, so it cannot be part of the cluster's
-other validation of a deploy, which must do no I/O.
+"""Checks the time zones of backup and job schedules. This reads the host's time zone database, so it cannot be part of the
+cluster's other validation of a deploy, which must do no I/O.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from stackd.spec.stack import StackSpec
 
 
 def check_time_zones(stacks: Iterable[StackSpec]) -> None:
-    """Raise StackdError `spec.schedule.zone` if a backup schedule names a time zone that this host does not know."""
+    """Raise StackdError `spec.schedule.zone` if a schedule names a time zone that this host does not know."""
     for stack in stacks:
         for service in stack.services:
-            if service.settings.backup is not None:
-                load_time_zone(service.settings.backup.time_zone)
+            for settings in filter(None, (service.settings.backup, service.settings.run)):
+                load_time_zone(settings.time_zone)

@@ -18,6 +18,7 @@ from stackd.spec.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MI
 from stackd.spec.canary_conflicts import canary_conflicts
 from stackd.spec.compose_keys import MAC_ADDRESS
 from stackd.spec.cron import parse_schedule
+from stackd.spec.deploy import JOB_MODES
 from stackd.spec.nodes import shortened
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
 from stackd.spec.read.resources import cpu_list
@@ -112,6 +113,10 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
         yield from invalid_schedule(settings.backup)
     for conflict in canary_conflicts(spec, settings.mode) if settings.canary is not None else ():
         yield InvalidValue("spec.canary.conflict", f"a canary is not possible: {conflict.reason}")
+    if settings.run is not None and settings.mode not in JOB_MODES:
+        yield InvalidValue("spec.deploy.mode", "only a job can run on a schedule or by hand")
+    if settings.run is not None and settings.run.schedule:
+        yield from _parse_errors(parse_schedule, settings.run.schedule)
 
 
 def _invalid_kernel_settings(spec: TaskSpec) -> Iterator[InvalidValue]:

@@ -77,7 +77,11 @@ class _Checker:
 
     def check_restart(self) -> None:
         """Warn about `restart: "no"`, which the Docker CLI treats as unset, so tasks are still restarted."""
-        if self._service.restart == "no" and self._service.deploy.restart_policy is None:
+        if (
+            self._service.restart == "no"
+            and self._service.deploy.restart_policy is None
+            and not self._service.extension.trigger
+        ):
             path, hint = f"{self._path}.restart", "use deploy.restart_policy.condition: none"
             self._problems.warning(
                 "spec.value.ignored", f'{path}: "no" has no effect in a stack; tasks are still restarted', path, hint

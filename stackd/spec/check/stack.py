@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from stackd.spec import shorthand, templating
 from stackd.spec.check.dependencies import check_dependencies
+from stackd.spec.check.jobs import check_jobs
 from stackd.spec.check.ports import check_ports
 from stackd.spec.check.routes import check_routes
 from stackd.spec.check.service import check_service
@@ -30,6 +31,7 @@ def check(document: StackDocument, stack: str, problems: PathProblems) -> None:
     check_volumes(document, problems)
     check_text_numbers(document, problems)
     check_dependencies(document, problems)
+    check_jobs(document, problems)
     sections: tuple[tuple[str, Mapping[str, Named]], ...] = (
         ("networks", document.networks),
         ("configs", document.configs),

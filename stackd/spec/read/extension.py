@@ -17,10 +17,10 @@ from stackd.spec.read.amounts import duration
 from stackd.spec.read.backup import read_backup
 from stackd.spec.read.canary import read_canary
 from stackd.spec.read.routes import read_routes
+from stackd.spec.read.run import read_run
 from stackd.spec.read.value import Fields, Value
 from stackd.spec.stack import EXECUTORS, Route, WhenLost
 
-_RUNS = ("on-change", "each-deploy")
 _DRAIN_ORDERS = ("stop-first", "start-first")
 
 
@@ -34,7 +34,7 @@ def read_stack_extension(value: Value) -> Extension:
 def read_service_extension(value: Value) -> Extension:
     fields = value.fields(keys.SERVICE_EXTENSION)
     deadline, canary = _update(fields["update"]) if "update" in fields else (None, None)
-    run = fields.read("run", lambda field: field.choice(_RUNS), "")
+    run = fields.read("run", read_run, "")
     backup = fields.read("backup", read_backup, None)
     none: tuple[Located[Route], ...] = ()
     routes = fields.read("route", read_routes, none)

@@ -173,6 +173,8 @@ FORWARD_AUTH = _keys("url headers sign_in")
 
 VOLUMES_EXTENSION = _keys("when_lost")
 
+RUN = _keys("schedule time_zone timeout")
+
 BACKUP = _keys("to schedule time_zone keep before hold")
 
 BACKUP_KEEP = _keys("last daily weekly monthly")

@@ -160,6 +160,10 @@ services:
     credential_spec: {config: text}
     isolation: default
     deploy: {mode: replicated-job, replicas: 4}
+  weekly:
+    image: report
+    deploy: {mode: replicated-job}
+    x-stackd: {run: {schedule: 30 2 * * 0, time_zone: Europe/Berlin, timeout: 1h}}
   base: {image: postgres, stop_grace_period: 1m, x-stackd: {drain: start-first}}
 networks:
   front:

@@ -61,3 +61,9 @@ def test_unknown_time_zone_is_rejected_with_a_suggestion() -> None:
     with pytest.raises(StackdError) as refused:
         load_time_zone("Europe/Berln")
     assert refused.value.hint == 'did you mean "Europe/Berlin"?'
+
+
+def test_schedule_for_every_hour_does_not_pause_when_the_clock_goes_back() -> None:
+    assert following("*/5 * * * *", "2027-10-31T02:55:00+02:00", "Europe/Berlin") == "2027-10-31T02:00+01:00"
+    assert following("*/5 * * * *", "2027-10-31T02:00:00+01:00", "Europe/Berlin") == "2027-10-31T02:05+01:00"
+    assert following("30 * * * *", "2027-03-28T01:30:00+01:00", "Europe/Berlin") == "2027-03-28T03:30+02:00"

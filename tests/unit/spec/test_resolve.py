@@ -346,7 +346,7 @@ def test_equivalent_spellings_have_the_same_spec_digest(one: str, other: str) ->
 
 def test_less_common_service_keys_resolve_to_the_expected_spec() -> None:
     loaded = load(FURTHER_KEYS)
-    base, db, web = loaded.spec.services
+    base, db, web, _ = loaded.spec.services
     container = web.task.container
     assert container.cap_add == ("CAP_NET_ADMIN",)
     assert container.cap_drop == ("ALL",)

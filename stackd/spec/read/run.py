@@ -1,0 +1,39 @@
+"""Reads a service's `x-stackd.run`, which says when a job runs."""
+
+from __future__ import annotations
+
+from stackd.spec.cron import load_time_zone, parse_schedule
+from stackd.spec.read import keys
+from stackd.spec.read.amounts import duration
+from stackd.spec.read.value import Value
+from stackd.spec.run import BY_HAND, RunDocument
+
+_WORDS = ("on-change", "each-deploy", BY_HAND)
+
+
+def read_run(value: Value) -> str | RunDocument:
+    """Read the short form, which is one word, or the long form with a schedule."""
+    if value.is_mapping():
+        return _read_settings(value)
+    if value.is_text() and (value.text().startswith("@") or len(value.text().split()) > 1):
+        value.expected("a mapping", 'write the schedule as run: {schedule: "30 2 * * *"}')
+        return ""
+    return value.choice(_WORDS)
+
+
+def _read_settings(value: Value) -> RunDocument:
+    fields = value.fields(keys.RUN)
+    schedule = fields.read("schedule", lambda field: field.sound_text(_check_schedule), "")
+    if "schedule" not in fields or (fields["schedule"].is_text() and not schedule) or fields["schedule"].is_empty():
+        hint = f'add schedule: "30 2 * * *" for daily at 02:30, or schedule: {BY_HAND}'
+        value.key_error("spec.schedule.bad", f"{value.name()} has no schedule", hint)
+    return RunDocument(
+        schedule=schedule,
+        time_zone=fields.read("time_zone", lambda field: field.sound_text(load_time_zone), ""),
+        timeout=fields.read("timeout", duration, None),
+    )
+
+
+def _check_schedule(text: str) -> None:
+    if text != BY_HAND:
+        parse_schedule(text)

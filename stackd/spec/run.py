@@ -1,0 +1,44 @@
+"""The settings of a triggered job: one that runs on a schedule or by hand, and never because it was deployed."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+import msgspec
+
+from stackd.base.records import Record
+from stackd.base.time import Duration
+
+BY_HAND = "by-hand"
+"""The value of `x-stackd.run`, or of its `schedule`, for a job that only `stackd run` starts."""
+
+
+class RunSettings(Record):
+    """The settings of a triggered job. `schedule` is a cron expression, or "" if the job runs only by hand. A run that lasts
+    longer than `timeout_ns` is stopped and has failed; 0 is no limit.
+    """
+
+    needs_level: ClassVar[int] = 6
+
+    schedule: str = ""
+    time_zone: str = "UTC"
+    timeout_ns: Duration = Duration(0)
+
+
+class RunDocument(msgspec.Struct, frozen=True, kw_only=True):
+    """The long form of `x-stackd.run` as it is written. The defaults stand for absent keys, which an override file keeps."""
+
+    schedule: str = ""
+    time_zone: str = ""
+    timeout: Duration | None = None
+
+
+def run_settings(written: str | RunDocument) -> RunSettings | None:
+    """Return the settings for a value of `x-stackd.run`, or None if deployments run the job."""
+    if isinstance(written, str):
+        return RunSettings() if written == BY_HAND else None
+    return RunSettings(
+        schedule="" if written.schedule == BY_HAND else written.schedule,
+        time_zone=written.time_zone or "UTC",
+        timeout_ns=written.timeout or Duration(0),
+    )
