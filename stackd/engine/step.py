@@ -34,7 +34,7 @@ from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import assign
-from stackd.engine.slots import global_service, jobs, reaper, replicated
+from stackd.engine.slots import global_service, jobs, reaper, replicated, triggered_jobs
 from stackd.engine.slots.canary import check_canary, fill_canary
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
@@ -156,7 +156,7 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
         return
     if service.next is not None and not service.removing:
         service = apply_pending_version(draft, dirty, service)
-        if service.next is not None:
+        if service.next is not None and not service.is_triggered:
             dirty.waiting.add(service_id)
     if not service.is_shutting_down and check_canary(draft, service):
         service = draft.services.get(service_id) or service  # a failed canary may have rolled it back
@@ -165,6 +165,8 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
         _reconcile_beside_canary(draft, service, dirty.services[service_id])
         if unfinished_canary(draft, service) is not None:
             return
+    if service.is_triggered or service.runs is not None:
+        service = triggered_jobs.with_current_schedule(draft, service)
     slots = SlotSet(draft, service, dirty.services[service_id])
     reconcile_volumes(slots)
     if service.is_shutting_down:
@@ -177,6 +179,9 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     for slot in draft.budgeted(service_id, slots):
         advance_slot(slots, slot)
     orphan_lost(slots)
+    if present.is_triggered:
+        _advance_run(slots, dirty)
+        return
     if not has_started(draft, present):
         if waits_for_dependencies(draft, present) or is_update_blocked(draft, present):
             dirty.waiting.add(service_id)
@@ -196,6 +201,18 @@ def _reconcile_beside_canary(draft: Draft, service: Service, scope: Scope) -> No
     _orchestrate(slots)
     suspend_update(slots)
     fill_canary(draft, service)
+
+
+def _advance_run(slots: SlotSet, dirty: Dirty) -> None:
+    """Advance the run of a triggered job. After its end, have the job reconciled again if a new version has waited for that."""
+    draft, service_id = slots.draft, slots.service.id
+    triggered_jobs.reconcile(slots)
+    service = draft.services.get(service_id) or slots.service
+    run = triggered_jobs.current_run(service)
+    if run is None and service.next is not None:
+        draft.more[service_id] = None
+    elif run is not None and run.result is None and service.settings.depends_on and not has_started(draft, service):
+        dirty.waiting.update([service_id] if still_waits(draft, service) else ())
 
 
 def _orchestrate(slots: SlotSet) -> None:

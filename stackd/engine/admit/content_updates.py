@@ -55,11 +55,12 @@ def update_content_users(
 ) -> None:
     """Update all services that use the `renewed` configs and secrets to the current content, except in the stacks in `but`.
 
-    Jobs are skipped until their next deployment, because a new spec would run them again.
+    A job that a new spec would run again is skipped until its next deployment.
     """
     contents = {(kind, name): _digest_of(draft, kind, name) for kind, name in renewed}
     for service in list(draft.services.values()) if contents else ():
-        if service.removing or service.settings.mode in JOB_MODES or service.stack in but:
+        would_run = service.settings.mode in JOB_MODES and not service.is_triggered
+        if service.removing or would_run or service.one_off is not None or service.stack in but:
             continue
         if (version := service.next) is not None:
             later = msgspec.structs.replace(version, spec=_renewed_spec(draft, version.spec, contents))

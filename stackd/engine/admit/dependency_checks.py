@@ -9,8 +9,12 @@ from stackd.engine.state.manifest import StackManifest
 def check_dependencies(stack: StackManifest) -> None:
     """Raise Refusal if a required dependency is not in the stack, or if the dependencies form a cycle."""
     needs = {one.name: [dependency.service for dependency in one.settings.depends_on] for one in stack.services}
+    triggered = {one.name for one in stack.services if one.settings.run is not None}
     for one in stack.services:
         for dependency in one.settings.depends_on:
+            if dependency.service in triggered:
+                message = f'{stack.name}_{one.name} depends on "{dependency.service}", which runs on a schedule or by hand'
+                raise Refusal("spec.dependency.triggered", message, "remove the dependency")
             if dependency.required and dependency.service not in needs:
                 raise Refusal(
                     "deploy.depends.missing",

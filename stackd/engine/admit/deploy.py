@@ -342,7 +342,7 @@ class _Deployment:
         allowed = self.rights.grant(stack.name, name, wanted, service, source=stack.owner.source)
         if service is None:
             service = self._create(stack, one, allowed, name)
-        elif self._given.back_from and service.iteration:
+        elif self._given.back_from and service.iteration and not (service.is_triggered and one.settings.run):
             return False  # never revert a job: its effects remain, and an older version may not handle them
         else:
             unchanged = self._if_unchanged(service, self._keep_force(service, one.spec), one.settings, allowed)

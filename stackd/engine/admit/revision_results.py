@@ -141,7 +141,7 @@ def _result(view: View, revision: Revision, dirty: Dirty) -> _Result:
     def whole(pairs: list[tuple[Service, _Member]]) -> Iterator[_Result]:
         return (_service_result(view, one, None) for _, one in pairs)
 
-    if _ROLLING in marked(others) or any(view.ledger.underway.count(service.id) for service, _ in own):
+    if _ROLLING in marked(others) or any(view.ledger.underway.count(row.id) for row, _ in own if not row.is_triggered):
         return _ROLLING
     if (result := _failure_first(whole(own))) is not _CONVERGED:
         return result

@@ -17,13 +17,14 @@ from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
 from stackd.engine.slots.canary import begin_canary
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.rollout import next_iteration, present_as_previous, roll_back
+from stackd.engine.slots.triggered_jobs import is_mid_run
 from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.values import ACTIVE, Principal
+from stackd.engine.state.values import ACTIVE, NextVersion, Principal
 from stackd.engine.state.view import View
 from stackd.spec.changes import changed_fields, summarize_changes
 from stackd.spec.digest import spec_digest
@@ -51,7 +52,11 @@ def change_service(
 ) -> Service:
     """Store a new spec or new settings for a service. If an internal error had stopped the service's reconciliation, it
     resumes. A change that `is_revert` returns to an earlier deployment, and has no canary.
+
+    The change of a triggered job is queued until the end of a run in progress.
     """
+    if is_mid_run(draft, service):
+        return _queue_change(draft, dirty, service, spec, settings, principal, fields)
     scaled_only = spec == service.spec and _unscaled(settings) == _unscaled(service.settings)
     rollout = draft.rollouts.get(service.id)
     rolling = rollout is not None and rollout.state in ACTIVE
@@ -61,8 +66,8 @@ def change_service(
         service,
         spec=spec,
         settings=settings,
-        iteration=next_iteration(service, spec),
         previous=_rescaled_previous(service, settings) if scaled_only and (rolling or is_untested) else previous,
+        iteration=next_iteration(service, spec, settings),
         version=draft.next_version,
         spec_version=fields.pop("spec_version", draft.next_version),
         updated_at=draft.now,
@@ -86,6 +91,26 @@ def change_service(
     if not scaled_only and not is_revert:
         begin_canary(draft, changed)
     return changed
+
+
+def _queue_change(
+    draft: Draft,
+    dirty: Dirty,
+    service: Service,
+    spec: SpecDigest,
+    settings: ServiceSettings,
+    principal: Principal,
+    fields: dict[str, Any],
+) -> Service:
+    """Store a change of a job as its pending version. If the caller has amended an existing pending version, keep that."""
+    allowed = fields.pop("allowed", service.allowed)
+    version = NextVersion(spec=spec, settings=settings, spec_version=draft.next_version, at=draft.now, allowed=allowed)
+    queued = msgspec.structs.replace(service, next=service.next or version, version=draft.next_version, frozen="", **fields)
+    draft.put(queued)
+    dirty.mark([service.id])
+    message, revision = "the change applies from the next run", fields.get("revision", RevisionId(""))
+    draft.event("service.waits", service.name, message, stack=service.stack, principal=principal, revision=revision)
+    return queued
 
 
 def _unscaled(settings: ServiceSettings) -> ServiceSettings:
@@ -149,6 +174,9 @@ def force_update(draft: Draft, dirty: Dirty, given: ForceUpdate) -> Applied:
     The service still matches its stack file, so `--override` is not required for a stack synced from git.
     """
     service = service_of(draft, given.name, given.version)
+    if service.is_triggered:
+        message = f"cannot force an update of {service.name}: the job runs on a schedule or by hand"
+        raise Refusal("run.forced", message, f"run `stackd run {service.name}` to run it now")
     present = existing_spec(draft, service.spec)
     spec = msgspec.structs.replace(present, force=present.force + 1)
     digest = spec_digest(spec)

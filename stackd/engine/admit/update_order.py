@@ -8,6 +8,7 @@ import msgspec
 
 from stackd.engine.admit.services import change_service
 from stackd.engine.slots.dependencies import has_started
+from stackd.engine.slots.triggered_jobs import is_mid_run
 from stackd.engine.slots.update_order import has_ordered_updates, is_update_blocked, update_blockers
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
@@ -31,7 +32,7 @@ def apply_pending_version(draft: Draft, dirty: Dirty, service: Service) -> Servi
     schedule another check for then.
     """
     version = service.next
-    if version is None or service.removing:
+    if version is None or service.removing or is_mid_run(draft, service):
         return service
     if not is_update_blocked(draft, service):
         return _submit(draft, dirty, service, version)

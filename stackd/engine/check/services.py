@@ -30,6 +30,7 @@ def check_services(old: View, new: View) -> Iterator[str]:
         if service.removing or service.frozen or service.spec not in new.specs:
             continue
         yield from _check_job(old, new, service)
+        yield from _check_runs(old, new, service)
         yield from _check_moves(old, new, service)
         yield from check_canary(old, new, service)
         yield from _check_fences(old, new, service)
@@ -50,6 +51,22 @@ def _check_job(old: View, new: View, service: Service) -> Iterator[str]:
     width = service.settings.max_concurrent or service.settings.replicas
     if len(runs.active) > width:
         yield f"job {service.name} has {len(runs.active)} concurrent runs, but the limit is {width}"
+
+
+def _check_runs(old: View, new: View, service: Service) -> Iterator[str]:
+    """Check that a triggered job gets tasks only during a run, and that a run starts only for an unserved scheduled time."""
+    before = old.services.get(service.id)
+    if service.runs is None or before is None or before.runs is None:
+        return
+    runs, served = service.runs, before.runs.served_until
+    if runs.served_until < served:
+        yield f"the schedule of {service.name} went backwards"
+    run = runs.current or runs.last
+    if service.iteration != before.iteration and run is not None and run.iteration > before.iteration and 0 < run.due <= served:
+        yield f"{service.name} started a run for the time {run.due}, which was already served"
+    is_idle = runs.current is None and before.runs.current is None
+    if is_idle and any(task.id not in old.tasks for task in new.each_task_of_service(service.id)):
+        yield f"{service.name} got a task outside a run"
 
 
 def _check_moves(old: View, new: View, service: Service) -> Iterator[str]:

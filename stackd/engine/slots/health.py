@@ -120,6 +120,8 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
         return ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, f"being removed, {_count_phrase(left)} left")
     if service.spec not in view.specs:
         return ServiceCondition(FAILED, ConditionKind.FROZEN, f"the service's spec {service.spec} is missing")
+    if service.is_triggered:
+        return None  # no deployment waits for its runs, or fails with them
     if (condition := _dependency_condition(view, service)) is not None:
         return condition
     rollout = view.rollouts.get(service.id)

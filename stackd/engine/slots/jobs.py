@@ -17,6 +17,8 @@ from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.dirty import SlotKey
 from stackd.engine.state.task_state import is_terminal
 
+FIRST_SLOT: SlotKey = (1, NodeId(""))
+
 
 def reconcile_replicated(slots: SlotSet) -> None:
     """Start the missing runs of a replicated job up to its concurrency limit, and remove surplus runs."""

@@ -24,7 +24,7 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, PreviousSpec, RolloutState
 from stackd.engine.state.view import View
-from stackd.spec.stack import FailureAction, UpdateConfig, UpdateOrder
+from stackd.spec.stack import FailureAction, ServiceSettings, UpdateConfig, UpdateOrder
 
 
 def update_config_of(service: Service, rollout: Rollout | None) -> UpdateConfig:
@@ -233,7 +233,7 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
         raise LookupError(f"{service.name} has no previous spec")
     restored = msgspec.structs.replace(
         service,
-        iteration=next_iteration(service, previous.spec),
+        iteration=next_iteration(service, previous.spec, previous.settings),
         spec=previous.spec,
         settings=previous.settings,
         spec_version=previous.spec_version,
@@ -249,11 +249,11 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
         start_rollout(draft, restored, RolloutState.ROLLBACK_STARTED, message, total=0, cause=cause)
 
 
-def next_iteration(service: Service, spec: SpecDigest) -> int:
+def next_iteration(service: Service, spec: SpecDigest, settings: ServiceSettings) -> int:
     """Return a job's iteration number after a change to `spec`, or 0 for other services. A new spec increments it (semantics
-    7).
+    7), unless the job runs on a schedule or by hand.
     """
-    return service.iteration + (spec != service.spec) if service.iteration else 0
+    return service.iteration + (spec != service.spec and settings.run is None) if service.iteration else 0
 
 
 def present_as_previous(service: Service) -> PreviousSpec:

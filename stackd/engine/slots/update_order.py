@@ -45,6 +45,8 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
     """Return the dependencies that block a service's pending update, first start or new job iteration. Empty for an unchanged
     service.
     """
+    if service.is_triggered and (service.next is not None or service.runs is None or service.runs.current is None):
+        return []  # its runs wait, not its versions
     if service.next is not None:
         return list(_dependency_blockers(view, service))
     if has_started(view, service):
@@ -74,6 +76,8 @@ def _dependency_blockers(view: View, service: Service) -> Iterator[UpdateBlocker
     because a direct dependency may be unchanged while its own dependency is being updated.
     """
     submitted = service.next.at if service.next is not None else service.updated_at
+    if service.runs is not None and service.runs.current is not None:
+        submitted = service.runs.current.started_at
     left, seen = [service], {service.id}
     while left:
         dependent = left.pop()

@@ -22,6 +22,7 @@ from stackd.engine.state.environments import Preview
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.manifest import Manifest
+from stackd.engine.state.runs import OneOff, Runs
 from stackd.engine.state.status import (
     Endpoint,
     NetworkStatus,
@@ -233,10 +234,17 @@ class Service(Record, tag="service"):
     docker_spelling: Annotated[bytes, since(DOCKER_API_LEVEL)] = b""
     """The spelling of the spec in a Docker client's last request. Only `docker_api.spelling` interprets it."""
     reads_label_rules: Annotated[bool, since(ROUTE_RULES_LEVEL)] = False
+    runs: Annotated[Runs | None, since(6)] = None
+    one_off: Annotated[OneOff | None, since(6)] = None
 
     @property
     def key(self) -> str:
         return self.id
+
+    @property
+    def is_triggered(self) -> bool:
+        """Return True for a job that runs on a schedule or by hand, and never because it was deployed."""
+        return self.settings.run is not None
 
     @property
     def is_shutting_down(self) -> bool:

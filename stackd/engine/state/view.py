@@ -107,7 +107,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
         case Service():
             needs = row.settings.depends_on + (row.next.settings.depends_on if row.next is not None else ())
             depends = {f"dependents:{row.stack}_{one.service}": None for one in needs}
-            return (f"stack:{row.stack}", *depends, "removed-services" if row.removing else f"name:{row.name}")
+            member = f"stack:{row.stack}" if row.one_off is None else f"one-offs:{row.stack}"
+            return (member, *depends, "removed-services" if row.removing else f"name:{row.name}")
         case Revision():
             return (f"revision:{row.state}",)
         case Node():
@@ -300,8 +301,12 @@ class View:
         return list(self.keys(_NAMED[kind], f"{kind}-name:{name.lower()}"))
 
     def services_of_stack(self, stack: str) -> list[Service]:
-        """Return the services of a stack, including those being removed."""
+        """Return the services of a stack, including those being removed, but not its one-off commands."""
         return self._rows(Service, f"stack:{stack}")
+
+    def one_offs_of_stack(self, stack: str) -> list[Service]:
+        """Return the jobs that run one-off commands with the settings of a stack's services."""
+        return self._rows(Service, f"one-offs:{stack}")
 
     def removed_services(self) -> list[Service]:
         """Return the services that are being removed."""

@@ -187,7 +187,7 @@ def _rollback_changes(view: View, manifests: dict[str, StackManifest], gone: Seq
             service, one = present.get(name), wanted.get(name)
             if service is None or one is None:
                 yield RevisionChangeView(service=name, action="remove" if one is None else "create")
-            elif not service.iteration:
+            elif not service.iteration or (service.is_triggered and one.settings.run):
                 running = msgspec.structs.replace(service, next=None)
                 now = ServiceManifest(name=one.name, spec=service.spec, settings=service.settings)
                 yield from () if has_definition(view, running, one) else _updates(view, name, now, one)
@@ -205,7 +205,8 @@ def _rollback_warnings(view: View, rollback: _Rollback) -> Iterator[str]:
     for stack in manifests.values():
         for one in stack.services:
             service = view.service_named(f"{stack.name}_{one.name}")
-            if service is not None and service.iteration and not has_definition(view, service, one):
+            is_reverted = service is not None and service.is_triggered and one.settings.run
+            if service is not None and service.iteration and not is_reverted and not has_definition(view, service, one):
                 yield f"the job {service.name} is not run again, and what its later version did is not undone"
 
 

@@ -1,0 +1,71 @@
+"""The stored runs of triggered jobs, which start on a schedule or by hand, and of one-off commands (design/033).
+
+A run is one iteration of its job. These records are part of `Service`, but writing them doesn't change its version.
+"""
+
+from __future__ import annotations
+
+import enum
+
+from stackd.base.records import Record
+from stackd.base.time import Instant
+
+
+class RunResult(enum.StrEnum):
+    COMPLETED = "completed"
+    FAILED = "failed"
+    TIMED_OUT = "timed-out"
+    STOPPED = "stopped"
+
+
+class Run(Record):
+    """One run of a job. `due` is the scheduled time that started it, or 0 if it was started by hand.
+
+    `result` is set as soon as it is certain, with the reason in `message`. `finished_at` is set once all tasks have stopped.
+    `exit_code` and `last_lines` are those of a task that did not complete.
+    """
+
+    iteration: int
+    started_at: Instant
+    due: Instant = Instant(0)
+    result: RunResult | None = None
+    message: str = ""
+    finished_at: Instant = Instant(0)
+    exit_code: int | None = None
+    last_lines: tuple[str, ...] = ()
+
+    @property
+    def has_failed(self) -> bool:
+        return self.result in (RunResult.FAILED, RunResult.TIMED_OUT)
+
+
+class Runs(Record):
+    """The runs of a triggered job.
+
+    - `current`, `last`: the run in progress, and the latest finished one.
+    - `served_until`: no scheduled time up to this one starts a run any more. It never decreases.
+    - `schedule`, `time_zone`: the schedule that `served_until` belongs to.
+    - `skipped`: the number of scheduled times that were skipped because of the current run.
+    - `paused_at`, `paused_by`: set while the schedule is paused.
+    """
+
+    current: Run | None = None
+    last: Run | None = None
+    served_until: Instant = Instant(0)
+    schedule: str = ""
+    time_zone: str = ""
+    skipped: int = 0
+    paused_at: Instant = Instant(0)
+    paused_by: str = ""
+
+
+class OneOff(Record):
+    """The origin of a job that runs one command with the settings of the service named `service`.
+
+    `slot` is the replica of that service whose volumes it uses. With `awaits_client`, its task is prepared but not started.
+    """
+
+    service: str
+    slot: int
+    is_attached: bool = False
+    awaits_client: bool = False
