@@ -105,6 +105,8 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.registries import set_images, set_login
 from stackd.engine.admit.removal import remove_service, remove_stack
 from stackd.engine.admit.rollout_pause import pause_service
+from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
+from stackd.engine.admit.runs import serve_scheduled_time, start_run, stop_run
 from stackd.engine.admit.services import force_update, rollback_service, scale_service, set_spec
 from stackd.engine.admit.sources import (
     approve_source,
@@ -216,6 +218,12 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return pause_service(draft, dirty, given)
         case JudgeCanary():
             return judge_canary(draft, dirty, given)
+        case ScheduledTime():
+            return serve_scheduled_time(draft, dirty, given)
+        case StartRun():
+            return start_run(draft, dirty, given)
+        case StopRun():
+            return stop_run(draft, dirty, given)
         case RemoveService():
             return remove_service(draft, dirty, given)
         case RegisterNode():

@@ -13,6 +13,7 @@ from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.admit.canary_inputs import JudgeCanary
+from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Blob, Certificate, CertificateAuthority, CertificateOrder, Node, Source, SpecRow
@@ -689,6 +690,9 @@ Input = (
     | RollbackService
     | PauseService
     | JudgeCanary
+    | ScheduledTime
+    | StartRun
+    | StopRun
     | RemoveService
     | RemoveStack
     | UpdateCluster
@@ -741,6 +745,7 @@ Input = (
 
 
 OBSERVATIONS = (
+    ScheduledTime,
     ReportTasks,
     ReportNode,
     RegisterNode,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from stackd.engine.admit.canary import promote_canary
 from stackd.engine.admit.inputs import Applied, PauseService
 from stackd.engine.admit.refusal import Refusal, service_of
+from stackd.engine.admit.runs import pause_schedule
 from stackd.engine.slots.canary import put_canary
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.rollout import put_rollout, start_rollout
@@ -20,6 +21,8 @@ def pause_service(draft: Draft, dirty: Dirty, given: PauseService) -> Applied:
     Pausing stops an unfinished canary, and resuming starts it again. Resuming an update whose canary runs ends the canary.
     """
     service = service_of(draft, given.name)
+    if service.is_triggered:
+        return pause_schedule(draft, service, given)
     rollout = draft.rollouts.get(service.id)
     if rollout is None or rollout.spec_version != service.spec_version or rollout.state not in (*ACTIVE, *PAUSED):
         hint = f"run `stackd service rollback {service.name}` to undo the last change"

@@ -8,14 +8,15 @@ from typing import Any, get_args
 import pytest
 
 from stackd.base.ids import NodeId, TaskId
-from stackd.engine.admit import inputs
+from stackd.engine.admit import inputs, run_inputs
 from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Source, SpecRow
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import BackupTarget, FileKey, Owner, PushedImage, Role, SealedLogin, SourceKind, UserRole
 from stackd.spec.digest import spec_digest
-from stackd.spec.stack import ExternalKind
+from stackd.spec.run import RunSettings
+from stackd.spec.stack import ExternalKind, ServiceMode
 from tests.support.builders.engine import START, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network
 from tests.unit.engine.test_backup_records import a_database
@@ -85,6 +86,10 @@ def _service_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.RollbackService, web
     yield inputs.ScaleService, {**web, "replicas": 2}
     yield inputs.ForceUpdate, web
+    by_hand = settings(mode=ServiceMode.REPLICATED_JOB, run=RunSettings())
+    yield inputs.CreateService, {"name": "job", "stack": "", "spec": spec_digest(spec), "settings": by_hand}
+    yield run_inputs.StartRun, {"name": "job"}
+    yield run_inputs.StopRun, {"name": "job"}
     yield inputs.RemoveService, web
     yield inputs.RemoveStack, {"name": "shop"}
     page = ServiceManifest(name="page", spec=spec_digest(spec), settings=settings())

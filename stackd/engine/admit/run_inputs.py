@@ -1,0 +1,66 @@
+"""The engine's commands for runs of jobs and for one-off commands."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from stackd.base.ids import ServiceId
+from stackd.base.records import Record
+from stackd.base.time import Duration, Instant
+from stackd.engine.state.values import Principal
+
+
+class ScheduledTime(Record):
+    """Report that the scheduled time `due` of a job has come. Repeating it has no effect."""
+
+    needs_level: ClassVar[int] = 6
+
+    service: ServiceId
+    due: Instant
+
+
+class StartRun(Record):
+    """Command to run a job now, as it is defined."""
+
+    name: str
+    principal: Principal
+
+
+class StopRun(Record):
+    """Command to stop the current run of a triggered job or one-off command, if it is `iteration` or that is 0. `reason`
+    replaces the mention of the caller in the run's result.
+    """
+
+    name: str
+    principal: Principal
+    iteration: int = 0
+    reason: str = ""
+
+
+class StartOneOff(Record):
+    """Command to create the job `name`, which runs `command` once with the settings of the service named `service`.
+
+    `env` is added to the service's environment, and the other options replace its settings if they are set. An `attached`
+    command starts only after `ReleaseOneOff`.
+    """
+
+    needs_level: ClassVar[int] = 6
+
+    name: str
+    service: str
+    command: tuple[str, ...]
+    principal: Principal
+    entrypoint: tuple[str, ...] | None = None
+    env: tuple[str, ...] = ()
+    user: str = ""
+    working_dir: str = ""
+    timeout_ns: Duration = Duration(0)
+    attached: bool = False
+    interactive: bool = False
+    terminal: bool = False
+
+
+class ReleaseOneOff(Record):
+    """Report that the client of a one-off command is attached to its task, which may therefore start."""
+
+    service: ServiceId

@@ -1,0 +1,248 @@
+"""Tests of jobs that run on a schedule or by hand: starts, overlaps, timeouts, results and deployments during a run."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from stackd.base.time import MINUTE, SECOND, Instant
+from stackd.engine.admit.inputs import ForceUpdate, FullPass, PauseService, Rejected, Reply, ScaleService
+from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
+from stackd.engine.state.runs import Run, RunResult, Runs
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import RevisionState
+from stackd.spec.run import RunSettings
+from stackd.spec.stack import Dependency, DependencyCondition, RestartPolicy, ServiceMode, ServiceSettings
+from tests.support.builders.engine import ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
+
+JOB = "shop_web"
+BY_HAND = StartRun(name=JOB, principal=TEST_USER)
+
+
+def scheduled(schedule: str = "* * * * *", timeout_ns: int = 0, **fields: Any) -> ServiceSettings:
+    fields.setdefault("mode", ServiceMode.REPLICATED_JOB)
+    return settings(run=RunSettings(schedule=schedule, timeout_ns=timeout_ns), **fields)
+
+
+def with_job(image: str = ENDING, wanted: ServiceSettings | None = None, nodes: int = 1) -> ToyCluster:
+    cluster = ToyCluster(nodes)
+    cluster.run(a_spec(image, restart=once()), wanted or scheduled())
+    return cluster
+
+
+def runs(cluster: ToyCluster) -> Runs:
+    found = cluster.service().runs
+    assert found is not None
+    return found
+
+
+def next_minute(cluster: ToyCluster) -> ScheduledTime:
+    cluster.round(MINUTE)
+    cluster.submit(due := ScheduledTime(service=cluster.service().id, due=cluster.now))
+    return due
+
+
+def finished(cluster: ToyCluster) -> Run:
+    cluster.until(lambda: runs(cluster).current is None)
+    last = runs(cluster).last
+    assert last is not None
+    return last
+
+
+def code_of(reply: Reply) -> str:
+    return reply.code if isinstance(reply, Rejected) else ""
+
+
+def revision_states(cluster: ToyCluster) -> set[RevisionState]:
+    return {row.state for row in cluster.view.revisions.values()}
+
+
+def test_deployment_of_a_triggered_job_converges_without_a_run() -> None:
+    cluster = with_job()
+    cluster.run(a_spec("v2"), scheduled())
+    cluster.rounds(3)
+    assert cluster.tasks() == []
+    assert revision_states(cluster) == {RevisionState.CONVERGED}
+
+
+def test_scheduled_time_starts_one_run_however_often_it_is_reported() -> None:
+    cluster = with_job()
+    due = next_minute(cluster)
+    assert (finished(cluster).result, finished(cluster).due) == (RunResult.COMPLETED, due.due)
+    cluster.restore()
+    cluster.submit(due)
+    assert len(cluster.tasks()) == 1
+
+
+@pytest.mark.parametrize("offset", [-MINUTE, MINUTE], ids=["before the deployment", "in the future"])
+def test_scheduled_time_that_is_not_due_starts_nothing(offset: int) -> None:
+    cluster = with_job()
+    cluster.submit(ScheduledTime(service=cluster.service().id, due=Instant(cluster.now + offset)))
+    assert cluster.tasks() == []
+
+
+def test_changed_schedule_does_not_make_up_for_earlier_times() -> None:
+    cluster = with_job(wanted=scheduled("@monthly"))
+    cluster.round(5 * MINUTE)
+    cluster.run(a_spec(ENDING, restart=once()), scheduled())
+    cluster.submit(ScheduledTime(service=cluster.service().id, due=Instant(cluster.now - MINUTE)))
+    assert cluster.tasks() == []
+
+
+def test_overlapping_times_are_skipped_with_an_event() -> None:
+    cluster = with_job("slow")
+    for _ in range(3):
+        next_minute(cluster)
+    assert (len(cluster.tasks()), runs(cluster).skipped, cluster.event_kinds().count("job.skipped")) == (1, 2, 2)
+    assert code_of(cluster.submit(BY_HAND)) == "run.in_progress"
+
+
+def test_deployment_during_a_run_converges_at_once_and_applies_to_the_next_run() -> None:
+    cluster = with_job("slow")
+    cluster.submit(BY_HAND)
+    cluster.until(lambda: bool(cluster.running()))
+    cluster.run(a_spec("v2", restart=once()), scheduled())
+    cluster.submit(ScaleService(name=JOB, replicas=2, principal=TEST_USER))
+    cluster.rounds(3)
+    assert cluster.images() == ["slow"]
+    assert revision_states(cluster) == {RevisionState.CONVERGED}
+    cluster.report(cluster.running()[0], TaskState.COMPLETE)
+    assert finished(cluster).result is RunResult.COMPLETED
+    assert len(cluster.tasks()) == 1
+    next_minute(cluster)
+    cluster.until(lambda: cluster.images() == ["v2", "v2"])
+
+
+def test_failed_run_keeps_its_evidence_and_does_not_fail_a_later_deployment() -> None:
+    cluster = with_job("slow")
+    next_minute(cluster)
+    cluster.until(lambda: bool(cluster.running()))
+    cluster.report(cluster.running()[0], TaskState.FAILED, error="exit 3", exit_code=3, last_lines=("KeyError",))
+    last = finished(cluster)
+    assert (last.result, last.message, last.exit_code, last.last_lines) == (RunResult.FAILED, "exit 3", 3, ("KeyError",))
+    cluster.deploy(("web", a_spec("slow", restart=once()), scheduled()), ("api", a_spec(), settings()))
+    cluster.settle()
+    assert len(cluster.tasks()) == 1
+    assert revision_states(cluster) == {RevisionState.CONVERGED}
+
+
+def test_run_is_retried_as_its_restart_policy_says() -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec(FLAPPING, restart=RestartPolicy(delay_ns=0, max_attempts=2)), scheduled())
+    cluster.submit(BY_HAND)
+    assert finished(cluster).result is RunResult.FAILED
+    assert len(cluster.tasks()) == 3
+
+
+def test_timeout_stops_a_run_after_a_change_of_leader_and_nothing_retries_it() -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec("slow"), scheduled(timeout_ns=5 * SECOND))
+    cluster.submit(BY_HAND)
+    cluster.until(lambda: bool(cluster.running()))
+    cluster.new_leader()
+    last = finished(cluster)
+    assert (last.result, last.message) == (RunResult.TIMED_OUT, "timed out after 5.0s")
+    assert [cluster.state(task) for task in cluster.tasks()] == [TaskState.SHUTDOWN]
+
+
+def test_stopped_run_lasts_until_its_task_is_down() -> None:
+    cluster = with_job("slow")
+    cluster.submit(BY_HAND)
+    cluster.until(lambda: bool(cluster.running()))
+    assert code_of(cluster.submit(StopRun(name=JOB, principal=TEST_USER, iteration=99))) == "run.none"
+    cluster.submit(StopRun(name=JOB, principal=TEST_USER))
+    assert code_of(cluster.submit(BY_HAND)) == "run.in_progress"
+    assert (finished(cluster).result, finished(cluster).message) == (RunResult.STOPPED, "stopped by somebody")
+
+
+def test_run_fails_if_its_node_is_lost() -> None:
+    cluster = with_job("slow")
+    cluster.submit(BY_HAND)
+    cluster.until(lambda: bool(cluster.running()))
+    cluster.crash(1)
+    assert (finished(cluster).result, finished(cluster).message) == (RunResult.FAILED, "the node is down")
+
+
+def test_paused_schedule_starts_nothing_and_makes_up_for_nothing() -> None:
+    cluster = with_job()
+    cluster.submit(PauseService(name=JOB, principal=TEST_USER))
+    missed = next_minute(cluster)
+    cluster.submit(PauseService(name=JOB, principal=TEST_USER, resume=True), missed)
+    assert cluster.tasks() == []
+    next_minute(cluster)
+    assert len(cluster.tasks()) == 1
+
+
+def test_run_waits_for_a_migration_and_then_has_the_newest_spec() -> None:
+    cluster = ToyCluster()
+    after_migration = scheduled(depends_on=(Dependency(service="migrate", condition=DependencyCondition.COMPLETED),))
+    migration = ("migrate", a_spec("slow"), settings(mode=ServiceMode.REPLICATED_JOB))
+    cluster.deploy(migration, ("web", a_spec("v1"), after_migration))
+    cluster.submit(BY_HAND)
+    cluster.deploy(migration, ("web", a_spec("v2"), after_migration))
+    cluster.until(lambda: bool(cluster.running("shop_migrate")))
+    assert cluster.tasks() == []
+    cluster.report(cluster.running("shop_migrate")[0], TaskState.COMPLETE)
+    cluster.until(lambda: cluster.images() == ["v2"])
+
+
+def test_dependency_on_a_triggered_job_is_refused() -> None:
+    dependent = ("api", a_spec(), settings(depends_on=(Dependency(service="web"),)))
+    assert code_of(ToyCluster().deploy(("web", a_spec(), scheduled()), dependent)) == "spec.dependency.triggered"
+
+
+def test_global_run_waits_for_the_nodes_to_register_with_a_new_leader() -> None:
+    cluster = with_job(wanted=scheduled(mode=ServiceMode.GLOBAL_JOB), nodes=2)
+    cluster.submit(FullPass(), BY_HAND)
+    cluster.join(1)
+    cluster.rounds(8)
+    assert runs(cluster).current is not None
+    cluster.join(2)
+    assert finished(cluster).result is RunResult.COMPLETED
+    cluster.join(3)
+    assert len(cluster.tasks()) == 2
+
+
+def test_global_run_without_an_eligible_node_fails() -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec(placement=on("node.labels.disk == tape")), scheduled(mode=ServiceMode.GLOBAL_JOB))
+    cluster.submit(BY_HAND)
+    assert finished(cluster).result is RunResult.FAILED
+
+
+def test_job_that_gets_a_schedule_while_it_runs_keeps_running() -> None:
+    cluster = with_job("slow", settings(mode=ServiceMode.REPLICATED_JOB))
+    cluster.until(lambda: bool(cluster.running()))
+    cluster.run(a_spec("v2"), scheduled())
+    next_minute(cluster)
+    assert (cluster.images(), runs(cluster).skipped) == (["slow"], 1)
+
+
+def test_rollback_of_a_revision_reverts_a_triggered_job() -> None:
+    cluster = with_job("v2")
+    cluster.run(a_spec("v1"), scheduled(), back_from="bad")
+    cluster.submit(BY_HAND)
+    cluster.until(lambda: cluster.images() == ["v1"])
+
+
+def test_ordinary_job_can_be_run_again_by_hand() -> None:
+    cluster = with_job(wanted=settings(mode=ServiceMode.REPLICATED_JOB))
+    assert code_of(cluster.submit(BY_HAND)) == "run.in_progress"
+    cluster.settle()
+    cluster.submit(BY_HAND)
+    cluster.settle()
+    assert [cluster.state(task) for task in cluster.tasks()] == [TaskState.COMPLETE] * 2
+
+
+@pytest.mark.parametrize(
+    ("wanted", "command", "code"),
+    [
+        (settings(), BY_HAND, "run.not_job"),
+        (scheduled(replicas=0), BY_HAND, "run.no_replicas"),
+        (scheduled(), ForceUpdate(name=JOB, principal=TEST_USER), "run.forced"),
+        (scheduled(""), PauseService(name=JOB, principal=TEST_USER), "service.pause.none"),
+    ],
+)
+def test_command_that_does_not_fit_the_service_is_refused(wanted: ServiceSettings, command: Any, code: str) -> None:
+    assert code_of(with_job(wanted=wanted).submit(command)) == code
