@@ -12,6 +12,7 @@ from functools import lru_cache
 import msgspec
 
 from stackd.api.environments import PreviewView, PromotionView
+from stackd.api.run_views import RunsView
 from stackd.base.time import MILLISECOND, SECOND, Instant
 
 API_VERSION = "stackd/v1"
@@ -171,6 +172,7 @@ class ServiceView(View, frozen=True, kw_only=True):
     - `refused`: set if a task can't run under the current conditions.
     - `failures`: the number of failed tasks, until the service converges again.
     - `has_previous`: the service can be rolled back.
+    - `runs`: set for a job that runs on a schedule or by hand, and for a one-off command.
     - `removing`: the service was removed, and its tasks have yet to stop. A new service may already have its name.
     """
 
@@ -202,6 +204,7 @@ class ServiceView(View, frozen=True, kw_only=True):
     problem: ProblemView | None = None
     has_previous: bool = True
     removing: bool = False
+    runs: RunsView | None = None
 
 
 class WarningView(View, frozen=True, kw_only=True):
@@ -740,6 +743,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     - `duration_seconds`: the predicted duration, excluding image pulls.
     - `on_node_files`: the nodes where its tasks use the host's filesystem instead of the image's.
     - `waits`: what the service waits for before its update starts.
+    - `next_runs`: the next three times of a job's schedule.
     - `moved_tag`: set if the service would get another image although its tag is unchanged.
     - `if_crashes`: set if the service would stay below its replica count if its new tasks crashed.
     - `canary`: set if the update begins with a canary.
@@ -764,6 +768,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     files: tuple[FileChangeView, ...] = ()
     if_crashes: str = ""
     canary: str = ""
+    next_runs: tuple[str, ...] = ()
 
 
 class ViolationView(View, frozen=True, kw_only=True):

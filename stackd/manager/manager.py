@@ -37,6 +37,7 @@ from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.ingress.certificates import RENEWAL_CHECK_SECONDS as CERTIFICATES_SECONDS
 from stackd.manager.ingress.certificates import CertificateReconciler
+from stackd.manager.jobs.scheduler import JobScheduler
 from stackd.manager.leader import LeaderRole
 from stackd.manager.notify.pull_requests import PullRequestPlans
 from stackd.manager.notify.sender import NotificationSender
@@ -124,6 +125,7 @@ class Manager:
             acme_orders.controller,
             acme_orders.renewal_controller,
             VolumeBackupScheduler(writer, backups, clock).controller,
+            JobScheduler(writer).controller,
             AutoRestorer(writer, backups, clock).controller,
             ClusterBackupScheduler(writer, states, backups, clock).controller,
             ImageRetention(writer, self._retain_images).controller,

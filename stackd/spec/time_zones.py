@@ -14,5 +14,6 @@ def check_time_zones(stacks: Iterable[StackSpec]) -> None:
     """Raise StackdError `spec.schedule.zone` if a schedule names a time zone that this host does not know."""
     for stack in stacks:
         for service in stack.services:
-            for settings in filter(None, (service.settings.backup, service.settings.run)):
-                load_time_zone(settings.time_zone)
+            for settings in (service.settings.backup, service.settings.run):
+                if settings is not None:
+                    load_time_zone(settings.time_zone)

@@ -94,6 +94,7 @@ class TaskRunner:
         self._fenced = False
         self._fenced_off = False
         self._is_host_stopping = False
+        self._is_job = task.assignment.desired is TaskState.COMPLETE
         self._running: Operation | None = None
         self._scope: asyncio.Timeout | None = None
 
@@ -120,6 +121,7 @@ class TaskRunner:
         """
         if assignment.desired < self.assignment.desired:
             return
+        self._is_job = self._is_job or assignment.desired is TaskState.COMPLETE
         known = msgspec.structs.replace(self.assignment, status=assignment.status)
         if assignment != known:
             self._set_assignment(assignment)
@@ -387,6 +389,7 @@ class TaskRunner:
         untouched = self.status.state <= TaskState.ACCEPTED
         lines = await self._last_lines() if self.assignment.is_canary and self.status.state is TaskState.RUNNING else ()
         ended = None if untouched else await self.controller.stop()
+        lines = await self._last_lines() if ended is not None and self._is_job else lines  # the run may have timed out
         self._transition(TaskState.SHUTDOWN, "shutdown", exit_code=None if ended is None else ended.code, last_lines=lines)
 
     async def _fence_off(self) -> None:

@@ -13,6 +13,7 @@ from stackd.base.time import Instant
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.render.formats import list_document, table, truncate_middle
 from stackd.cli.render.humanize import SHORT_ID, ago, count, ports, replicas, yes_no
+from stackd.cli.render.runs import last_run, next_run
 
 _ERROR_WIDTH = 60
 _PREVIOUS_TASK_MARK = " \\_ "
@@ -49,11 +50,22 @@ def print_services(invocation: Invocation, services: Sequence[ServiceView]) -> N
         case "name":
             for service in services:
                 click.echo(service.name)
-        case "wide":
-            rows = ((*_service_row(service), *_service_details(service)) for service in services)
-            click.echo(table((*_SERVICE_COLUMNS, "HEALTH", "CONVERGED", "ROLLOUT", "MESSAGE"), rows))
-        case _:
-            click.echo(table(_SERVICE_COLUMNS, map(_service_row, services)))
+        case form:
+            click.echo(_service_table(services, invocation.now(), wide=form == "wide"))
+
+
+def _service_table(services: Sequence[ServiceView], now: Instant, *, wide: bool) -> str:
+    """Format services as a table. It has columns for runs only if a job that runs on a schedule or by hand is listed."""
+    columns: tuple[str, ...] = _SERVICE_COLUMNS
+    rows = [_service_row(service) for service in services]
+    if any(service.runs for service in services):
+        columns += ("LAST RUN", "NEXT RUN")
+        runs = ((last_run(one.runs, now), next_run(one.runs, now)) if one.runs else ("", "") for one in services)
+        rows = [(*row, *more) for row, more in zip(rows, runs, strict=True)]
+    if wide:
+        columns += ("HEALTH", "CONVERGED", "ROLLOUT", "MESSAGE")
+        rows = [(*row, *_service_details(service)) for row, service in zip(rows, services, strict=True)]
+    return table(columns, rows)
 
 
 def _service_row(service: ServiceView) -> tuple[str, ...]:

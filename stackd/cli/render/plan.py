@@ -18,6 +18,7 @@ from stackd.base.errors import Forbidden, Position, Problem, Refused
 from stackd.base.formatting import format_short_duration
 from stackd.cli.render.formats import truncate, warning_lines
 from stackd.cli.render.humanize import count
+from stackd.cli.render.runs import format_times
 from stackd.cli.stack_files import StackFile
 from stackd.spec.changes import file_key, format_change
 from stackd.spec.problems import in_file_order
@@ -169,6 +170,8 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
     if service.placement:
         nodes = ", ".join(f"{node} {tasks}" for node, tasks in sorted(service.placement.items()))
         lines.append(f"placement  {nodes}")
+    if service.next_runs:
+        lines.append(f"next runs  {format_times(service.next_runs)}")
     if service.waits:
         lines.append(f"order      {service.waits}")
     if service.canary:

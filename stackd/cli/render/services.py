@@ -11,6 +11,7 @@ from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details
 from stackd.cli.render.humanize import ago, ports, replicas, yes_no
 from stackd.cli.render.problems import problem_lines
+from stackd.cli.render.runs import run_details
 
 
 def format_service(detail: ServiceDetail, now: Instant) -> str:
@@ -22,7 +23,8 @@ def format_service(detail: ServiceDetail, now: Instant) -> str:
         "ID": service.id,
         "Stack": service.stack,
         "Mode": service.mode,
-        "Replicas": f"{replicas(service)} running, {service.updated} up to date",
+        "Replicas": replicas(service) if service.runs else f"{replicas(service)} running, {service.updated} up to date",
+        **run_details(service.runs, now),
         "Image": service.image,
         "Ports": ports(service.ports),
         "Health": service.health,

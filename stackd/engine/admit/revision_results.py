@@ -124,7 +124,7 @@ def _marked_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str
     marked = (_service_result(view, one, dirty.services[row.id]) for row, one in own if row.id in dirty.services)
     if (result := _failure_first(marked)) is not _CONVERGED:
         return result
-    return _ROLLING if any(map(view.ledger.underway.count, (row.id for row, _ in own))) else None
+    return _ROLLING if any(map(view.ledger.underway.count, (row.id for row, _ in own if not row.is_triggered))) else None
 
 
 def _result(view: View, revision: Revision, dirty: Dirty) -> _Result:

@@ -262,7 +262,7 @@ class Writer:
         timestamp for the resulting Raft log entry.
         """
         while True:
-            now = self._now()
+            now = self.cluster_time()
             if due := self._timers.take_due(now):
                 self._inbox.put(Submission((Wake(services=due, whole=False),)))
             if batch := self._inbox.take_batch():
@@ -270,7 +270,8 @@ class Writer:
             next_at = self._timers.next_at()
             await self._inbox.wait(None if next_at is None else self._time.seconds_until(next_at))
 
-    def _now(self) -> Instant:
+    def cluster_time(self) -> Instant:
+        """Return the time that the next log entry would have. Call this only on the leader."""
         return self._time.now(self.view.now, lambda now: is_fencing(self.view, now))
 
     async def _decide(self, batch: list[Submission], now: Instant, term: int) -> None:

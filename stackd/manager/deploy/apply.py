@@ -137,7 +137,9 @@ class DeployHandlers:
         async with self._planning:
             before, copy = self._writer.store.freeze().view, self._writer.store.fork()
             abandoned = threading.Event()
-            options = plan.PlanOptions(caller.sees_values, request.brief, not request.brief, is_missing=self._tags.is_missing)
+            options = plan.PlanOptions(
+                caller.sees_values, request.brief, not request.brief, is_missing=self._tags.is_missing, now=self._writer.now
+            )
             try:
                 made: PlanView = await self._off_loop(
                     plan.make_plan, before, copy, prepared, command, abandoned.is_set, options

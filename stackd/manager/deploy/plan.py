@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView, ViolationView, WarningView
 from stackd.base.ids import ServiceId
-from stackd.base.time import SECOND
+from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import DeployRevision, Rejected, StageContent
 from stackd.engine.forecast import CREATED, RUNNING, STOPPED, Forecast, ForecastEvent, forecast
 from stackd.engine.slots.health import service_health
@@ -37,6 +37,7 @@ from stackd.manager.deploy.plan_failures import crash_outcomes, new_loss_warning
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.canaries import describe_planned_canary
 from stackd.manager.views.ingress import wildcard_warnings
+from stackd.manager.views.runs import planned_times
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
 from stackd.spec.redact import redact_values
@@ -63,6 +64,8 @@ class PlanOptions:
     read_archive: ReadArchive = lambda _digest: None
     is_missing: Callable[[str], bool] = lambda _image: False
     sign: Callable[[object], str] = lambda _effect: ""
+    now: Instant = Instant(0)
+    """The time after which the next runs of schedules are listed. The state's own time stands still in an idle cluster."""
 
 
 ALL = PlanOptions()
@@ -223,6 +226,7 @@ def _service_plan(
         placement=_placement(result.view, new.id) if new else {},
         blocked=_blocked(result, new) if new and not options.brief else "",
         waits=next((why.partition(" (")[0] for one in services if (why := result.waits.get(one))), ""),
+        next_runs=planned_times(new, options.now or before.now) if new else (),
         on_node_files=_on_node_files(result.view, new) if new else (),
         canary=describe_planned_canary(result.view, named, [one.task for one in seen if one.action == CREATED]),
     )

@@ -136,6 +136,7 @@ class SourcePlanner:
             failures=True,
             read_archive=self._previews.archive if self._previews is not None else lambda _digest: None,
             is_missing=self._tags.is_missing,
+            now=writer.now,
             sign=lambda effect: self._sign(source.name, changed, decision.prune, decision.held, effect),
         )
         before, copy, abandoned = (

@@ -30,6 +30,7 @@ from stackd.manager.views.problems import (
     source_problems,
     stack_problems,
 )
+from stackd.manager.views.runs import run_problems
 
 
 class Finder(NamedTuple):
@@ -48,6 +49,7 @@ FINDERS = (
     Finder("certificates", certificate_problems),
     Finder("memory", oom_kill_problems),
     Finder("backups", backup_problems),
+    Finder("jobs", run_problems),
     Finder("notifications", lambda view, _now: notification_problems(view)),
 )
 

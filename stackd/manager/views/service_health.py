@@ -11,6 +11,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.runs import problems_of_job
 from stackd.spec.stack import ServiceMode
 
 
@@ -18,6 +19,9 @@ def reported_health(view: View, service: Service, trouble: ServiceCondition | No
     """Return a service's health and its explanation. `trouble` is the engine's diagnosis, which is None if it has converged."""
     if trouble is not None:
         return trouble.health, trouble.message
+    for problem in problems_of_job(view, service):
+        if not problem.expected:
+            return DEGRADED, f"{problem.what}: {problem.why}"
     if unavailable_nodes(view, service):
         return DEGRADED, "none of the nodes that it should run on is available"
     if view.nodes_in(NodeState.DOWN):  # a task that must never run twice stays on such a node until it is known to have ended

@@ -20,6 +20,7 @@ from stackd.manager.core.canary_counts import CanaryCounts
 from stackd.manager.views.canaries import canary_progress, canary_view
 from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.replica_counts import desired_task_count
+from stackd.manager.views.runs import runs_view
 from stackd.manager.views.service_health import reported_health
 from stackd.manager.views.tasks import port_view
 from stackd.spec.changes import as_json
@@ -74,6 +75,7 @@ def service_view(
         failures=sum(task.failures for task in live) if trouble else 0,
         problem=service_problem(view, service, trouble, now),
         has_previous=service.previous is not None,
+        runs=runs_view(view, service),
     )
 
 

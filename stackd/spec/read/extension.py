@@ -34,7 +34,7 @@ def read_stack_extension(value: Value) -> Extension:
 def read_service_extension(value: Value) -> Extension:
     fields = value.fields(keys.SERVICE_EXTENSION)
     deadline, canary = _update(fields["update"]) if "update" in fields else (None, None)
-    run = fields.read("run", read_run, "")
+    run = read_run(fields["run"]) if "run" in fields else ""
     backup = fields.read("backup", read_backup, None)
     none: tuple[Located[Route], ...] = ()
     routes = fields.read("route", read_routes, none)

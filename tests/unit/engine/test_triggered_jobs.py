@@ -7,51 +7,17 @@ from typing import Any
 import pytest
 
 from stackd.base.time import MINUTE, SECOND, Instant
-from stackd.engine.admit.inputs import ForceUpdate, FullPass, PauseService, Rejected, Reply, ScaleService
+from stackd.engine.admit.inputs import ForceUpdate, FullPass, PauseService, ScaleService
 from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
-from stackd.engine.state.runs import Run, RunResult, Runs
+from stackd.engine.state.runs import RunResult
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RevisionState
-from stackd.spec.run import RunSettings
 from stackd.spec.stack import Dependency, DependencyCondition, RestartPolicy, ServiceMode, ServiceSettings
 from tests.support.builders.engine import ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.jobs import code_of, finished, next_minute, runs, scheduled, with_job
 
 JOB = "shop_web"
 BY_HAND = StartRun(name=JOB, principal=TEST_USER)
-
-
-def scheduled(schedule: str = "* * * * *", timeout_ns: int = 0, **fields: Any) -> ServiceSettings:
-    fields.setdefault("mode", ServiceMode.REPLICATED_JOB)
-    return settings(run=RunSettings(schedule=schedule, timeout_ns=timeout_ns), **fields)
-
-
-def with_job(image: str = ENDING, wanted: ServiceSettings | None = None, nodes: int = 1) -> ToyCluster:
-    cluster = ToyCluster(nodes)
-    cluster.run(a_spec(image, restart=once()), wanted or scheduled())
-    return cluster
-
-
-def runs(cluster: ToyCluster) -> Runs:
-    found = cluster.service().runs
-    assert found is not None
-    return found
-
-
-def next_minute(cluster: ToyCluster) -> ScheduledTime:
-    cluster.round(MINUTE)
-    cluster.submit(due := ScheduledTime(service=cluster.service().id, due=cluster.now))
-    return due
-
-
-def finished(cluster: ToyCluster) -> Run:
-    cluster.until(lambda: runs(cluster).current is None)
-    last = runs(cluster).last
-    assert last is not None
-    return last
-
-
-def code_of(reply: Reply) -> str:
-    return reply.code if isinstance(reply, Rejected) else ""
 
 
 def revision_states(cluster: ToyCluster) -> set[RevisionState]:

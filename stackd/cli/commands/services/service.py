@@ -149,7 +149,7 @@ def rollback(invocation: Invocation, name: str, override: bool, detach: bool, ti
 @host_option
 @pass_invocation
 def pause(invocation: Invocation, name: str) -> None:
-    """Pause the rollout of a service.
+    """Pause the rollout of a service, or the schedule of a job.
 
     Old and new tasks keep running, and failed tasks are replaced. `stackd service resume` or the next deployment resumes the
     rollout. New commits are still deployed; use `stackd source suspend` to stop that for all stacks of a source.
@@ -162,7 +162,7 @@ def pause(invocation: Invocation, name: str) -> None:
 @host_option
 @pass_invocation
 def resume(invocation: Invocation, name: str) -> None:
-    """Resume a paused rollout, or continue after a canary.
+    """Resume a paused rollout or schedule, or continue after a canary.
 
     The rollout may have been paused manually or because tasks failed. If its canary had not finished, a new one starts. While a
     canary runs or waits for a decision, this ends it and lets the update replace the old tasks.
@@ -173,6 +173,9 @@ def resume(invocation: Invocation, name: str) -> None:
 def _pause(invocation: Invocation, name: str, *, resume: bool) -> None:
     with invocation.daemon() as daemon:
         one = daemon.call(PAUSE, PauseRequest(name=name, resume=resume))
+    if one.runs is not None:
+        click.echo(f"{one.name}: the schedule is {'paused' if one.runs.paused else 'active'}")
+        return
     click.echo(f"{one.name}: {one.rollout.message if one.rollout else one.message}")
 
 

@@ -8,13 +8,16 @@ from pathlib import Path
 import click
 
 from stackd.base.errors import Position, Problem
+from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
 from stackd.cli.enclosing_source import enclosing_source
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
+from stackd.cli.render.runs import format_times
 from stackd.cli.stack_files import StackLoadResult, check_stacks, named_environment, settings_problems
 from stackd.gitops.environments import OTHER_ENVIRONMENT
+from stackd.spec.cron import next_times
 from stackd.spec.report import format_problems, format_summarized, problem_record
 
 
@@ -44,7 +47,7 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
     )
     match invocation.output:
         case "json":
-            click.echo(document("ValidationReport", _report(findings)))
+            click.echo(document("ValidationReport", _report(findings, invocation.now())))
         case "github":
             for problem in findings.problems:
                 click.echo(_github_line(problem))
@@ -55,7 +58,7 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
             click.echo(sarif(findings.problems))
             click.echo(_summary(findings), err=True)
         case _:
-            _print_text(findings, show_all)
+            _print_text(findings, show_all, invocation.now())
     if findings.errors:
         ctx.exit(1)
 
@@ -96,12 +99,24 @@ def _combined(results: dict[str, StackLoadResult]) -> StackLoadResult:
     return StackLoadResult(max(result.files for result in results.values()), first.stacks, problems, skipped)
 
 
-def _print_text(findings: StackLoadResult, show_all: bool) -> None:
+def _print_text(findings: StackLoadResult, show_all: bool, now: Instant) -> None:
     if findings.problems:
         click.echo((format_problems if show_all else format_summarized)(findings.problems))
     for line in findings.skipped_lines():
         click.echo(line)
+    for name, times in _next_runs(findings, now).items():
+        click.echo(f"{name} runs next on {format_times(times)}")
     click.echo(_summary(findings))
+
+
+def _next_runs(findings: StackLoadResult, now: Instant) -> dict[str, tuple[str, ...]]:
+    """Return the next times of each job with a schedule, by service name."""
+    return {
+        f"{stack.loaded.spec.name}_{service.name}": next_times(run.schedule, run.time_zone, now)
+        for stack in findings.stacks
+        for service in stack.loaded.spec.services
+        if (run := service.settings.run) is not None and run.schedule
+    }
 
 
 def _summary(findings: StackLoadResult) -> str:
@@ -112,12 +127,13 @@ def _summary(findings: StackLoadResult) -> str:
     return ", ".join(parts)
 
 
-def _report(findings: StackLoadResult) -> dict[str, object]:
+def _report(findings: StackLoadResult, now: Instant) -> dict[str, object]:
     return {
         "files": findings.files,
         "errors": len(findings.errors),
         "warnings": len(findings.warnings),
         "items": [problem_record(problem) for problem in findings.problems],
+        **({"next_runs": next_runs} if (next_runs := _next_runs(findings, now)) else {}),
         **({"skipped": [{"path": path, "reason": why} for path, why in findings.skipped.items()]} if findings.skipped else {}),
     }
 

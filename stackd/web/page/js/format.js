@@ -138,8 +138,21 @@ export function squares(service, slots = slotsByService.get(service.name) ?? new
 
 /** Format the number of running and desired tasks, or of completed runs for a job. */
 export function count(service) {
+  if (service.runs) return (service.runs.current ?? service.runs.last)?.state.replace('-', ' ') ?? 'not run yet';
   if (service.mode.endsWith('job')) return `${service.completed} of ${service.replicas} done`;
   return `${service.running} of ${service.replicas}`;
+}
+
+/** Render the last and the next run of a job that runs on a schedule or by hand. */
+export function runTimes({ current, last, next_at: next, paused, schedule }) {
+  const run = current ?? last;
+  return h(
+    'p.muted',
+    {},
+    run ? ['Last run started ', ago(run.started_at), run.message && ` (${run.message})`] : 'No run yet',
+    '. Next run: ',
+    next ? h('time', { datetime: next, title: schedule }, new Date(next).toLocaleString()) : paused ? 'paused' : 'by hand',
+  );
 }
 
 /** Render the running image tag, or the old and new tags during an update. */

@@ -17,6 +17,7 @@ import {
   count,
   lastRevisionOf,
   plural,
+  runTimes,
   shortHash,
   slotStatus,
   squares,
@@ -51,7 +52,7 @@ export function stackView(ui, name, only) {
         only
           ? [
               whyButton(only),
-              actionButton('restart', { service: only }),
+              !service.runs && actionButton('restart', { service: only }),
               service.mode === 'replicated' && actionButton('scale', { service: only }),
               actionButton('rollback', { service: only }),
             ]
@@ -146,6 +147,7 @@ function slots(ui, service, named) {
       (cluster().newer_images ?? []).some((newer) => newer.services.includes(service.name)) &&
         h('span.newer', {}, ' (a newer image is available for this tag)'),
     ),
+    service.runs && runTimes(service.runs),
     h(
       'div.scroll',
       {},

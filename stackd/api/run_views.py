@@ -1,0 +1,37 @@
+"""Public views of the runs of jobs that start on a schedule or by hand, and of one-off commands."""
+
+from __future__ import annotations
+
+from stackd.api.rpc.method import Message
+
+
+class RunView(Message, frozen=True, kw_only=True):
+    """One run. `state` is running | stopping | completed | failed | timed-out | stopped, and `message` gives the reason.
+
+    `scheduled_for` is None if the run was started by hand.
+    """
+
+    state: str
+    started_at: str | None
+    finished_at: str | None
+    scheduled_for: str | None
+    exit_code: int | None
+    message: str
+
+
+class RunsView(Message, frozen=True, kw_only=True):
+    """The schedule and runs of a job. `schedule` is "" if the job runs only by hand.
+
+    - `next_at`: the next scheduled time, or None if there is no schedule or it is paused.
+    - `skipped`: the number of scheduled times that were skipped because of the current run.
+    - `one_off_of`: for a one-off command, the service whose settings it has.
+    """
+
+    schedule: str
+    time_zone: str
+    paused: bool
+    current: RunView | None
+    last: RunView | None
+    next_at: str | None
+    skipped: int
+    one_off_of: str

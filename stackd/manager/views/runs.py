@@ -1,0 +1,151 @@
+"""Views of the runs of triggered jobs, and the problems that `stackd status` lists for them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+
+from stackd.api.run_views import RunsView, RunView
+from stackd.api.views import ProblemView, rfc3339
+from stackd.base.errors import StackdError
+from stackd.base.time import Instant
+from stackd.engine.slots.dependencies import startup_wait_reason
+from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.triggered_jobs import tasks_of_run
+from stackd.engine.slots.update_order import update_blockers
+from stackd.engine.state.model import Service
+from stackd.engine.state.runs import Run, Runs
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.view import View
+from stackd.spec.cron import load_time_zone, next_after, next_times, parse_schedule
+
+SKIPS_TOLERATED = 1
+"""Number of scheduled times that a run may overlap before that is a problem."""
+
+RETRIES_TOLERATED = 2
+"""Number of failed tasks after which a run that is still being retried needs attention."""
+
+
+def next_scheduled_time(service: Service) -> Instant | None:
+    """Return the first scheduled time of a job that has not been served, or None if it has no active schedule. Raises
+    StackdError if this host doesn't know the time zone.
+    """
+    runs = service.runs
+    if runs is None or not runs.schedule or runs.paused_at or service.removing or service.frozen:
+        return None
+    return next_after(parse_schedule(runs.schedule), load_time_zone(runs.time_zone), runs.served_until)
+
+
+def planned_times(service: Service, now: Instant) -> tuple[str, ...]:
+    """Return the next few times of the schedule that a job was last given."""
+    run = service.submitted.settings.run
+    with suppress(StackdError):
+        return next_times(run.schedule, run.time_zone, now) if run is not None and run.schedule else ()
+    return ()
+
+
+def runs_view(view: View, service: Service) -> RunsView | None:
+    """Return the API representation of a triggered job's runs, or None for any other service."""
+    runs, next_at = service.runs, None
+    if runs is None:
+        return None
+    with suppress(StackdError):
+        next_at = next_scheduled_time(service)
+    return RunsView(
+        schedule=runs.schedule,
+        time_zone=runs.time_zone,
+        paused=bool(runs.paused_at),
+        current=_run_view(runs.current, runs.current.message or wait_reason(view, service)) if runs.current else None,
+        last=_run_view(runs.last, runs.last.message) if runs.last else None,
+        next_at=rfc3339(next_at or Instant(0)),
+        skipped=runs.skipped,
+        one_off_of=service.one_off.service if service.one_off is not None else "",
+    )
+
+
+def _run_view(run: Run, message: str) -> RunView:
+    return RunView(
+        state="running" if run.result is None else run.result.value if run.finished_at else "stopping",
+        started_at=rfc3339(run.started_at),
+        finished_at=rfc3339(run.finished_at),
+        scheduled_for=rfc3339(run.due),
+        exit_code=run.exit_code,
+        message=message,
+    )
+
+
+def wait_reason(view: View, service: Service) -> str:
+    """Describe what keeps the tasks of a job's current iteration from starting, or return ""."""
+    if why := startup_wait_reason(view, service) or next((one.why for one in update_blockers(view, service)), ""):
+        return why
+    statuses = (view.status_of(task.id) for task in tasks_of_run(view, service, service.iteration) if is_live(task))
+    return next((status.error for status in statuses if status.state < TaskState.RUNNING and status.error), "")
+
+
+def run_problems(view: View, _now: Instant) -> Iterator[ProblemView]:
+    """Yield the problems of all triggered jobs. The result of a one-off command is left to the user who ran it."""
+    for service in view.services.values():
+        if service.one_off is None:
+            yield from problems_of_job(view, service)
+
+
+def problems_of_job(view: View, service: Service) -> Iterator[ProblemView]:
+    """Yield the problems of a triggered job: a failed last run, a current run that is stuck or too long, and a schedule that
+    is paused or can't be evaluated.
+    """
+    runs, name = service.runs, service.name
+    if runs is None or service.removing:
+        return
+    problem = partial(ProblemView, level="act", subject=name, stack=service.stack, remind_daily=True)
+    if runs.last is not None and runs.last.has_failed:
+        yield problem(
+            kind="run-failed",
+            since=rfc3339(runs.last.finished_at),
+            what=f"the last run of {name} failed",
+            why=runs.last.message,
+            evidence=runs.last.last_lines,
+            next=f"run `stackd logs {name}` to see the log"
+            + ("" if service.one_off else f", and `stackd run {name}` to retry"),
+        )
+    if runs.current is not None:
+        yield from _current_run_problems(view, service, runs, problem)
+    if runs.paused_at:
+        yield problem(
+            level="know",
+            kind="schedule-paused",
+            since=rfc3339(runs.paused_at),
+            what=f"the schedule of {name} is paused",
+            why=f"paused by {runs.paused_by}",
+            next=f"run `stackd service resume {name}` to resume it",
+            expected=True,
+        )
+    try:
+        next_scheduled_time(service)
+    except StackdError as error:
+        what, then = f"the schedule of {name} can't be evaluated", "install tzdata on the managers, or change time_zone"
+        yield problem(kind="schedule", code=error.code, what=what, why=error.message, next=then)
+
+
+def _current_run_problems(view: View, service: Service, runs: Runs, problem: partial[ProblemView]) -> Iterator[ProblemView]:
+    assert runs.current is not None
+    name, since = service.name, rfc3339(runs.current.started_at)
+    stop = f"`stackd run --stop {name}`"
+    if runs.skipped > SKIPS_TOLERATED:
+        yield problem(
+            kind="run-overlap",
+            since=since,
+            what=f"{runs.skipped} scheduled runs of {name} were skipped",
+            why=wait_reason(view, service) or "an earlier run is still in progress",
+            next=f"stop the run with {stop}, set a timeout, or schedule the job less often",
+        )
+    tasks = tasks_of_run(view, service, runs.current.iteration)
+    statuses = [view.status_of(task.id) for task in tasks]
+    failed = [status for status in statuses if status.state in (TaskState.FAILED, TaskState.REJECTED)]
+    if failed and any(task.failures > RETRIES_TOLERATED for task in tasks):
+        what, then = f"the run of {name} keeps failing", f"run `stackd logs {name}` to see the log, or stop it with {stop}"
+        why = failed[-1].error or failed[-1].message
+        yield problem(kind="run-retried", since=since, what=what, why=why, evidence=failed[-1].last_lines, next=then)
+    if unplaced := next((status for status in statuses if status.state < TaskState.ASSIGNED and status.reason), None):
+        what, then = f"the run of {name} can't be placed", f"run `stackd why {name}` to compare the nodes"
+        yield problem(level="know", kind="run-waiting", since=since, what=what, why=unplaced.error, next=then)

@@ -1,0 +1,83 @@
+"""Tests of what users see of jobs on a schedule: their runs, their health and their problems."""
+
+from __future__ import annotations
+
+from stackd.base.time import MINUTE
+from stackd.cli.render.runs import last_run, next_run
+from stackd.engine.admit.inputs import PauseService
+from stackd.engine.state.task_state import TaskState
+from stackd.manager.notify.topics import topics_of
+from stackd.manager.views.runs import run_problems
+from stackd.manager.views.services import service_view
+from stackd.spec.run import RunSettings
+from stackd.spec.stack import ServiceMode
+from tests.support.builders.engine import FLAPPING, TEST_USER, ToyCluster, a_spec, on, settings
+from tests.support.builders.jobs import finished, next_minute, scheduled, with_job
+
+
+def problems(cluster: ToyCluster) -> list[tuple[str, str]]:
+    return [(one.level, one.kind) for one in run_problems(cluster.view, cluster.now)]
+
+
+def columns(cluster: ToyCluster) -> tuple[str, str]:
+    runs = service_view(cluster.view, cluster.service()).runs
+    assert runs is not None
+    return last_run(runs, cluster.now), next_run(runs, cluster.now)
+
+
+def test_service_list_shows_the_last_and_the_next_run() -> None:
+    cluster = with_job()
+    assert columns(cluster) == ("never", "in 40 seconds")
+    next_minute(cluster)
+    finished(cluster)
+    cluster.round(5 * MINUTE)
+    assert columns(cluster) == ("completed in 0.4s, 5 minutes ago", "now")
+    cluster.submit(PauseService(name="shop_web", principal=TEST_USER))
+    assert columns(cluster)[1] == "paused"
+    assert problems(cluster) == [("know", "schedule-paused")]
+    assert service_view(cluster.view, cluster.service()).health == "healthy"
+
+
+def test_failed_run_is_notified_with_its_last_lines_until_a_run_completes() -> None:
+    cluster = with_job("slow")
+    next_minute(cluster)
+    cluster.until(lambda: bool(cluster.running()))
+    cluster.report(cluster.running()[0], TaskState.FAILED, error="exit 3", last_lines=("KeyError",))
+    next_minute(cluster)
+    cluster.until(lambda: bool(cluster.running()))
+    (topic,) = topics_of(cluster.view, run_problems(cluster.view, cluster.now))
+    assert (topic.is_urgent, topic.news.why, topic.news.evidence) == (True, "exit 3", ("KeyError",))
+    shown = service_view(cluster.view, cluster.service())
+    assert (shown.health, shown.converged) == ("degraded", True)
+    cluster.report(cluster.running()[0], TaskState.COMPLETE)
+    assert problems(cluster) == []
+
+
+def test_second_skipped_time_in_a_row_is_a_problem() -> None:
+    cluster = with_job("slow")
+    next_minute(cluster)
+    next_minute(cluster)
+    assert problems(cluster) == []
+    next_minute(cluster)
+    assert problems(cluster) == [("act", "run-overlap")]
+
+
+def test_run_that_is_retried_without_end_is_a_problem() -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec(FLAPPING), scheduled())
+    next_minute(cluster)
+    cluster.until(lambda: problems(cluster) == [("act", "run-retried")])
+
+
+def test_run_without_a_node_is_reported() -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec(placement=on("node.labels.disk == tape")), scheduled())
+    next_minute(cluster)
+    assert problems(cluster) == [("know", "run-waiting")]
+
+
+def test_time_zone_that_the_leader_lacks_is_a_problem() -> None:
+    run = RunSettings(schedule="@daily", time_zone="Mars/Olympus")
+    cluster = with_job(wanted=settings(mode=ServiceMode.REPLICATED_JOB, run=run))
+    assert problems(cluster) == [("act", "schedule")]
+    assert columns(cluster) == ("never", "unknown")
