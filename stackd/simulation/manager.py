@@ -20,6 +20,7 @@ from stackd.engine.step import Decision, step
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.ingress.canary_judge import CanaryJudge
+from stackd.manager.jobs.scheduler import JobScheduler
 from stackd.manager.leader import LeaderRole
 from stackd.raft.ensemble import Ensemble, EnsembleMember
 from stackd.security.keys import RootKey
@@ -81,7 +82,7 @@ class SimulatedManager:
             return member.known_leader not in ("", self.name)
 
         writer = Writer(store, member, self.clock, self._rng, decide=decide, follows=follows, strict=True)
-        controllers = (CanaryJudge(writer).controller, *self.controllers(writer, self.clock))
+        controllers = (CanaryJudge(writer).controller, JobScheduler(writer).controller, *self.controllers(writer, self.clock))
         role = LeaderRole(writer, member, self._key.open_blob, lambda: member.known_leader, controllers=controllers)
         writer.listen(lambda changes: on_applied(store.view, changes))
         self._member, self._writer, self._role = member, writer, role

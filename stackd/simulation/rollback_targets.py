@@ -55,7 +55,11 @@ def _missing_replicas(view: View, revision: Revision) -> Iterator[str]:
 
 
 def _is_counted(revision: Revision, service: Service) -> bool:
-    """Return True if a revision fixes the number of a service's replicas. A rollback leaves jobs as they are."""
+    """Return True if a revision fixes the number of a service's replicas. A rollback leaves jobs as they are, and no
+    revision runs a triggered job.
+    """
+    if service.submitted.is_triggered or service.is_triggered:
+        return False
     mode = service.settings.mode
     return mode is ServiceMode.REPLICATED or (mode is ServiceMode.REPLICATED_JOB and not revision.back_from)
 
