@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from stackd.api.rpc.method import Message
+import msgspec
 
 
-class RunView(Message, frozen=True, kw_only=True):
+class RunView(msgspec.Struct, frozen=True, kw_only=True):
     """One run. `state` is running | stopping | completed | failed | timed-out | stopped, and `message` gives the reason.
 
     `scheduled_for` is None if the run was started by hand.
@@ -19,7 +19,7 @@ class RunView(Message, frozen=True, kw_only=True):
     message: str
 
 
-class RunsView(Message, frozen=True, kw_only=True):
+class RunsView(msgspec.Struct, frozen=True, kw_only=True):
     """The schedule and runs of a job. `schedule` is "" if the job runs only by hand.
 
     - `next_at`: the next scheduled time, or None if there is no schedule or it is paused.
