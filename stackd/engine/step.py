@@ -23,6 +23,7 @@ from stackd.base.time import Instant
 from stackd.engine.admit import admit
 from stackd.engine.admit.handover import finish_handovers
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
+from stackd.engine.admit.one_offs import remove_if_expired, schedule_removal
 from stackd.engine.admit.previews import delete_discarded_volumes, expire_previews
 from stackd.engine.admit.promotion import track_health
 from stackd.engine.admit.references import collect_objects
@@ -167,6 +168,8 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
             return
     if service.is_triggered or service.runs is not None:
         service = triggered_jobs.with_current_schedule(draft, service)
+    if service.one_off is not None:
+        service = remove_if_expired(draft, dirty, service)
     slots = SlotSet(draft, service, dirty.services[service_id])
     reconcile_volumes(slots)
     if service.is_shutting_down:
@@ -209,7 +212,9 @@ def _advance_run(slots: SlotSet, dirty: Dirty) -> None:
     triggered_jobs.reconcile(slots)
     service = draft.services.get(service_id) or slots.service
     run = triggered_jobs.current_run(service)
-    if run is None and service.next is not None:
+    if service.one_off is not None:
+        schedule_removal(draft, service)
+    elif run is None and service.next is not None:
         draft.more[service_id] = None
     elif run is not None and run.result is None and service.settings.depends_on and not has_started(draft, service):
         dirty.waiting.update([service_id] if still_waits(draft, service) else ())

@@ -250,6 +250,7 @@ class ContainerSpec(Record):
     - `digest`: the digest that the image tag resolved to when the service was last defined, or "" if unknown.
     - `host_namespaces`: those of HOST_NAMESPACES that the task shares with its node.
     - `cpu_rt_period`, `cpu_rt_runtime`: in microseconds.
+    - `attached`: the client of `stackd run` is connected to the standard streams before the start, and can close stdin.
     """
 
     image: str
@@ -300,6 +301,7 @@ class ContainerSpec(Record):
     oom_kill_disable: Annotated[bool, since(6)] = False
     storage_opt: Annotated[Pairs, since(6)] = ()
     domainname: Annotated[str, since(6)] = ""
+    attached: Annotated[bool, since(6)] = False
 
 
 class Placement(Record):

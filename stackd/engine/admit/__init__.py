@@ -101,11 +101,12 @@ from stackd.engine.admit.network_keys import renew_network_keys
 from stackd.engine.admit.nodes import register_node, remove_node, report_node, report_tasks, reset_node_states
 from stackd.engine.admit.notifications import report_cluster_notifications
 from stackd.engine.admit.objects import create_file, create_network, relabel_file, remove_object
+from stackd.engine.admit.one_offs import release_one_off, start_one_off, stop_attached
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.registries import set_images, set_login
 from stackd.engine.admit.removal import remove_service, remove_stack
 from stackd.engine.admit.rollout_pause import pause_service
-from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
+from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.admit.runs import serve_scheduled_time, start_run, stop_run
 from stackd.engine.admit.services import force_update, rollback_service, scale_service, set_spec
 from stackd.engine.admit.sources import (
@@ -224,6 +225,10 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return start_run(draft, dirty, given)
         case StopRun():
             return stop_run(draft, dirty, given)
+        case StartOneOff():
+            return start_one_off(draft, dirty, given)
+        case ReleaseOneOff():
+            return release_one_off(draft, dirty, given)
         case RemoveService():
             return remove_service(draft, dirty, given)
         case RegisterNode():
@@ -318,6 +323,7 @@ def _full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
     reset_node_states(draft)
     reset_progress_deadlines(draft)
     restart_observations(draft)
+    stop_attached(draft, dirty)
     if draft.cluster is not None:
         return Applied(changed=False)
     draft.put(Cluster(id=given.cluster_id or draft.new_id(), created_at=draft.now))

@@ -13,7 +13,7 @@ from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.admit.canary_inputs import JudgeCanary
-from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
+from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Blob, Certificate, CertificateAuthority, CertificateOrder, Node, Source, SpecRow
@@ -693,6 +693,8 @@ Input = (
     | ScheduledTime
     | StartRun
     | StopRun
+    | StartOneOff
+    | ReleaseOneOff
     | RemoveService
     | RemoveStack
     | UpdateCluster
@@ -745,6 +747,7 @@ Input = (
 
 
 OBSERVATIONS = (
+    ReleaseOneOff,
     ScheduledTime,
     ReportTasks,
     ReportNode,

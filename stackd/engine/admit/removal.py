@@ -40,7 +40,7 @@ def remove_service(draft: Draft, dirty: Dirty, given: RemoveService) -> Applied:
 
 
 def drop_stack(draft: Draft, dirty: Dirty, stack: Stack, why: str, principal: Principal) -> None:
-    for service in draft.services_of_stack(stack.name):
+    for service in (*draft.services_of_stack(stack.name), *draft.one_offs_of_stack(stack.name)):
         if not service.removing:
             drop_service(draft, dirty, service, why)
     drop_objects_of(draft, dirty, stack.name)

@@ -55,6 +55,9 @@ def change_service(
 
     The change of a triggered job is queued until the end of a run in progress.
     """
+    if service.one_off is not None:
+        hint = f"run `stackd run --stop {service.name}` to stop it"
+        raise Refusal("run.not_job", f"cannot change {service.name}: it is a one-off command", hint)
     if is_mid_run(draft, service):
         return _queue_change(draft, dirty, service, spec, settings, principal, fields)
     scaled_only = spec == service.spec and _unscaled(settings) == _unscaled(service.settings)

@@ -39,7 +39,8 @@ def advance_slot(slots: SlotSet, slot: Slot) -> None:
         _finish_moves(slots, slot)
     _evict(slots, slot)
     _restart_ended(slots, slot)
-    _start_due(slots, slot)
+    if slots.service.one_off is None or not slots.service.one_off.awaits_client:
+        _start_due(slots, slot)
 
 
 def _drop_prepared(slots: SlotSet, slot: Slot) -> None:

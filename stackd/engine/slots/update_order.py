@@ -45,6 +45,8 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
     """Return the dependencies that block a service's pending update, first start or new job iteration. Empty for an unchanged
     service.
     """
+    if service.one_off is not None:
+        return []
     if service.is_triggered and (service.next is not None or service.runs is None or service.runs.current is None):
         return []  # its runs wait, not its versions
     if service.next is not None:

@@ -90,6 +90,7 @@ def _service_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.CreateService, {"name": "job", "stack": "", "spec": spec_digest(spec), "settings": by_hand}
     yield run_inputs.StartRun, {"name": "job"}
     yield run_inputs.StopRun, {"name": "job"}
+    yield run_inputs.StartOneOff, {"name": "once", "service": "shop_web", "command": ("sh",)}
     yield inputs.RemoveService, web
     yield inputs.RemoveStack, {"name": "shop"}
     page = ServiceManifest(name="page", spec=spec_digest(spec), settings=settings())

@@ -1,0 +1,151 @@
+"""Tests of one-off commands: their spec, their place, their start and their removal."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.base.time import HOUR, MINUTE
+from stackd.engine.admit import one_offs
+from stackd.engine.admit.inputs import RemoveStack, Reply, ScaleService
+from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff
+from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.runs import RunResult
+from stackd.engine.state.task_state import TaskState
+from stackd.manager.jobs.results import Outcome, outcome_of
+from stackd.spec.stack import CONTAINER, Mount, MountType, Port, TaskSpec
+from tests.support.builders.engine import ENDING, TEST_USER, ToyCluster, a_spec, on, settings
+from tests.support.builders.jobs import code_of
+
+NAME = "shop_web-run-1"
+
+
+def start(cluster: ToyCluster, name: str = NAME, **fields: Any) -> Reply:
+    return cluster.submit(
+        StartOneOff(**{"name": name, "service": "shop_web", "command": ("sh",), **fields}, principal=TEST_USER)
+    )
+
+
+def with_service(spec: TaskSpec | None = None, replicas: int = 1, nodes: int = 1, **fields: Any) -> ToyCluster:
+    cluster = ToyCluster(nodes)
+    for number in range(1, nodes + 1):
+        cluster.describe_node(number, features=("ports-map", "specs-level-6"))
+    cluster.run(spec, settings(replicas, **fields))
+    cluster.settle()
+    return cluster
+
+
+def with_mount(kind: MountType, source: str) -> TaskSpec:
+    spec = a_spec()
+    return replace(spec, container=replace(spec.container, mounts=(Mount(type=kind, source=source, target="/data"),)))
+
+
+def outcome(cluster: ToyCluster, name: str = NAME) -> Outcome | None:
+    return outcome_of(cluster.view, cluster.service(name).id, 1)
+
+
+def test_command_runs_the_services_image_without_its_ports_and_routes() -> None:
+    labels = (("team", "a"), ("traefik.http.routers.r.rule", "Host(`a.test`)"))
+    cluster = with_service(a_spec(ports=(Port(target=80, published=8080),)), labels=labels)
+    start(cluster, env=("A=1",))
+    job = cluster.service(NAME)
+    spec = spec_of(cluster.view, job.spec)
+    assert (spec.container.command, spec.container.env, spec.ports, spec.executor) == (("sh",), ("A=1",), (), CONTAINER)
+    assert job.settings.labels == (("team", "a"),)
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        with_mount(MountType.VOLUME, "data"),
+        with_mount(MountType.VOLUME, "{{.Service.Name}}"),
+        with_mount(MountType.BIND, "/srv"),
+    ],
+)
+def test_command_runs_where_the_services_data_is(spec: TaskSpec) -> None:
+    cluster = with_service(spec, nodes=3)
+    start(cluster)
+    assert cluster.tasks(NAME)[0].node_id == cluster.tasks()[0].node_id
+    assert {holder.service for copy in cluster.view.volumes.values() for holder in copy.holders} <= {"shop_web"}
+
+
+def test_service_follows_the_data_that_a_command_has_written_first() -> None:
+    cluster = with_service(with_mount(MountType.VOLUME, "data"), replicas=0, nodes=3)
+    start(cluster)
+    cluster.until(lambda: bool(cluster.running(NAME)))
+    cluster.submit(ScaleService(name="shop_web", replicas=1, principal=TEST_USER))
+    assert cluster.tasks()[0].node_id == cluster.tasks(NAME)[0].node_id
+
+
+def test_attached_command_starts_only_after_its_release_and_ends_with_the_leader() -> None:
+    cluster = with_service()
+    start(cluster, attached=True)
+    cluster.rounds(10)
+    assert [cluster.state(task) for task in cluster.tasks(NAME)] == [TaskState.READY]
+    cluster.submit(ReleaseOneOff(service=cluster.service(NAME).id))
+    start(cluster, "detached")
+    cluster.until(lambda: bool(cluster.running(NAME)))
+    cluster.new_leader()
+    cluster.until(lambda: outcome(cluster) is not None)
+    assert cluster.service(NAME).runs.last.result is RunResult.STOPPED
+    cluster.until(lambda: bool(cluster.running("detached")))
+
+
+def test_command_survives_deployments_but_not_the_removal_of_its_stack() -> None:
+    cluster = with_service()
+    start(cluster)
+    cluster.run(a_spec("v2"))
+    cluster.settle()
+    assert cluster.images(NAME) == ["v1"]
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
+    cluster.until(lambda: not cluster.services())
+
+
+def test_command_is_removed_an_hour_after_its_end() -> None:
+    cluster = with_service(a_spec(ENDING), replicas=0)
+    start(cluster)
+    cluster.until(lambda: outcome(cluster) == Outcome(0))
+    cluster.round(HOUR - MINUTE)
+    assert cluster.service(NAME)
+    cluster.round(MINUTE)
+    cluster.until(lambda: len(cluster.services()) == 1, limit=3)
+
+
+def test_command_that_no_node_can_take_fails_with_the_reason() -> None:
+    cluster = with_service(a_spec(placement=on("node.labels.disk == tape")), replicas=0)
+    start(cluster)
+    cluster.round(MINUTE)
+    assert outcome(cluster).exit_code == 125
+    assert "constraints" in outcome(cluster).error
+
+
+def test_finished_commands_make_room_for_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(one_offs, "PER_STACK_MAX", 1)
+    cluster = with_service(a_spec(ENDING), replicas=0)
+    start(cluster)
+    assert code_of(start(cluster, "second")) == "run.too_many"
+    cluster.until(lambda: outcome(cluster) is not None)
+    assert code_of(start(cluster, "second")) == ""
+    assert cluster.view.service_named(NAME) is None
+
+
+@pytest.mark.parametrize(
+    ("fields", "code"),
+    [
+        ({"command": ()}, "exec.command"),
+        ({"command": ("a\0",)}, "spec.value.form"),
+        ({"env": ("=1",)}, "spec.pair.bad"),
+        ({"timeout_ns": -1}, "spec.value.range"),
+        ({"service": "web"}, "service.unknown"),
+    ],
+)
+def test_invalid_command_is_refused(fields: dict[str, Any], code: str) -> None:
+    assert code_of(start(with_service(), **fields)) == code
+
+
+def test_command_cannot_be_scaled() -> None:
+    cluster = with_service()
+    start(cluster)
+    assert code_of(cluster.submit(ScaleService(name=NAME, replicas=2, principal=TEST_USER))) == "run.not_job"
