@@ -92,13 +92,15 @@ class ExecHandler:
             raise StackdError(
                 "agent.command.too_many", f"too many exec sessions on this node (the limit is {MAX_EXEC_SESSIONS})"
             )
-        if request.request:
+        if request.attach:
+            session = await runner.controller.attach(request.rows, request.columns)
+        elif request.request:
             session = await runner.controller.handle_request(read_request(request.request))
         else:
             session = await runner.controller.run(_command(request))
         input_task = asyncio.create_task(self._forward_input(request.number, session, state), name="exec input")
         try:
-            if request.detached:
+            if request.detached or request.attach:
                 await self._send_output(request.number, state, HEAD, TaskResponseHead(status=200).encode())
             async with aclosing(session.output()) as output:
                 async for stream, data in output:

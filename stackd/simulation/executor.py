@@ -125,6 +125,9 @@ class FakeController:
     async def run(self, command: ExecCommand) -> ExecSession:
         raise TaskFault("fake.command", "simulated tasks do not support exec")
 
+    async def attach(self, rows: int, columns: int) -> ExecSession:
+        raise TaskFault("fake.command", "simulated tasks have no standard streams")
+
     async def pause(self) -> None:
         self._container().paused = True
 

@@ -160,6 +160,12 @@ class Controller(Protocol):
         """
         ...
 
+    async def attach(self, rows: int, columns: int) -> ExecSession:
+        """Connect to the standard streams of a prepared task whose spec is `attached`, and set the size of its terminal. The
+        session's output ends with the task. Raises TaskFault.
+        """
+        ...
+
     async def pause(self) -> None:
         """Freeze the task's processes until `resume`. Health checks that time out meanwhile don't count. Raises TaskFault."""
         ...

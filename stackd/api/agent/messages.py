@@ -344,6 +344,8 @@ class CommandRequest(Record, tag="command"):
     columns: int = 0
     detached: bool = False
     request: str = ""
+    attach: bool = False
+    """Instead of running a command, connect to the standard streams of a prepared task whose spec is `attached`."""
 
     def __repr__(self) -> str:
         return f"CommandRequest(task_id={self.task_id!r}, argv={self.argv[:1]!r})"

@@ -13,12 +13,14 @@ import logging
 import os
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 from stackd.agent.executor.base import AdoptedTask, ExitStatus, TaskContext, TaskExitedError, TaskHandle, check_executor
 from stackd.agent.executor.docker import start_gate
 from stackd.agent.executor.docker.container import TaskContainer
+from stackd.agent.executor.docker.engine.attach import DockerAttachment
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_api import ContainerResponse
 from stackd.agent.executor.docker.engine.container_config import (
@@ -354,6 +356,11 @@ class DockerController:
 
     async def run(self, command: ExecCommand) -> ExecSession:
         return await DockerExec.begin(self._engine.address, await self._existing_id(), command)
+
+    async def attach(self, rows: int, columns: int) -> ExecSession:
+        container_id, spec = await self._existing_id(), self._context.spec.container
+        started = partial(self._wait_started, self._host.watch.track(container_id))
+        return await DockerAttachment.open(self._engine.address, container_id, spec, (rows, columns), started)
 
     async def handle_request(self, request: TaskRequest) -> ExecSession:
         return await ContainerResponse.begin(self._engine.address, await self._existing_id(), request)

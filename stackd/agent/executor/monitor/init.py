@@ -26,6 +26,8 @@ from stackd.util.syscalls import memfd_create
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from socket import socket
+
     from stackd.agent.executor.monitor.launch import Streams
     from stackd.agent.executor.monitor.plan import MonitorPlan
 
@@ -39,12 +41,16 @@ _PROBE_TEXT_BYTES = 300
 class TaskInit:
     """State and event loop of a task's init process."""
 
-    def __init__(self, plan: MonitorPlan, commands: int, reports: int, output: int, errors: int) -> None:
+    def __init__(
+        self, plan: MonitorPlan, commands: int, reports: int, output: int, errors: int, console: socket | None = None
+    ) -> None:
         self._plan = plan
         self._commands = commands
         self._reports = reports
         self._output = output
         self._errors = errors
+        self._console = console
+        """The socket through which an attached client gets the task's input (see `client`)."""
         self._main: MainProcess | None = None
         self._task = 0
         self._terminal = -1
@@ -142,12 +148,24 @@ class TaskInit:
             self._poll.register(self._terminal, select.POLLIN)
             if self._plan.isolated:
                 bind_console()
+            self._hand_over_input(self._terminal)
             return (slave, slave, slave), (slave, self._errors)
         if self._plan.stdin_open:
-            reader, _ = os.pipe()  # the write end stays open, so stdin never reaches EOF
+            reader, writer = os.pipe()  # without a client, the write end stays open, so stdin never reaches EOF
+            if self._hand_over_input(writer):
+                os.close(writer)
             return (reader, self._output, self._errors), (reader, self._output, self._errors)
         null = os.open(os.devnull, os.O_RDONLY)
         return (null, self._output, self._errors), (null, self._output, self._errors)
+
+    def _hand_over_input(self, descriptor: int) -> bool:
+        """Give an attached client the descriptor for the task's input. Return False if the task has no client."""
+        if self._console is None:
+            return False
+        from stackd.agent.executor.monitor.client import hand_over_input  # the monitor has imported it already
+
+        hand_over_input(self._console, descriptor)
+        return True
 
     def _copy_terminal(self) -> bool:
         """Copy output from the task's pseudoterminal to the pipe that feeds its log. Return False once the pty slave has been
@@ -155,10 +173,12 @@ class TaskInit:
         """
         try:
             output = os.read(self._terminal, 65536)
+        except BlockingIOError:  # the descriptor is shared with the daemon, which doesn't block on it
+            return True
         except OSError:
             output = b""
         if output:
-            os.write(self._output, output.replace(b"\r\n", b"\n"))
+            os.write(self._output, output if self._plan.attached else output.replace(b"\r\n", b"\n"))
             return True
         self._poll.unregister(self._terminal)
         os.close(self._terminal)

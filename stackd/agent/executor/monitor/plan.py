@@ -101,6 +101,7 @@ class MonitorPlan:
     - `network_pid`: with `host_network`, use that process's namespace instead, and kill the task when the process ends.
     - `terminal`: allocate a pseudoterminal.
     - `stdin_open`: without a terminal, keep stdin open instead of using /dev/null.
+    - `attached`: a client is connected to the standard streams (`client`).
     - `sysctls`: paths under /proc/sys with their values.
     - `log_files`: number of log files; 0 disables logging.
     - `detached`: for exec only; the command keeps running after the client disconnects.
@@ -143,6 +144,7 @@ class MonitorPlan:
     detached: bool = False
     is_process_1: bool = False
     init_path: str = ""
+    attached: bool = False
 
 
 def encode_plan(plan: MonitorPlan) -> bytes:

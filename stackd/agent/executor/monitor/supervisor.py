@@ -9,8 +9,8 @@ The daemon gets all task state from the monitor's control socket or from these f
     log*      output
 
 Each connection carries one request line and one response line. The requests are `status`, `reserve`, `start`, `stop SIGNAL
-SECONDS`, `kill`, `probe MILLISECONDS`, and those in dns_sockets.py. On SIGTERM (host shutdown), the monitor stops its task with
-the plan's stop signal and grace period, and records that as a failure.
+SECONDS`, `kill`, `probe MILLISECONDS`, and those in dns_sockets.py and client.py. On SIGTERM (host shutdown), the monitor stops
+its task with the plan's stop signal and grace period, and records that as a failure.
 """
 
 from __future__ import annotations
@@ -38,6 +38,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from stackd.agent.executor.monitor.client import AttachedClient
     from stackd.agent.executor.monitor.plan import MonitorPlan
 
 _READ_BYTES = 65536
@@ -113,6 +114,11 @@ class TaskSupervisor:
         self._deadline: float | None = None
         self._killed = False
         self._is_terminated = False
+        self._client: AttachedClient | None = None
+        if plan.attached:
+            from stackd.agent.executor.monitor import client  # other tasks don't pay for its imports
+
+            self._client = client.AttachedClient()
 
     def begin(self) -> None:
         """Fork the task's init process, and preallocate the state files that must be writable later even if the disk is full.
@@ -129,6 +135,9 @@ class TaskSupervisor:
         self._watch_termination()
         if self._plan.network_pid:
             self._watch_network_owner(pidfd_open(self._plan.network_pid))
+        self._watch_outputs()
+
+    def _watch_outputs(self) -> None:
         for descriptor, stream in zip(self._outputs, "oe", strict=True):
             self._watch(descriptor, partial(self._copy, descriptor, stream))
 
@@ -144,6 +153,8 @@ class TaskSupervisor:
             self._drain(descriptor, stream)
         self._log.close()
         self._record_exit()
+        if self._client is not None:
+            self._client.finish()
 
     def _fork_init(self) -> tuple[int, int]:
         """Fork the task's init process and return the read ends of the task's stdout and stderr pipes."""
@@ -165,7 +176,12 @@ class TaskSupervisor:
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
             for descriptor in (self._commands, self._reports_end, output_end, errors_end):
                 os.close(descriptor)
-            TaskInit(self._plan, commands, reports, output, errors).run()
+            if self._client is not None:
+                self._client.close_in_init()
+            console = self._client.init_console if self._client is not None else None
+            TaskInit(self._plan, commands, reports, output, errors, console).run()
+        if self._client is not None:
+            self._client.init_console.close()
         if needs_root:
             kernel.setns("/proc/self/ns/pid", kernel.CLONE_NEWPID)  # otherwise the kernel refuses to create threads
         for descriptor in (commands, reports, output, errors):
@@ -206,9 +222,9 @@ class TaskSupervisor:
 
         self._watch(descriptor, ended)
 
-    def _watch(self, descriptor: int, handler: Callable[[], None]) -> None:
+    def _watch(self, descriptor: int, handler: Callable[[], None], events: int = select.POLLIN) -> None:
         self._handlers[descriptor] = handler
-        self._poll.register(descriptor, select.POLLIN)
+        self._poll.register(descriptor, events)
 
     def _unwatch(self, descriptor: int) -> None:
         if self._handlers.pop(descriptor, None):
@@ -249,6 +265,8 @@ class TaskSupervisor:
         elif keyword == "kill":
             self._kill()
             _respond(client, "ok")
+        elif keyword == "attach" and self._client is not None:
+            self._client.accept(client)
         elif keyword == "lend":
             self._dns_sockets.lend(client, sockets, arguments)
         elif keyword == "borrow":
@@ -340,17 +358,34 @@ class TaskSupervisor:
 
     def _copy(self, descriptor: int, stream: str) -> None:
         data = os.read(descriptor, _READ_BYTES)
-        if data:
-            self._log.write(stream, data)
-        else:
+        if not data:
             self._unwatch(descriptor)
+            return
+        self._write_output(stream, data)
+        if self._client is not None and self._client.connection is not None and self._client.pending:
+            for output in self._outputs:  # the task waits for a slow client
+                self._unwatch(output)
+            waiting = self._client.connection.fileno()
+            self._watch(waiting, partial(self._flush_client, self._client, waiting), select.POLLOUT)
+
+    def _flush_client(self, client: AttachedClient, descriptor: int) -> None:
+        client.flush()
+        if not client.pending:
+            self._unwatch(descriptor)
+            self._watch_outputs()
+
+    def _write_output(self, stream: str, data: bytes) -> None:
+        if self._client is not None:
+            self._client.write(stream, data)
+            data = data.replace(b"\r\n", b"\n") if self._plan.terminal else data
+        self._log.write(stream, data)
 
     def _drain(self, descriptor: int, stream: str) -> None:
         """Copy the rest of a pipe to the log without blocking. Without namespaces, a writer may have survived the task."""
         os.set_blocking(descriptor, False)
         try:
             while data := os.read(descriptor, _READ_BYTES):
-                self._log.write(stream, data)
+                self._write_output(stream, data)
         except BlockingIOError:
             pass
 

@@ -30,6 +30,7 @@ from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.monitor.plan import MonitorPlan
 from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
+from stackd.agent.executor.process.attach import ProcessAttachment
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
 from stackd.agent.executor.process.exec import ProcessExecSession, cgroup_procs_files, environment_of
 from stackd.agent.executor.process.freezer import freeze, thaw
@@ -250,6 +251,9 @@ class ProcessController:
             detached=command.detached,
         )
         return await ProcessExecSession.begin(pid, plan, command.rows, command.columns)
+
+    async def attach(self, rows: int, columns: int) -> ExecSession:
+        return await ProcessAttachment.begin(self._directory.path, rows, columns)
 
     def _image_environment(self, image: Image, *, terminal: bool) -> tuple[str, ...]:
         """Return the environment for a command in a task with an image. It comes from the spec, because the main process may

@@ -202,6 +202,7 @@ def create_body(
             "StopSignal": spec.stop_signal,
             "Tty": spec.tty,
             "OpenStdin": spec.stdin_open,
+            "StdinOnce": spec.stdin_open and spec.attached,
         }
     )
 

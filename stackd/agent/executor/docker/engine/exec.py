@@ -29,54 +29,34 @@ _FIRST_PAUSE_SECONDS, _LAST_PAUSE_SECONDS = 0.02, 1.0
 _OK = range(200, 300)
 
 
-class DockerExec:
-    """A running `docker exec` command. Implements `ExecSession`."""
+class HijackedStreams:
+    """The standard streams of a program in a container, on a hijacked connection to the Docker Engine at `engine`."""
 
-    def __init__(self, engine: str, exec_id: str, command: ExecCommand) -> None:
+    def __init__(self, engine: str, *, terminal: bool) -> None:
         self._engine = engine
-        self._exec_id = exec_id
-        self._command = command
+        self._terminal = terminal
         self._reader: asyncio.StreamReader
         self._writer: asyncio.StreamWriter
-        self._has_exited = False
 
-    @classmethod
-    async def begin(cls, engine: str, container_id: str, command: ExecCommand) -> DockerExec:
-        """Start a command in a container of the Docker Engine at the address `engine`. Raises TaskFault or CommandFailed."""
-        body = {
-            **dict.fromkeys(("AttachStdin", "AttachStdout", "AttachStderr"), not command.detached),
-            "Tty": command.terminal,
-            "Cmd": command.argv,
-            "Env": (*(("TERM=xterm",) if command.terminal else ()), *command.env),
-            "User": command.user,
-            "WorkingDir": command.working_dir,
-        }
-        created = await _request(engine, "POST", f"/containers/{container_id}/exec", body)
-        running = (DetachedDockerExec if command.detached else cls)(engine, created["Id"], command)
-        await running._start()
-        return running
-
-    async def _start(self) -> None:
-        body = json.dumps({"Detach": False, "Tty": self._command.terminal}).encode()
+    async def _hijack(self, target: str, body: bytes) -> None:
+        """Send the request whose connection then carries the streams. Raises TaskFault or CommandFailed."""
         try:
-            self._reader, self._writer = await send_request(self._engine, "POST", f"/exec/{self._exec_id}/start", body, UPGRADE)
+            self._reader, self._writer = await send_request(self._engine, "POST", target, body, UPGRADE)
             with contextlib.ExitStack() as on_failure:
                 on_failure.callback(self._writer.close)
                 status, _ = await read_head(self._reader)
                 if status not in (101, 200):
                     async with asyncio.timeout(_TIMEOUT_SECONDS):
                         message = _message(await self._reader.read(CHUNK))
-                    raise CommandFailed(message or f"Docker rejected the exec request with HTTP status {status}", _FAILED)
+                    raise CommandFailed(message or f"Docker rejected the request with HTTP status {status}", _FAILED)
                 on_failure.pop_all()
         except OSError as error:
             raise engine_unavailable(error) from error
-        if self._command.rows and self._command.columns:
-            await self.resize(self._command.rows, self._command.columns)
 
     async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
         try:
             while True:
-                if self._command.terminal:
+                if self._terminal:
                     if not (data := await self._reader.read(CHUNK)):
                         return
                     yield STDOUT, data
@@ -97,13 +77,45 @@ class DockerExec:
             if data:
                 self._writer.write(data)
                 await self._writer.drain()
-            elif not self._command.terminal:  # a terminal can't be half-closed; the user types Ctrl-D instead
+            elif not self._terminal:  # a terminal can't be half-closed; the user types Ctrl-D instead
                 self._writer.write_eof()
+
+
+class DockerExec(HijackedStreams):
+    """A running `docker exec` command. Implements `ExecSession`."""
+
+    def __init__(self, engine: str, exec_id: str, command: ExecCommand) -> None:
+        super().__init__(engine, terminal=command.terminal)
+        self._exec_id = exec_id
+        self._command = command
+        self._has_exited = False
+
+    @classmethod
+    async def begin(cls, engine: str, container_id: str, command: ExecCommand) -> DockerExec:
+        """Start a command in a container of the Docker Engine at the address `engine`. Raises TaskFault or CommandFailed."""
+        body = {
+            **dict.fromkeys(("AttachStdin", "AttachStdout", "AttachStderr"), not command.detached),
+            "Tty": command.terminal,
+            "Cmd": command.argv,
+            "Env": (*(("TERM=xterm",) if command.terminal else ()), *command.env),
+            "User": command.user,
+            "WorkingDir": command.working_dir,
+        }
+        created = await request_json(engine, "POST", f"/containers/{container_id}/exec", body)
+        running = (DetachedDockerExec if command.detached else cls)(engine, created["Id"], command)
+        await running._start()
+        return running
+
+    async def _start(self) -> None:
+        body = json.dumps({"Detach": False, "Tty": self._command.terminal}).encode()
+        await self._hijack(f"/exec/{self._exec_id}/start", body)
+        if self._command.rows and self._command.columns:
+            await self.resize(self._command.rows, self._command.columns)
 
     async def resize(self, rows: int, columns: int) -> None:
         if self._command.terminal:
             with contextlib.suppress(TaskFault):  # the command has just exited
-                await _request(self._engine, "POST", f"/exec/{self._exec_id}/resize?h={rows}&w={columns}")
+                await request_json(self._engine, "POST", f"/exec/{self._exec_id}/resize?h={rows}&w={columns}")
 
     async def ended(self) -> int:
         """Poll Docker until the command has exited, and return its exit code.
@@ -113,7 +125,7 @@ class DockerExec:
         """
         pause, path = _FIRST_PAUSE_SECONDS, f"/exec/{self._exec_id}/json"
         try:
-            while (data := await _request(self._engine, "GET", path))["Running"]:
+            while (data := await request_json(self._engine, "GET", path))["Running"]:
                 await asyncio.sleep(pause)
                 pause = min(pause * 1.2, _LAST_PAUSE_SECONDS)
         except TaskFault as fault:
@@ -129,7 +141,7 @@ class DockerExec:
         if self._has_exited:
             return
         with contextlib.suppress(TaskFault, OSError, ValueError):
-            data = await _request(self._engine, "GET", f"/exec/{self._exec_id}/json")
+            data = await request_json(self._engine, "GET", f"/exec/{self._exec_id}/json")
             pid = int(data["Pid"])
             if data["Running"] and pid and data["ContainerID"] in Path(f"/proc/{pid}/cgroup").read_text():
                 os.kill(pid, signal.SIGHUP if self._command.terminal else signal.SIGKILL)
@@ -140,7 +152,7 @@ class DetachedDockerExec(DockerExec):
 
     async def _start(self) -> None:
         try:
-            await _request(
+            await request_json(
                 self._engine, "POST", f"/exec/{self._exec_id}/start", {"Detach": True, "Tty": self._command.terminal}
             )
         except TaskFault as fault:
@@ -157,7 +169,7 @@ class DetachedDockerExec(DockerExec):
         """Do nothing: a detached command keeps running."""
 
 
-async def _request(engine: str, method: str, target: str, data: object = None) -> Any:
+async def request_json(engine: str, method: str, target: str, data: object = None) -> Any:
     """Send a Docker API request, and return the decoded JSON response, or None if it is empty. Raises TaskFault."""
     body = b"" if data is None else json.dumps(data).encode()
     try:

@@ -132,6 +132,7 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         host_network=host_network(spec),
         terminal=container.tty,
         stdin_open=container.stdin_open,
+        attached=container.attached,
         is_process_1=init is not None or container.init is False or (container.init is None and bool(allocation.layers)),
         init_path=init.target if init else "",
     )
