@@ -15,6 +15,7 @@ from stackd.api.control.ingress import INGRESS_METHODS
 from stackd.api.control.plans import PLAN_METHODS
 from stackd.api.control.registries import REGISTRY_METHODS
 from stackd.api.control.revisions import REVISION_METHODS, RevisionView
+from stackd.api.control.runs import RUN_METHODS
 from stackd.api.control.scopes import (
     DEPLOYMENT,
     LISTING,
@@ -503,6 +504,7 @@ METHODS = (
     *PUSHED_IMAGE_METHODS,
     *DOCKER_METHODS,
     *EXEC_METHODS,
+    *RUN_METHODS,
     *WHY_METHODS,
     *DASHBOARD_METHODS,
     *BACKUP_METHODS,

@@ -18,6 +18,8 @@ from stackd.manager.control.handlers import DaemonHandlers, ManagerIdentity, Sou
 from stackd.manager.control.log_handlers import LogHandlers
 from stackd.manager.control.networks import NetworkHandlers
 from stackd.manager.control.objects import ObjectHandlers
+from stackd.manager.control.one_offs import OneOffHandlers
+from stackd.manager.control.runs import RunHandlers
 from stackd.manager.control.services import ServiceHandlers
 from stackd.manager.control.stacks import StackHandlers
 from stackd.manager.control.status import StatusHandlers
@@ -78,6 +80,7 @@ class Control(DaemonHandlers):
         objects = ObjectHandlers(show, execute, sealer)
         backups = VolumeBackups(view, execute, sealer, session_of)
         status = StatusHandlers(identity, writer, sealer, sources, tags, backups)
+        execs = ExecHandlers(view, execute, session_of)
         self.handlers = handlers_of(
             self,
             status,
@@ -95,7 +98,9 @@ class Control(DaemonHandlers):
             NotificationHandlers(view, execute, sealer, off_loop),
             DockerApiHandlers(writer, identity.node_id, execute, objects, tags),
             NetworkHandlers(view, session_of),
-            ExecHandlers(view, execute, session_of),
+            execs,
+            RunHandlers(writer, session_of),
+            OneOffHandlers(writer, execs),
             WhyHandlers(show),
             DashboardHandlers(writer, identity.node_id, status.current),
             BackupHandlers(view, execute, sealer, backups),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 
 from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE, CommandInput, CommandRequest
@@ -46,7 +46,6 @@ class ExecHandlers:
             raise Refused("exec.command", "no command was given")
         action = read_request(request.request).audit_text if request.request else f"exec of {request.command[0]}"
         task = self._task(request.name)
-        name = views.task_view(self._view, task).name
         status = self._view.node_statuses.get(task.node_id)
         needed = TASK_REQUESTS_FEATURE if request.request or request.detached else EXEC_FEATURE
         if status is None or needed not in status.description.features:
@@ -54,7 +53,7 @@ class ExecHandlers:
             raise Refused(
                 "exec.node", f"the agent on {where} does not support this operation", hint="upgrade stackd on that node"
             )
-        commands = self._session_of(task.node_id).commands
+        self._session_of(task.node_id)  # a disconnected node is refused before the audit event
         if action:
             await self._command(RecordTaskAction(task=task.id, deed=action, principal=caller.principal))
         command_request = CommandRequest(
@@ -69,7 +68,15 @@ class ExecHandlers:
             detached=request.detached,
             request=request.request,
         )
-        running = commands.begin(command_request)
+        async with aclosing(self.relay(task, command_request, caller)) as pieces:
+            async for piece in pieces:
+                yield piece
+
+    async def relay(self, task: Task, request: CommandRequest, caller: Caller) -> AsyncGenerator[ExecPiece, None]:
+        """Send a request to a task's node, and yield its output. The first piece has the session for the caller's input."""
+        name = views.task_view(self._view, task).name
+        commands = self._session_of(task.node_id).commands
+        running = commands.begin(request)
         session = secrets.token_hex(16)
         self._open[session] = commands, running, caller.principal
         try:

@@ -99,6 +99,7 @@ VIEWER = """
     Cluster: Info
 """
 DEPLOYER = f"""{VIEWER}
+    Control: StartRun StopRun FollowRun
     Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork CreateConfig
     Control: CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack Pause
     Control: PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
@@ -106,6 +107,7 @@ DEPLOYER = f"""{VIEWER}
     Content: Send
 """
 LIMITED = """
+    Control: StartRun StopRun FollowRun
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Plan Snapshots
     Control: Picture ReadDocker WriteDocker
@@ -116,7 +118,7 @@ LIMITED = """
 """
 """The calls of a deployer who is limited to some stacks. `test_stack_limits` checks that each stays within them."""
 ADMIN = f"""{DEPLOYER}
-    Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput
+    Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput RunCommand
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users
     Cluster: RemoveUser Backup IssueRestrictedUser
