@@ -54,6 +54,7 @@ SECTIONS = {
         CommandEntry("events", "services.events:events", "Show cluster events."),
         CommandEntry("stats", "tasks.stats:stats", "Show the resource usage of services' tasks."),
         CommandEntry("exec", "tasks.exec:exec_", "Run a command in a running task."),
+        CommandEntry("run", "tasks.run:run", "Run a job now, or a command with the settings of a service."),
         CommandEntry("cp", "tasks.cp:copy", "Copy files between a task and the local host."),
         CommandEntry("ui", "host.ui:ui", "Open the web dashboard."),
         CommandEntry("explain", "host.explain:explain", "Explain an error code."),

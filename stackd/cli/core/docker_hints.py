@@ -24,7 +24,6 @@ _NO_BUILD = "stackd does not build images"
 _TASKS_ARE_MANAGED = "tasks are managed through their services, which restart them when they exit"
 
 _HINTS = {
-    "run": DockerHint(_USE_STACK_FILE, "{stack_file}"),
     "create": DockerHint(_USE_STACK_FILE, "{stack_file}"),
     "compose": DockerHint(
         "stackd runs Compose files directly", "use `stackd apply -f {file}`, `stackd ps` and `stackd stack rm NAME`"

@@ -56,6 +56,11 @@ a list.
 """
 
 
+def is_docker_run_option(option: str) -> bool:
+    """Return True for an option that describes a new container or service, such as `--publish`."""
+    return option == "--name" or option in _KEYS
+
+
 def stack_file_hint(arguments: Sequence[str]) -> str:
     """Return advice for a user who typed `stackd run` with `docker run` arguments: the equivalent stack file and the command to
     deploy it. If the arguments can't be converted, suggest `stackd new` instead.

@@ -170,7 +170,8 @@ def _progress(verdict: Verdict, service: ServiceView | None) -> str:
     if service is None:
         return verdict.reason
     if service.runs is not None and verdict.result is RolloutResult.CONVERGED:
-        return f"runs on the schedule {service.runs.schedule}" if service.runs.schedule else "runs by hand"
+        by_hand = "a one-off command" if service.runs.one_off_of else "runs by hand"
+        return f"runs on the schedule {service.runs.schedule}" if service.runs.schedule else by_hand
     word = "completed" if service.iteration else "up to date"
     counts = f"{_bar(service)} {_reached(service)}/{service.replicas} {word}, {service.running} running"
     state = _state_text(verdict, service)
