@@ -54,7 +54,8 @@ def as_preview(stack: StackSpec, preview_id: str) -> StackSpec:
         container = replace(task.container, mounts=tuple(map(mount_of, task.container.mounts)))
         ports = tuple(dict.fromkeys(replace(port, published=0) for port in task.ports))
         when_lost = WhenLost.EMPTY if settings.when_lost is WhenLost.RESTORE else settings.when_lost
-        settings = replace(settings, backup=None, when_lost=when_lost)
+        run = None if settings.run is None else replace(settings.run, schedule="")
+        settings = replace(settings, backup=None, when_lost=when_lost, run=run)
         return replace(service, task=replace(task, container=container, ports=ports), settings=settings)
 
     return replace(stack, services=tuple(map(service_of, stack.services)))
