@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 PROC = Path("/proc")
 
 _TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
+_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 _COLUMNS = (
     "rx_bytes",
     "rx_packets",
@@ -43,87 +46,127 @@ class ResourceUsage:
     networks: Mapping[str, Mapping[str, int]]
 
 
-def processes_of(pid: int, proc: Path = PROC) -> tuple[int, ...]:
-    """Return the PIDs of a task: all in its PID namespace except the init or, without a namespace, `pid` and its
-    descendants.
+def proportional_memory(process: Path, _resident: int = 0) -> int:
+    """Return the proportional set size (PSS) of a process in bytes."""
+    return _sizes(process / "smaps_rollup").get("Pss", 0)
+
+
+class ProcessTable:
+    """The host's processes, which are listed once for any number of tasks. `memory_of` returns the memory of a process, given
+    its directory and its resident size.
     """
-    parents = {int(entry.name): int(fields[1]) for entry in proc.glob("[0-9]*") if (fields := _fields(entry))}
-    if pid not in parents:
-        return ()
-    own, theirs = _namespace(proc / "self", "pid"), _namespace(proc / str(pid), "pid")
-    if theirs and own != theirs:
-        inside = (other for other in parents if _namespace(proc / str(other), "pid") == theirs)
-        return tuple(sorted(other for other in inside if other != parents[pid]))
-    found, left = {pid}, [pid]
-    while left:
-        above = left.pop()
-        below = [child for child, parent in parents.items() if parent == above and child not in found]
-        found.update(below)
-        left += below
-    return tuple(sorted(found))
+
+    def __init__(self, proc: Path = PROC, memory_of: Callable[[Path, int], int] = proportional_memory) -> None:
+        self._proc = proc
+        self._memory_of = memory_of
+
+    def processes_of(self, pid: int) -> tuple[int, ...]:
+        """Return the PIDs of a task: all in its PID namespace except the init or, without a namespace, `pid` and its
+        descendants.
+        """
+        if not (fields := self._fields(pid)):
+            return ()
+        if (namespace := self._namespace(pid, "pid")) and namespace != self._namespace("self", "pid"):
+            return tuple(other for other in self._by_namespace[namespace] if other != int(fields[1]))
+        found, left = {pid}, [pid]
+        while left:
+            below = [child for child in self._children[left.pop()] if child not in found]
+            found.update(below)
+            left += below
+        return tuple(sorted(found))
+
+    def usage_of(self, pid: int) -> ResourceUsage:
+        """Return the current resource usage of a task. Processes that exit while being read are ignored."""
+        processes = {self._proc / str(one): fields for one in self.processes_of(pid) if (fields := self._fields(one))}
+        rows, io_counters = processes.values(), [_io(process) for process in processes]
+        return ResourceUsage(
+            user_ns=sum(int(row[11]) + int(row[13]) for row in rows) * _TICK_NS,
+            system_ns=sum(int(row[12]) + int(row[14]) for row in rows) * _TICK_NS,
+            host_ns=self._host_ns,
+            memory_bytes=sum(self._memory_of(process, int(row[21]) * _PAGE_BYTES) for process, row in processes.items()),
+            threads=sum(int(row[17]) for row in rows),
+            read_bytes=sum(one.get("read_bytes", 0) for one in io_counters),
+            written_bytes=sum(one.get("write_bytes", 0) for one in io_counters),
+            networks=self.networks_of(pid),
+        )
+
+    def networks_of(self, pid: int) -> Mapping[str, Mapping[str, int]]:
+        """Return the counters of a task's network interfaces. A task in the host's network has none of its own."""
+        has_own_network = self._namespace(pid, "net") != self._namespace("self", "net")
+        return dict(_networks(self._proc / str(pid))) if has_own_network else {}
+
+    @cached_property
+    def _pids(self) -> list[int]:
+        return sorted(int(name) for name in os.listdir(self._proc) if name.isdigit())
+
+    @cached_property
+    def _by_namespace(self) -> defaultdict[str, list[int]]:
+        found = defaultdict(list)
+        for pid in self._pids:
+            found[self._namespace(pid, "pid")].append(pid)
+        return found
+
+    @cached_property
+    def _children(self) -> defaultdict[int, list[int]]:
+        found = defaultdict(list)
+        for pid in self._pids:
+            if fields := self._fields(pid):
+                found[int(fields[1])].append(pid)
+        return found
+
+    @cached_property
+    def _host_ns(self) -> int:
+        return sum(map(int, (self._proc / "stat").read_text().partition("\n")[0].split()[1:9])) * _TICK_NS
+
+    def _fields(self, pid: int) -> list[str]:
+        """Return the fields of /proc/PID/stat after the command name, which may contain any character, or [] if the process has
+        exited.
+        """
+        return read_kernel_file(f"{self._proc}/{pid}/stat").rpartition(")")[2].split()
+
+    def _namespace(self, process: int | str, kind: str) -> str:
+        try:
+            return os.readlink(f"{self._proc}/{process}/ns/{kind}")
+        except OSError:
+            return ""
+
+
+def processes_of(pid: int, proc: Path = PROC) -> tuple[int, ...]:
+    return ProcessTable(proc).processes_of(pid)
 
 
 def usage_of(pid: int, proc: Path = PROC) -> ResourceUsage:
-    """Return the current resource usage of a task. Processes that exit while being read are ignored."""
-    processes = [proc / str(one) for one in processes_of(pid, proc)]
-    rows = [fields for process in processes if (fields := _fields(process))]
-    io_counters = [_io(process) for process in processes]
-    has_own_network = _namespace(proc / str(pid), "net") != _namespace(proc / "self", "net")
-    return ResourceUsage(
-        user_ns=sum(int(row[11]) + int(row[13]) for row in rows) * _TICK_NS,
-        system_ns=sum(int(row[12]) + int(row[14]) for row in rows) * _TICK_NS,
-        host_ns=sum(map(int, (proc / "stat").read_text().partition("\n")[0].split()[1:9])) * _TICK_NS,
-        memory_bytes=sum(map(_memory, processes)),
-        threads=sum(int(row[17]) for row in rows),
-        read_bytes=sum(one.get("read_bytes", 0) for one in io_counters),
-        written_bytes=sum(one.get("write_bytes", 0) for one in io_counters),
-        networks=dict(_networks(proc / str(pid))) if has_own_network else {},
-    )
+    return ProcessTable(proc).usage_of(pid)
 
 
 def memory_of_host(proc: Path = PROC) -> int:
     return _sizes(proc / "meminfo").get("MemTotal", 0)
 
 
-def _fields(process: Path) -> list[str]:
-    """Return the fields of /proc/PID/stat after the command name, which may contain any character, or [] if the process has
-    exited.
-    """
-    return _content(process / "stat").rpartition(")")[2].split()
-
-
-def _memory(process: Path) -> int:
-    """Return the proportional set size (PSS) of a process in bytes."""
-    sizes = _sizes(process / "smaps_rollup")
-    return sizes.get("Pss", 0)
-
-
 def _sizes(file: Path) -> dict[str, int]:
     """Parse lines such as `MemTotal: 24614348 kB` into sizes in bytes."""
-    rows = (line.split() for line in _content(file).splitlines())
+    rows = (line.split() for line in read_kernel_file(file).splitlines())
     return {row[0].rstrip(":"): int(row[1]) * 1024 for row in rows if row[-1:] == ["kB"]}
 
 
 def _io(process: Path) -> dict[str, int]:
-    return {name: int(number) for name, _, number in (line.partition(": ") for line in _content(process / "io").splitlines())}
+    return {
+        name: int(number)
+        for name, _, number in (line.partition(": ") for line in read_kernel_file(process / "io").splitlines())
+    }
 
 
 def _networks(process: Path) -> Iterator[tuple[str, dict[str, int]]]:
-    for line in _content(process / "net/dev").splitlines()[2:]:
+    for line in read_kernel_file(process / "net/dev").splitlines()[2:]:
         name, _, numbers = line.strip().partition(":")
         if name != "lo":
             yield name, {column: int(number) for column, number in zip(_COLUMNS, numbers.split(), strict=False) if column}
 
 
-def _namespace(process: Path, kind: str) -> str:
+def read_kernel_file(path: Path | str) -> str:
+    """Return the text of a file in /proc or /sys, or "" if its process or cgroup is gone."""
     try:
-        return os.readlink(process / "ns" / kind)
-    except OSError:
-        return ""
-
-
-def _content(file: Path) -> str:
-    try:
-        return file.read_text(errors="replace")
+        with open(path, "rb", buffering=0) as file:
+            return file.readall().decode(errors="replace")
     except OSError:
         return ""

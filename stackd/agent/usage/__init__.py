@@ -1,0 +1,1 @@
+"""Measurement of the resources that this node's tasks use."""

@@ -1,0 +1,93 @@
+"""Measures all of a node's running tasks in one pass over /proc and their cgroups. It runs only when a manager asks."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from stackd.agent.executor.process.stats import PROC, ProcessTable, proportional_memory, read_kernel_file
+from stackd.agent.usage.cgroups import container_cgroups, read_counters
+from stackd.api.agent.messages import FromAgent, FromManager
+from stackd.api.agent.usage import TaskCounters, UsageReport, UsageRequest
+from stackd.api.rpc.stream import Stream
+from stackd.engine.state.status import TaskStatus
+
+log = logging.getLogger(__name__)
+
+MEMORY_SECONDS = 300.0
+MEMORY_CHANGE = 0.1
+"""A process's proportional memory is measured again after this time, or once its resident memory has changed by this share."""
+
+
+class _Memory(NamedTuple):
+    resident: int
+    proportional: int
+    at: float
+
+
+class UsageSampler:
+    """Answers a manager's requests for the usage of tasks."""
+
+    def __init__(self, proc: Path = PROC, cgroup_root: str = "/sys/fs/cgroup") -> None:
+        self._proc = proc
+        self._cgroup_root = cgroup_root
+        self._memory: dict[Path, _Memory] = {}
+        self._earlier_memory = self._memory
+        self._sampling = asyncio.Lock()
+
+    async def report(self, request: UsageRequest, tasks: Iterable[TaskStatus], stream: Stream[FromManager, FromAgent]) -> None:
+        """Send the usage of those `tasks` that have a process."""
+        async with self._sampling:
+            try:
+                counters = await asyncio.to_thread(self.sample, [task for task in tasks if task.pid])
+            except Exception:  # an unexpected format of a kernel file must not end the session
+                log.exception("failed to measure tasks")
+                counters = ()
+        await stream.send(UsageReport(request=request.request, at_ns=time.monotonic_ns(), tasks=counters))
+
+    def sample(self, tasks: Sequence[TaskStatus]) -> tuple[TaskCounters, ...]:
+        """Return the usage of those tasks whose processes are on this host. Blocks on I/O."""
+        self._earlier_memory, self._memory = self._memory, {}
+        table = ProcessTable(self._proc, self._memory_of)
+        return tuple(filter(None, (self._measure(table, task) for task in tasks)))
+
+    def _measure(self, table: ProcessTable, task: TaskStatus) -> TaskCounters | None:
+        counters = None
+        if task.container_id:
+            membership = read_kernel_file(f"{self._proc}/{task.pid}/cgroup")
+            if not (cgroups := container_cgroups(membership, task.container_id, self._cgroup_root)):
+                return None
+            counters = read_counters(task.id, cgroups)
+        if counters is not None:
+            networks = table.networks_of(task.pid)
+        else:
+            usage = table.usage_of(task.pid)
+            if not usage.threads:
+                return None
+            networks = usage.networks
+            counters = TaskCounters(
+                id=task.id,
+                cpu_ns=usage.user_ns + usage.system_ns,
+                memory_bytes=usage.memory_bytes,
+                read_bytes=usage.read_bytes,
+                written_bytes=usage.written_bytes,
+                threads=usage.threads,
+            )
+        received, sent = (sum(one[column] for one in networks.values()) for column in ("rx_bytes", "tx_bytes"))
+        return msgspec.structs.replace(counters, received_bytes=received, sent_bytes=sent)
+
+    def _memory_of(self, process: Path, resident: int) -> int:
+        """Estimate a process's proportional memory from its resident memory. Measuring it walks the page tables, which takes
+        milliseconds per gigabyte.
+        """
+        known, now = self._earlier_memory.get(process), time.monotonic()
+        if known is None or now - known.at > MEMORY_SECONDS or abs(resident - known.resident) > known.resident * MEMORY_CHANGE:
+            known = _Memory(resident, proportional_memory(process), now)
+        self._memory[process] = known
+        return max(0, known.proportional + resident - known.resident)
