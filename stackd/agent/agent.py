@@ -31,6 +31,7 @@ from stackd.agent.tasks.mounted_files import MountedFiles
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.agent.tasks.status_reporter import StatusReporter
 from stackd.agent.tasks.task_set import OutOfSequence, TaskSet
+from stackd.agent.usage.sampler import UsageSampler
 from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.agent.volumes.removal import remove_volumes
@@ -55,6 +56,7 @@ from stackd.api.agent.messages import (
     SwarmMigrationRequest,
     Welcome,
 )
+from stackd.api.agent.usage import UsageRequest
 from stackd.api.agent.volumes import VolumeRequest
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
@@ -147,6 +149,7 @@ class Agent:
         self._redirected = False
         self._sent_certificate: NodeCertificate | None = None
         self._reporter = StatusReporter()
+        self._usage = UsageSampler()
         self._describer = NodeDescriber(
             node_id,
             executor,
@@ -344,6 +347,7 @@ class Agent:
                 | LogRequest()
                 | LogSearch()
                 | LogLookup()
+                | UsageRequest()
                 | LeaseRenewal()
                 | NodeConfig()
                 | RemoveVolumes()
@@ -399,6 +403,8 @@ class Agent:
                         self._reporter.resync((task.status for task in message.tasks), tasks.statuses())
                 case LogRequest() | LogSearch() | LogLookup():
                     logs.handle(message)
+                case UsageRequest():
+                    group.create_task(self._usage.report(message, tasks.statuses().values(), stream))
                 case CommandRequest():
                     commands.begin(message)
                 case CommandInput():

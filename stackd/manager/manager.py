@@ -43,6 +43,7 @@ from stackd.manager.notify.pull_requests import PullRequestPlans
 from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.planner import SourcePlanner, SourcePreviews
+from stackd.manager.usage.monitor import UsageMonitor
 from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
@@ -66,7 +67,8 @@ class ManagerDeps:
 
 class Manager:
     """Creates and connects all components of a manager; `run` starts them. `controllers` are background control loops to run on
-    the leader in addition to the built-in ones. `tags` and `previews` are what plans of commits need.
+    the leader in addition to the built-in ones. `tags` and `previews` are what plans of commits need. `polls_usage` is off in
+    simulations, whose tasks have no processes to measure.
     """
 
     def __init__(
@@ -80,6 +82,7 @@ class Manager:
         meter: Meter | None = None,
         tags: TagResolver | None = None,
         previews: SourcePreviews | None = None,
+        polls_usage: bool = False,
     ) -> None:
         self.consensus = members = deps.consensus
         key = self._key = deps.cluster_key
@@ -115,6 +118,7 @@ class Manager:
         rotation = RootRotationReconciler(self._view, writer.submit, self.issuer)
         certificates = CertificateReconciler(self._view, writer.submit, key, clock, acme_orders)
         sender = NotificationSender(writer, key, clock, planner=self.planner if previews else None)
+        self.usage = UsageMonitor(writer, self._session)
         controllers = (
             Controller("roles", roles.reconcile, (Node, NodeStatus), MEMBER_POLL_SECONDS),
             Controller("root-rotation", rotation.reconcile, (CertificateAuthority, Node, NodeStatus)),
@@ -129,6 +133,7 @@ class Manager:
             AutoRestorer(writer, backups, clock).controller,
             ClusterBackupScheduler(writer, states, backups, clock).controller,
             ImageRetention(writer, self._retain_images).controller,
+            *((self.usage.controller,) if polls_usage else ()),
             *controllers,
         )
         self.role = LeaderRole(

@@ -9,6 +9,7 @@ decrypted and stay in the agent's memory.
 from __future__ import annotations
 
 from stackd.api.agent.logs import LogLookup, LogResults, LogSearch
+from stackd.api.agent.usage import UsageReport, UsageRequest
 from stackd.api.agent.volumes import VolumeReport, VolumeRequest
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
@@ -409,6 +410,7 @@ FromAgent = (
     | LogChunk
     | LogBlock
     | LogResults
+    | UsageReport
     | VolumesRemoved
     | NetworkBarrierAck
     | NetworkReport
@@ -433,6 +435,7 @@ FromManager = (
     | LogRequest
     | LogSearch
     | LogLookup
+    | UsageRequest
     | LeaseRenewal
     | NodeConfig
     | RemoveVolumes

@@ -254,7 +254,14 @@ async def run_manager(
         controllers = (source_controller.controller, tags.controller)
         previews = MirrorPreviews(controls.options, deps.node_id, keys.cluster, lambda: manager.writer, lambda: contents)
         manager: Manager = Manager(
-            deps, clock, random.SystemRandom(), controllers=controllers, meter=controls.metrics, tags=tags, previews=previews
+            deps,
+            clock,
+            random.SystemRandom(),
+            controllers=controllers,
+            meter=controls.metrics,
+            tags=tags,
+            previews=previews,
+            polls_usage=True,
         )
         contents: ContentReplicator = ContentReplicator(
             carrier, manager.writer, member, manager.managers, _make_hold_client(network)

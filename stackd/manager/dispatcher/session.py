@@ -43,6 +43,7 @@ from stackd.api.agent.messages import (
     VolumesRemoved,
     Welcome,
 )
+from stackd.api.agent.usage import UsageReport, UsageRequest
 from stackd.api.agent.volumes import VolumeReport, VolumeRequest
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.api.rpc.coalesce import CoalescingQueue
@@ -113,6 +114,7 @@ Request = (
     LogRequest
     | LogSearch
     | LogLookup
+    | UsageRequest
     | NetworkStatusRequest
     | CommandRequest
     | CommandInput
@@ -185,6 +187,7 @@ class AgentSession:
         self.logs = LogStreamTable(self._request)
         self._network_queries = RequestTable[tuple[NetworkObservation, ...]]("manager.node.silent")
         self._swarm_queries = RequestTable[SwarmView]("manager.node.silent")
+        self._usage_queries = RequestTable[UsageReport]("manager.node.silent")
         self.commands = ExecStreams(self._request)
         self.volume_operations = VolumeOperations(self._request)
         self._ended = asyncio.Event()
@@ -257,7 +260,8 @@ class AgentSession:
         except* StackdError as errors:
             reason = _first(errors)
         finally:
-            for table in (self.logs, self.commands, self.volume_operations, self._network_queries, self._swarm_queries):
+            queries = self._network_queries, self._swarm_queries, self._usage_queries
+            for table in (self.logs, self.commands, self.volume_operations, *queries):
                 table.fail_all()
         raise reason
 
@@ -311,6 +315,10 @@ class AgentSession:
     async def query_networks(self) -> tuple[NetworkObservation, ...]:
         """Query the actual state of the node's networks. Raises Unavailable if the agent does not respond."""
         return await self._network_queries.query(lambda number: self._request(NetworkStatusRequest(request=number)))
+
+    async def query_usage(self) -> UsageReport:
+        """Query the resource usage of the node's tasks. Raises Unavailable if the agent does not respond."""
+        return await self._usage_queries.query(lambda number: self._request(UsageRequest(request=number)))
 
     async def run_swarm_step(self, asked: SwarmRequest) -> SwarmView:
         """Have the node's agent carry out one request of a migration from Docker Swarm on its Docker Engine. Raises the agent's
@@ -389,6 +397,8 @@ class AgentSession:
                     self.volume_operations.on_message(message)
                 case NetworkReport(request=request, networks=networks):
                     self._network_queries.deliver(request, networks)
+                case UsageReport(request=request):
+                    self._usage_queries.deliver(request, message)
                 case SwarmMigrationResponse(request=request):
                     refusal = StackdError(message.code, message.error) if message.error else None
                     self._swarm_queries.deliver(request, refusal or message.view)

@@ -1,0 +1,119 @@
+"""Collects the resource usage of all tasks on the leader. Nothing is replicated, so a new leader starts with no history."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator
+from itertools import zip_longest
+
+from stackd.api.agent.usage import TaskCounters, UsageReport
+from stackd.base.errors import StackdError
+from stackd.base.ids import NodeId, ServiceId, TaskId
+from stackd.base.time import HOUR, SECOND, Instant
+from stackd.engine.schedule.filters import LEVEL_6_SPECS
+from stackd.engine.state.model import Event, Task
+from stackd.engine.state.store import Changes
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.view import View
+from stackd.manager.core.controller import Controller
+from stackd.manager.core.writer import Writer
+from stackd.manager.dispatcher.session import SessionLookup
+from stackd.manager.usage.history import Point, ServiceHistory, TaskSample, add_points
+
+INTERVAL_SECONDS = 15
+HISTORY_POINTS = HOUR // SECOND // INTERVAL_SECONDS
+
+MEASURE_SECONDS = 1.0
+"""Time between the two samples of a measurement that a user has asked for."""
+
+
+def running_tasks(view: View, tasks: Iterable[Task]) -> list[Task]:
+    return [task for task in tasks if view.status_of(task.id).state is TaskState.RUNNING]
+
+
+class UsageMonitor:
+    """Polls the nodes every INTERVAL_SECONDS. `services` has the usage of each service that existed at the last poll."""
+
+    def __init__(self, writer: Writer, session_of: SessionLookup) -> None:
+        self.services: defaultdict[ServiceId, ServiceHistory] = defaultdict(ServiceHistory)
+        self.controller = Controller("usage", self.poll, interval_seconds=INTERVAL_SECONDS, delay_seconds=MEASURE_SECONDS)
+        self._writer = writer
+        self._session_of = session_of
+        self._times: deque[Instant] = deque(maxlen=HISTORY_POINTS)
+        self._reports: dict[NodeId, UsageReport] = {}
+        writer.listen(self._count_restarts)
+
+    async def poll(self) -> None:
+        """Add a point to the history of every service."""
+        view = self._writer.view
+        samples: defaultdict[ServiceId, list[TaskSample]] = defaultdict(list)
+
+        async def poll_node(node_id: NodeId) -> None:
+            for task in (tasks := running_tasks(view, view.tasks_of_node(node_id))):
+                samples.setdefault(task.service_id, [])
+            try:
+                report = await self._query(node_id) if tasks else None
+            except StackdError:
+                return
+            if report is not None:
+                by_id = {task.id: task for task in tasks}
+                for sample in _samples(report, self._reports.get(node_id)):
+                    if task_of_sample := by_id.get(sample.now.id):
+                        samples[task_of_sample.service_id].append(self._from_start_if_new(sample))
+                self._reports[node_id] = report
+
+        async with asyncio.TaskGroup() as group:
+            for node in list(view.nodes.values()):
+                group.create_task(poll_node(node.id))
+                await asyncio.sleep(0)  # a large cluster's tasks are counted a node at a time
+        self._times.append(now := self._writer.now)
+        while now - self._times[0] > HOUR:
+            self._times.popleft()
+        for service in view.services.values():
+            own = samples.get(service.id)
+            self.services[service.id].record(own or (), has_tasks=own is not None, keep=len(self._times))
+        for service_id in [one for one in self.services if one not in view.services]:
+            del self.services[service_id]
+        self._reports = {node_id: report for node_id, report in self._reports.items() if node_id in view.nodes}
+
+    async def measure(self, node_id: NodeId) -> dict[TaskId, TaskSample]:
+        """Measure a node's tasks for MEASURE_SECONDS. The result is empty for an older node. Raises Unavailable."""
+        if (first := await self._query(node_id)) is None:
+            return {}
+        await asyncio.sleep(MEASURE_SECONDS)
+        second = await self._query(node_id) or first
+        return {sample.now.id: sample for sample in _samples(second, first)}
+
+    def history(self, services: Iterable[ServiceId]) -> list[tuple[Instant, Point]]:
+        """Return the summed usage of services at each poll since the oldest of them exists, oldest first."""
+        columns = zip_longest(*(self.services[one].newest_first() for one in services if one in self.services))
+        return [(at, add_points(filter(None, points))) for at, points in zip(reversed(self._times), columns, strict=False)][
+            ::-1
+        ]
+
+    async def _query(self, node_id: NodeId) -> UsageReport | None:
+        status = self._writer.view.node_statuses.get(node_id)
+        session = self._session_of(node_id)
+        return await session.query_usage() if status is not None and LEVEL_6_SPECS in status.description.features else None
+
+    def _from_start_if_new(self, sample: TaskSample) -> TaskSample:
+        """Count all usage of a task that has started since the last poll. For any other task, a first sample is only a base."""
+        status = self._writer.view.statuses.get(sample.now.id)
+        if sample.before is None and self._times and status is not None and status.running_at >= self._times[-1]:
+            return TaskSample(sample.now, TaskCounters(id=sample.now.id), INTERVAL_SECONDS)
+        return sample
+
+    def _count_restarts(self, changes: Changes) -> None:
+        for row in changes.puts if self._writer.is_leader else ():
+            if isinstance(row, Event) and row.kind == "task.restarted":
+                service = self._writer.view.service_named(row.subject.rpartition(".")[0])
+                if service is not None:
+                    self.services[service.id].totals.restarts += 1
+
+
+def _samples(report: UsageReport, earlier: UsageReport | None) -> Iterator[TaskSample]:
+    """Pair the counters in a node's report with those in an earlier one, unless the node's clock has restarted meanwhile."""
+    seconds = (report.at_ns - earlier.at_ns) / SECOND if earlier is not None else 0.0
+    before = {one.id: one for one in earlier.tasks} if earlier is not None and seconds > 0 else {}
+    return (TaskSample(one, before.get(one.id), seconds) for one in report.tasks)
