@@ -1,7 +1,7 @@
 """The daemon's Prometheus counters and histograms. `listeners.prometheus` adds gauges for the cluster state.
 
 Other components don't depend on Prometheus: they receive the methods of `Metrics` as callbacks. Names follow Prometheus
-conventions (base units, `_total`). Labels have low cardinality: methods, states and codes, never service or task names.
+conventions (base units, `_total`). Labels here have low cardinality: methods, states and codes.
 """
 
 from __future__ import annotations

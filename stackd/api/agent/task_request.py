@@ -23,14 +23,14 @@ _AUDIT_TEXTS = {
     ("GET", "archive"): "copying {path} from the task",
     ("PUT", "archive"): "copying files to {path} in the task",
     ("POST", "attach"): "attaching to the task",
-    ("GET", "stats"): "reading the task's resource usage",
+    ("GET", "stats"): "",
     ("GET", "top"): "listing the task's processes",
     ("POST", "kill"): "sending {signal} to the task",
     ("POST", "resize"): "",
     ("POST", "wait"): "",
 }
 """The Docker container API requests that tasks support, each with its text for the audit log. The text is "" for requests that
-only accompany another request, such as a terminal resize.
+only accompany another request, such as a terminal resize, and for resource usage, which viewers may read.
 """
 
 _DEFAULT_PARAMETERS = {"path": "/", "signal": "SIGKILL"}

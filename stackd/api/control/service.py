@@ -27,6 +27,7 @@ from stackd.api.control.scopes import (
     STACK_EVENTS,
 )
 from stackd.api.control.sources import SOURCE_METHODS
+from stackd.api.control.stats import STATS_METHODS
 from stackd.api.control.swarm_migration import SWARM_METHODS
 from stackd.api.control.why import WHY_METHODS
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
@@ -506,6 +507,7 @@ METHODS = (
     *EXEC_METHODS,
     *RUN_METHODS,
     *WHY_METHODS,
+    *STATS_METHODS,
     *DASHBOARD_METHODS,
     *BACKUP_METHODS,
     *SWARM_METHODS,

@@ -17,6 +17,7 @@ from stackd import __version__
 from stackd.base.errors import StackdError
 from stackd.base.ids import ServiceId
 from stackd.daemon.listeners.route_metrics import route_metrics
+from stackd.daemon.listeners.service_metrics import service_metrics
 from stackd.daemon.metrics import Metrics
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
@@ -93,6 +94,7 @@ def gather_manager(role: ManagerRole, members: Sequence[Member], gauges: Gauges)
     text = "Time until a network or published-port change is applied on all nodes, over the last 1,000 changes."
     gauges.by("stackd_networks_settle_seconds", text, "quantile", settled)
     gauges.families += route_metrics(manager.writer.ingress_activity) if dispatcher is not None else ()
+    gauges.families += service_metrics(manager.writer.view, manager.usage) if dispatcher is not None else ()
 
 
 async def gather_state(view: View, gauges: Gauges) -> None:

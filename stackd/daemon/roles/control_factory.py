@@ -94,6 +94,7 @@ class ControlFactory:
             have_contents=contents.ensure_local,
             tags=tags,
             planner=manager.planner,
+            usage=manager.usage,
         )
 
     def non_manager_router(self, why: Refused, node_id: str = "") -> RpcRouter:

@@ -22,6 +22,7 @@ from stackd.manager.control.one_offs import OneOffHandlers
 from stackd.manager.control.runs import RunHandlers
 from stackd.manager.control.services import ServiceHandlers
 from stackd.manager.control.stacks import StackHandlers
+from stackd.manager.control.stats import StatsHandlers
 from stackd.manager.control.status import StatusHandlers
 from stackd.manager.control.swarm_migration import SwarmMigrationHandlers
 from stackd.manager.control.why import WhyHandlers
@@ -38,6 +39,7 @@ from stackd.manager.notify.handlers import NotificationHandlers
 from stackd.manager.sources.handlers import SourceHandlers
 from stackd.manager.sources.plan_handlers import PlanHandlers
 from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.usage.monitor import UsageMonitor
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.volumes.backup_handlers import BackupHandlers
 from stackd.manager.volumes.backups import VolumeBackups
@@ -65,6 +67,7 @@ class Control(DaemonHandlers):
         have_contents: HaveContents = _no_contents,
         tags: TagResolver | None = None,
         planner: SourcePlanner | None = None,
+        usage: UsageMonitor | None = None,
     ) -> None:
         """Create the Control service's handlers. `node_idle` waits until the local agent has removed all tasks, and `stop`
         shuts the daemon down.
@@ -88,6 +91,7 @@ class Control(DaemonHandlers):
             ServiceHandlers(writer, tags),
             StackHandlers(writer),
             LogHandlers(writer, session_of),
+            StatsHandlers(writer, usage or UsageMonitor(writer, session_of)),
             DeployHandlers(writer, sealer, off_loop, tags),
             RevisionHandlers(writer, have_contents),
             VolumeHandlers(view, execute, lambda copy: show().volume(copy)),

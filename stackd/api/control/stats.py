@@ -1,0 +1,92 @@
+"""RPCs for the resource usage of services: now, and over the last hour. They change nothing, and write no events."""
+
+from __future__ import annotations
+
+from stackd.api.rpc.method import Message, Unary, methods_in
+from stackd.api.rpc.scope import Scope, Targets
+from stackd.api.views import View
+from stackd.engine.state.values import UserRole
+
+
+class TaskStats(View, frozen=True, kw_only=True):
+    """Resource usage of one task. A `cpu_percent` of 100 is one CPU. I/O counters are totals since the task started. Without a
+    memory limit, `memory_limit_bytes` is the node's memory.
+    """
+
+    task: str
+    node: str
+    cpu_percent: float
+    memory_bytes: int
+    memory_limit_bytes: int
+    received_bytes: int
+    sent_bytes: int
+    read_bytes: int
+    written_bytes: int
+    threads: int
+
+
+class UnmeasuredTask(View, frozen=True, kw_only=True):
+    """A running task whose usage is unknown. Without an `error`, its node responds but can't measure it: the node is older, or
+    its Docker Engine is on another host. A Docker API request to the task still works then.
+    """
+
+    id: str
+    task: str
+    node: str
+    error: str = ""
+
+
+class ServiceUsage(View, frozen=True, kw_only=True):
+    """The running tasks of a service. `memory_limit_bytes` is the sum of their limits, or 0 if any has none. `restarts` counts
+    those of the last hour that the leader has seen.
+    """
+
+    service: str
+    stack: str
+    tasks: tuple[TaskStats, ...] = ()
+    unmeasured: tuple[UnmeasuredTask, ...] = ()
+    memory_limit_bytes: int = 0
+    restarts: int | None = None
+
+
+class StatsRequest(Message, frozen=True, kw_only=True):
+    """Request to measure the named services, or all, for a second."""
+
+    services: tuple[str, ...] = ()
+
+
+class Stats(Message, frozen=True, kw_only=True):
+    items: tuple[ServiceUsage, ...]
+
+
+class StatsHistoryRequest(Message, frozen=True, kw_only=True):
+    """Request for the last hour's usage of a stack, or of one `service` in it."""
+
+    stack: str
+    service: str = ""
+
+
+class UsagePoint(View, frozen=True, kw_only=True):
+    """The usage in the interval that ended `age_seconds` ago. A value is None if nothing could be measured."""
+
+    age_seconds: int
+    cpu_percent: float | None
+    memory_bytes: float | None
+    received_bytes_per_second: float | None
+    sent_bytes_per_second: float | None
+    restarts: int
+
+
+class StatsHistory(Message, frozen=True, kw_only=True):
+    """Usage over time, oldest first. It begins when the leader was elected, at the earliest."""
+
+    points: tuple[UsagePoint, ...]
+
+
+_SERVICES = Scope(lambda request: Targets(services=request.services), filtered=True)
+_STACK = Scope(lambda request: Targets(stacks=(request.stack,)))
+
+STATS = Unary("Control.Stats", StatsRequest, Stats, needs=UserRole.VIEWER, scope=_SERVICES)
+STATS_HISTORY = Unary("Control.StatsHistory", StatsHistoryRequest, StatsHistory, needs=UserRole.VIEWER, scope=_STACK)
+
+STATS_METHODS = methods_in(globals())

@@ -1,0 +1,140 @@
+"""Tests of the leader's record of resource usage, and of the RPCs and metrics that show it."""
+
+import pytest
+
+from stackd.api.agent.usage import TaskCounters, UsageReport
+from stackd.api.control.stats import StatsHistoryRequest, StatsRequest
+from stackd.base.errors import NotFound, Unavailable
+from stackd.base.time import SECOND
+from stackd.daemon.listeners.service_metrics import service_metrics
+from stackd.engine.schedule.filters import LEVEL_6_SPECS
+from stackd.engine.state.task_state import TaskState
+from stackd.manager.control.stats import StatsHandlers
+from stackd.manager.usage.monitor import HISTORY_POINTS, INTERVAL_SECONDS, UsageMonitor
+from stackd.simulation.loop import run
+from tests.support.builders.engine import ToyCluster, a_spec, settings
+
+
+class Leader:
+    """Stands in for the writer of a two-node cluster. Each task uses half a CPU and 1,000 bytes, and sends 10 a second."""
+
+    is_leader = True
+
+    def __init__(self):
+        self.cluster = cluster = ToyCluster(nodes=2, checked=False)
+        for number in (1, 2):
+            cluster.describe_node(number, features=(LEVEL_6_SPECS,))
+        cluster.run(wanted=settings(2))
+        cluster.settle()
+        self.view, self.away = cluster.view, set()
+        self.monitor = UsageMonitor(self, lambda node_id: Node(self, node_id))
+        self.handlers = StatsHandlers(self, self.monitor)
+
+    @property
+    def now(self):
+        return self.cluster.now
+
+    def listen(self, listener):
+        self.listener = listener
+
+    def poll(self, times=1):
+        async def polls():
+            for _ in range(times):
+                self.cluster.now += INTERVAL_SECONDS * SECOND
+                await self.monitor.poll()
+
+        run(polls())
+
+    def points(self, service=""):
+        return run(self.handlers.history(StatsHistoryRequest(stack="shop", service=service), None)).points
+
+    def metrics(self):
+        samples = (one for family in service_metrics(self.view, self.monitor) for one in family.samples)
+        return {one.name.removeprefix("stackd_service_"): one.value for one in samples if one.labels["service"] == "shop_web"}
+
+
+class Node:
+    def __init__(self, leader, node_id):
+        self.leader, self.id = leader, node_id
+
+    async def query_usage(self):
+        if self.id in self.leader.away:
+            raise Unavailable("manager.node.silent", "the node does not respond")
+        view, now = self.leader.view, self.leader.now
+        statuses = (view.status_of(task.id) for task in view.tasks_of_node(self.id))
+        ages = {status.id: now - status.running_at for status in statuses if status.state is TaskState.RUNNING}
+        tasks = (
+            TaskCounters(id=one, cpu_ns=age // 2, memory_bytes=1000, sent_bytes=age * 10 // SECOND) for one, age in ages.items()
+        )
+        return UsageReport(request=1, at_ns=now, tasks=tuple(tasks))
+
+
+@pytest.fixture
+def leader():
+    return Leader()
+
+
+def test_first_poll_is_a_base_and_later_ones_give_rates(leader):
+    leader.poll(2)
+    assert [(one.age_seconds, one.cpu_percent, one.memory_bytes, one.sent_bytes_per_second) for one in leader.points()] == [
+        (15, None, 2000, None),
+        (0, 100, 2000, 20),
+    ]
+    assert leader.metrics() == {
+        "cpu_seconds_total": 15,
+        "memory_bytes": 2000,
+        "network_receive_bytes_total": 0,
+        "network_transmit_bytes_total": 300,
+        "restarts_total": 0,
+    }
+
+
+def test_counters_keep_growing_through_a_restart_which_is_counted_for_an_hour(leader):
+    leader.poll(2)
+    cluster, seen = leader.cluster, len(leader.cluster.history)
+    cluster.report(cluster.running()[0], TaskState.FAILED)
+    cluster.settle()
+    for changes in cluster.history[seen:]:
+        leader.listener(changes)
+    leader.poll()
+    assert (leader.metrics()["cpu_seconds_total"] >= 30, leader.points()[-1].restarts) == (True, 1)
+    assert run(leader.handlers.stats(StatsRequest(), None)).items[0].restarts == 1
+    leader.poll(HISTORY_POINTS)
+    assert (len(leader.points()), leader.metrics()["restarts_total"]) == (HISTORY_POINTS, 1)
+    assert run(leader.handlers.stats(StatsRequest(), None)).items[0].restarts == 0
+
+
+def test_silent_nodes_leave_a_gap_instead_of_zeros(leader):
+    leader.poll()
+    leader.away = {"node1", "node2"}
+    leader.poll()
+    assert leader.metrics() == {"restarts_total": 0}
+    leader.away = set()
+    leader.poll()
+    assert [(one.cpu_percent, one.memory_bytes) for one in leader.points()[1:]] == [(None, None), (100, 2000)]
+    assert leader.metrics()["cpu_seconds_total"] == 30
+
+
+def test_stack_history_sums_services_of_different_ages_and_forgets_removed_ones(leader):
+    leader.poll()
+    leader.cluster.deploy(("web", a_spec(), settings(2)), ("db", a_spec(), settings()))
+    leader.cluster.settle()
+    leader.poll()
+    assert [one.memory_bytes for one in leader.points()] == [2000, 3000]
+    assert [one.memory_bytes for one in leader.points("shop_db")] == [1000]
+    leader.cluster.run(wanted=settings(2))
+    leader.cluster.settle()
+    leader.poll()
+    assert len(leader.monitor.services) == 1
+
+
+def test_stats_name_the_tasks_of_silent_and_older_nodes(leader):
+    leader.away = {"node1"}
+    leader.cluster.describe_node(2, features=())
+    (service,) = run(leader.handlers.stats(StatsRequest(services=("shop_web", "shop_web")), None)).items
+    assert (service.tasks, {one.node: one.error for one in service.unmeasured}) == (
+        (),
+        {"host1": "the node does not respond", "host2": ""},
+    )
+    with pytest.raises(NotFound):
+        run(leader.handlers.stats(StatsRequest(services=("nobody",)), None))
