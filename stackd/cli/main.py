@@ -52,7 +52,7 @@ SECTIONS = {
         CommandEntry("ps", "services.service:list_running_tasks", "List running tasks in the cluster."),
         CommandEntry("why", "services.why:why", "Explain the state of a service or task."),
         CommandEntry("events", "services.events:events", "Show cluster events."),
-        CommandEntry("stats", "tasks.stats:stats", "Show the resource usage of services' tasks."),
+        CommandEntry("stats", "tasks.stats:stats", "Show the resource usage of services and their tasks."),
         CommandEntry("exec", "tasks.exec:exec_", "Run a command in a running task."),
         CommandEntry("run", "tasks.run:run", "Run a job now, or a command with the settings of a service."),
         CommandEntry("cp", "tasks.cp:copy", "Copy files between a task and the local host."),

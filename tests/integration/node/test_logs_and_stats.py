@@ -2,6 +2,8 @@
 
 import json
 
+from stackd.api.control.stats import STATS, StatsRequest
+
 STACK = """
 x-stackd: {executor: auto}
 services:
@@ -10,6 +12,20 @@ services:
     command: [sh, -c, "echo hello from NAME; echo 'Error in NAME' >&2; exec sleep 1000"]
     stop_grace_period: 0s
     logging: {driver: DRIVER}
+"""
+
+BUSY = """
+x-stackd: {executor: auto}
+services:
+  busy:
+    image: python:3-alpine
+    command: [python3, -c, "held = b'x' * 50_000_000\\nwhile True: pass"]
+    stop_grace_period: 0s
+    deploy: {resources: {limits: {memory: 200M, cpus: "0.1"}}}
+  idle:
+    image: python:3-alpine
+    command: [sleep, "1000"]
+    stop_grace_period: 0s
 """
 
 
@@ -39,3 +55,19 @@ def test_logs_survive_renames_and_a_restart_until_the_retention_ends(node):
 
     assert "kept for 1.0s" in node.cli("cluster", "update", "--log-retention", "1s", "--log-max-size", "5m").out
     node.eventually(lambda: "service.unknown" in node.cli("logs", "shop_web").err, "the old logs have expired")
+
+
+def test_stats_show_the_largest_service_first_and_write_no_events(node):
+    node.write("work.yaml", BUSY)
+    node.converged("work_busy", "work_idle")
+
+    def is_measured():
+        with node.client() as client:
+            tasks = [task for service in client.call(STATS, StatsRequest()).items for task in service.tasks]
+        return len(tasks) == 2 and any(task.memory_bytes > 50_000_000 and task.cpu_percent for task in tasks)
+
+    node.eventually(is_measured, "the node itself measures both tasks")
+    busy, idle = node.cli("stats", "-o", "json").json()["items"]
+    assert (busy["service"], busy["memory_limit_bytes"], busy["threads"] > 0) == ("work_busy", 200 << 20, True)
+    assert (idle["service"], idle["tasks"], 0 < idle["memory_bytes"] < 50_000_000) == ("work_idle", 1, True)
+    assert [event for event in node.events() if "usage" in event.message or "exec" in event.kind] == []

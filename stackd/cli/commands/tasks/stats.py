@@ -1,39 +1,46 @@
-"""`stackd stats`: show the resource usage of tasks."""
+"""`stackd stats`: show the resource usage of services and their tasks."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from typing import Any
+import shutil
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
 
 import click
 import msgspec
 
-from stackd.api.agent.task_request import TaskRequest
-from stackd.api.control.service import TASKS, ListRequest
-from stackd.api.views import TaskView
+from stackd.api.control.stats import ServiceUsage, TaskStats, UnmeasuredTask
+from stackd.api.views import API_VERSION
 from stackd.base.errors import StackdError
-from stackd.cli.commands.tasks.requests import request_task
+from stackd.cli.commands.tasks.usage import collect_usage
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
-from stackd.cli.render.formats import list_document, table
+from stackd.cli.core.output import raw_stream
+from stackd.cli.core.reconnect import stream_with_reconnect
+from stackd.cli.render.formats import json_line, list_document, table
 
-_MAX_CONCURRENCY = 16
-"""Maximum number of tasks queried concurrently."""
+PAUSE_SECONDS = 1.0
+"""Time between the measurements of --watch, each of which takes another second."""
 
-_HEADERS = ("TASK", "NODE", "CPU", "MEMORY", "LIMIT", "RECEIVED", "SENT", "READ", "WRITTEN", "THREADS")
+_USAGE_HEADERS = ("CPU", "MEMORY", "LIMIT", "RECEIVED", "SENT", "READ", "WRITTEN", "THREADS")
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 _STEP = 1024
 _TEN = 10
-_CACHES = ("inactive_file", "total_inactive_file")
-"""Memory stats for reclaimable page cache (cgroup v2 and v1), which is subtracted from the usage."""
+_CLEAR_SCREEN = "\x1b[H\x1b[J"
+
+_Errors = Mapping[UnmeasuredTask, StackdError]
 
 
-class TaskStats(msgspec.Struct, frozen=True, kw_only=True):
-    """Resource usage of one task. A `cpu_percent` of 100 is one CPU. I/O counters are totals since the task started."""
+class ServiceStats(msgspec.Struct, frozen=True, kw_only=True):
+    """The sums of a service's measured `tasks`, out of those that are `running`. `memory_limit_bytes` is 0 if a task has no
+    limit. `restarts` are those of the last hour, or None if the leader doesn't count them.
+    """
 
-    task: str
-    node: str
+    service: str
+    stack: str
+    tasks: int
+    running: int
     cpu_percent: float
     memory_bytes: int
     memory_limit_bytes: int
@@ -42,88 +49,116 @@ class TaskStats(msgspec.Struct, frozen=True, kw_only=True):
     read_bytes: int
     written_bytes: int
     threads: int
+    restarts: int | None
 
 
-@click.command("stats", epilog=example("stackd stats shop_web", "stackd stats shop_web shop_db -o json"))
-@click.argument("names", nargs=-1, required=True, metavar="SERVICE...")
+@click.command(
+    "stats", epilog=example("stackd stats", "stackd stats --watch --sort cpu", "stackd stats shop_web shop_db -o json")
+)
+@click.argument("names", nargs=-1, metavar="[SERVICE]...")
+@click.option("-w", "--watch", is_flag=True, help="Refresh every two seconds, until interrupted.")
+@click.option("--sort", type=click.Choice(("memory", "cpu")), help="Show the largest first (default for services: memory).")
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def stats(invocation: Invocation, names: tuple[str, ...]) -> None:
-    """Show the resource usage of services' tasks.
+def stats(invocation: Invocation, names: tuple[str, ...], watch: bool, sort: str | None) -> None:
+    """Show the resource usage of services and their tasks.
 
-    Shows CPU, memory, network and disk usage for running tasks on all nodes. For a task without a memory limit, the limit is
-    the node's memory. Use `watch stackd stats SERVICE` for continuous updates.
+    Without names, shows the sums for each service, largest first, with its restarts in the last hour. With names, shows each
+    running task of those services; for a task without a memory limit, the limit is the node's memory.
+
+    CPU is measured for one second, and 100% is one CPU. Network and disk figures are totals since the tasks started. With
+    --watch, JSON output has one line per refresh.
     """
     with invocation.daemon() as daemon:
-        tasks = [
-            task
-            for name in dict.fromkeys(names)
-            for task in daemon.call(TASKS, ListRequest(service=name, history=False)).items
-            if task.state == "running"
-        ]
-        with ThreadPoolExecutor(_MAX_CONCURRENCY) as pool:  # each request takes a second
-            responses = list(pool.map(lambda task: _fetch_stats(daemon, task), tasks))
-    found = [one for one in responses if isinstance(one, TaskStats)]
-    if invocation.as_json:
-        click.echo(list_document("TaskStats", found))
+        if watch:
+            for services, errors in stream_with_reconnect(lambda: _measurements(daemon, names), known=False):
+                _refresh(_rows(services, sort, by_task=bool(names)), errors, by_task=bool(names), as_json=invocation.as_json)
+            return
+        services, errors = collect_usage(daemon, names)
+    rows = _rows(services, sort, by_task=bool(names))
+    click.echo(list_document(_kind(bool(names)), rows) if invocation.as_json else _table(rows, by_task=bool(names)))
+    for warning in _warnings(errors):
+        click.echo(warning, err=True)
+    if errors and not any(service.tasks for service in services):
+        raise next(iter(errors.values()))
+
+
+def _measurements(daemon: Daemon, names: Sequence[str]) -> Iterator[tuple[Sequence[ServiceUsage], _Errors]]:
+    while True:
+        yield collect_usage(daemon, names)
+        time.sleep(PAUSE_SECONDS)
+
+
+def _refresh(rows: Sequence[TaskStats | ServiceStats], errors: _Errors, *, by_task: bool, as_json: bool) -> None:
+    """Print one measurement of --watch. On a terminal it replaces the previous one, and is cut to the screen's height."""
+    warnings = _warnings(errors)
+    if as_json:
+        click.echo(json_line({"apiVersion": API_VERSION, "kind": _kind(by_task), "items": rows}))
+    elif sys.stdout.isatty():
+        room = max(1, shutil.get_terminal_size().lines - len(warnings) - 3)
+        raw_stream().write(_CLEAR_SCREEN)
+        click.echo(_table(rows[:room], by_task=by_task) + (f"\n... and {len(rows) - room} more" if len(rows) > room else ""))
     else:
-        click.echo(table(_HEADERS, map(_row, found)))
-    for task, response in zip(tasks, responses, strict=True):
-        if isinstance(response, StackdError):
-            click.echo(f"{task.name}: {response.message}", err=True)
-    if tasks and not found:
-        raise next(response for response in responses if isinstance(response, StackdError))
+        click.echo(_table(rows, by_task=by_task) + "\n")
+    for warning in warnings:
+        click.echo(warning, err=True)
 
 
-def _fetch_stats(daemon: Daemon, task: TaskView) -> TaskStats | StackdError:
-    try:
-        with request_task(daemon, task.id, TaskRequest("GET", "stats", {"stream": "0"})) as response:
-            response.head()
-            data = msgspec.json.decode(b"".join(response.body()))
-    except StackdError as error:
-        return error
-    return parse_stats(task.name, task.node, data)
+def _kind(by_task: bool) -> str:
+    return "TaskStats" if by_task else "ServiceStats"
 
 
-def parse_stats(task: str, node: str, data: Mapping[str, Any]) -> TaskStats:
-    """Convert a Docker API stats response to TaskStats. CPU usage is measured since the previous sample."""
-    now, before, memory = data["cpu_stats"], data["precpu_stats"], data["memory_stats"]
-    used = now["cpu_usage"]["total_usage"] - before["cpu_usage"]["total_usage"]
-    passed = now.get("system_cpu_usage", 0) - before.get("system_cpu_usage", 0)
-    processors = now.get("online_cpus") or len(now["cpu_usage"].get("percpu_usage") or ()) or 1
-    details = memory.get("stats") or {}
-    cache = next((details[name] for name in _CACHES if name in details), 0)
-    networks = (data.get("networks") or {}).values()
-    return TaskStats(
-        task=task,
-        node=node,
-        cpu_percent=round(100 * processors * used / passed, 1) if passed > 0 else 0.0,
-        memory_bytes=max(0, memory.get("usage", 0) - cache),
-        memory_limit_bytes=memory.get("limit", 0),
-        received_bytes=sum(one["rx_bytes"] for one in networks),
-        sent_bytes=sum(one["tx_bytes"] for one in networks),
-        read_bytes=_block_io_bytes(data, "read"),
-        written_bytes=_block_io_bytes(data, "write"),
-        threads=(data.get("pids_stats") or {}).get("current", 0),
+def _warnings(errors: _Errors) -> list[str]:
+    """Return one line for each node and reason that left tasks unmeasured."""
+    by_cause: dict[tuple[str, str], list[str]] = {}
+    for task, error in errors.items():
+        by_cause.setdefault((task.node, error.message), []).append(task.task)
+    return [
+        f"{first}{f' and {len(more)} more' if more else ''} on {node}: {message}"
+        for (node, message), (first, *more) in by_cause.items()
+    ]
+
+
+def _rows(services: Sequence[ServiceUsage], sort: str | None, *, by_task: bool) -> list[TaskStats | ServiceStats]:
+    rows: list[TaskStats | ServiceStats] = [task for service in services for task in service.tasks]
+    if not by_task:
+        rows, sort = [_sum_tasks(service) for service in sorted(services, key=lambda one: one.service)], sort or "memory"
+    return sorted(rows, key=lambda row: (-row.cpu_percent if sort == "cpu" else 0, -row.memory_bytes)) if sort else rows
+
+
+def _sum_tasks(service: ServiceUsage) -> ServiceStats:
+    tasks = service.tasks
+    return ServiceStats(
+        service=service.service,
+        stack=service.stack,
+        tasks=len(tasks),
+        running=len(tasks) + len(service.unmeasured),
+        cpu_percent=round(sum((task.cpu_percent for task in tasks), 0.0), 1),
+        memory_bytes=sum(task.memory_bytes for task in tasks),
+        memory_limit_bytes=service.memory_limit_bytes,
+        received_bytes=sum(task.received_bytes for task in tasks),
+        sent_bytes=sum(task.sent_bytes for task in tasks),
+        read_bytes=sum(task.read_bytes for task in tasks),
+        written_bytes=sum(task.written_bytes for task in tasks),
+        threads=sum(task.threads for task in tasks),
+        restarts=service.restarts,
     )
 
 
-def _block_io_bytes(data: Mapping[str, Any], operation: str) -> int:
-    rows = (data.get("blkio_stats") or {}).get("io_service_bytes_recursive") or ()
-    return sum(row["value"] for row in rows if row["op"].lower() == operation)
+def _table(rows: Sequence[TaskStats | ServiceStats], *, by_task: bool) -> str:
+    headers = ("TASK", "NODE", *_USAGE_HEADERS) if by_task else ("SERVICE", "TASKS", *_USAGE_HEADERS, "RESTARTS")
+    return table(headers, map(_cells, rows))
 
 
-def _row(one: TaskStats) -> Sequence[str]:
-    sizes = (
-        one.memory_bytes,
-        one.memory_limit_bytes,
-        one.received_bytes,
-        one.sent_bytes,
-        one.read_bytes,
-        one.written_bytes,
-    )
-    return (one.task, one.node, f"{one.cpu_percent:.1f}%", *map(size_text, sizes), str(one.threads))
+def _cells(row: TaskStats | ServiceStats) -> Sequence[str]:
+    limit = size_text(row.memory_limit_bytes) if row.memory_limit_bytes else "-"
+    totals = map(size_text, (row.received_bytes, row.sent_bytes, row.read_bytes, row.written_bytes))
+    usage = (f"{row.cpu_percent:.1f}%", size_text(row.memory_bytes), limit, *totals, str(row.threads))
+    if isinstance(row, TaskStats):
+        return (row.task, row.node, *usage)
+    count = str(row.tasks) if row.tasks == row.running else f"{row.tasks} of {row.running}"
+    return (row.service, count, *usage, "-" if row.restarts is None else str(row.restarts))
 
 
 def size_text(size: float) -> str:

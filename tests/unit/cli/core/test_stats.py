@@ -1,12 +1,17 @@
-"""Tests of converting Docker API container stats for `stackd stats`."""
+"""Tests of `stackd stats`."""
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
 
-from stackd.cli.commands.tasks.stats import parse_stats, size_text
+from stackd.api.control.stats import STATS, ServiceUsage, Stats, TaskStats, UnmeasuredTask
+from stackd.base.errors import NotFound
+from stackd.cli.commands.tasks import stats
+from stackd.cli.commands.tasks.stats import size_text
+from stackd.cli.commands.tasks.usage import parse_stats
 
 
 def docker_stats(**more: Any) -> dict[str, Any]:
@@ -38,3 +43,45 @@ def test_stats_io_is_summed_over_interfaces_and_disks() -> None:
 )
 def test_stats_sizes_use_short_binary_units(size: int, text: str) -> None:
     assert size_text(size) == text
+
+
+def a_service(name, *tasks, **more):
+    idle = dict.fromkeys(TaskStats.__struct_fields__[4:], 0)
+    measured = (
+        TaskStats(task=f"{name}.{slot}", node="host1", cpu_percent=cpu, memory_bytes=memory << 20, **idle)
+        for slot, (cpu, memory) in enumerate(tasks, 1)
+    )
+    return ServiceUsage(service=name, stack="shop", tasks=tuple(measured), restarts=3, **more)
+
+
+SILENT = UnmeasuredTask(id="t", task="db.2", node="host2", error="the node does not respond")
+SHOP = Stats(items=(a_service("job"), a_service("db", (9.0, 50), unmeasured=(SILENT,)), a_service("web", (1.0, 30), (2.5, 30))))
+
+
+def test_stats_without_names_sums_each_service_largest_first(stackd):
+    stackd.control.handlers[STATS] = lambda _: SHOP
+    done = stackd("stats")
+    assert [" ".join(line.split()) for line in done.out.splitlines()[1:]] == [
+        "web 2 3.5% 60 MiB - 0 B 0 B 0 B 0 B 0 3",
+        "db 1 of 2 9.0% 50 MiB - 0 B 0 B 0 B 0 B 0 3",
+        "job 0 0.0% 0 B - 0 B 0 B 0 B 0 B 0 3",
+    ]
+    assert (done.code, done.err) == (0, "db.2 on host2: the node does not respond\n")
+    by_cpu = json.loads(stackd("stats", "--sort", "cpu", "-o", "json").out)
+    assert (by_cpu["kind"], [one["service"] for one in by_cpu["items"]]) == ("ServiceStats", ["db", "web", "job"])
+
+
+def test_stats_watch_prints_each_measurement_until_an_error(stackd, monkeypatch):
+    left = [SHOP, SHOP]
+
+    def measure(_request):
+        if not left:
+            raise NotFound("service.unknown", "it was removed")
+        return left.pop()
+
+    monkeypatch.setattr(stats, "PAUSE_SECONDS", 0)
+    stackd.control.handlers[STATS] = measure
+    done = stackd("stats", "db", "web", "--watch", "-o", "json")
+    documents = map(json.loads, done.out.splitlines())
+    assert [[one["task"] for one in document["items"]] for document in documents] == [["db.1", "web.1", "web.2"]] * 2
+    assert "it was removed" in done.err
