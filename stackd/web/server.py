@@ -13,6 +13,7 @@ import msgspec
 
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.service import WHO
+from stackd.api.control.stats import STATS_HISTORY, StatsHistoryRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Unary
 from stackd.base.errors import StackdError
@@ -76,6 +77,7 @@ class DashboardApp:
             Route("GET", "/{home}/", self._file),
             Route("GET", "/{home}/watch", self._watch),
             Route("GET", "/{home}/logs", self._logs),
+            Route("GET", "/{home}/usage", self._usage),
             Route("GET", "/{home}/why", self._why),
             Route("GET", "/{home}/plan", self._plan),
             Route("GET", "/{home}/node-loss", self._node_loss),
@@ -128,6 +130,11 @@ class DashboardApp:
         async with aclosing(follow_logs(session.cluster, services)) as blocks:
             async for block in blocks:
                 yield _event(msgspec.json.encode(block))
+
+    async def _usage(self, request: Request, home: str) -> Response:
+        session, given = self._signin.authenticate(request.head, home), request.head.parameters
+        asked = StatsHistoryRequest(stack=given.get("stack", ""), service=given.get("service", ""))
+        return await _call_as_json(session, STATS_HISTORY, asked)
 
     async def _why(self, request: Request, home: str) -> Response:
         """Return the result of `stackd why` for a service or task, as JSON."""

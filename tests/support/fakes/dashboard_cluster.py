@@ -12,6 +12,7 @@ from typing import Any
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE
 from stackd.api.control.service import LOGS, SCALE, WHO, LogsRequest, ScaleRequest
 from stackd.api.control.sources import APPROVE_SOURCE
+from stackd.api.control.stats import STATS_HISTORY, StatsHistory
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.views import CallerView, LogLineView, ServiceView
@@ -60,6 +61,8 @@ class DashboardServer:
         self.port = 0
         self.plan: Any = None
         """The plan of any commit."""
+        self.usage = ()
+        """The points of any service's usage history."""
         self.approvals: list[Any] = []
         self._role = role
         self._lines = lines
@@ -106,6 +109,10 @@ class DashboardServer:
             LogLineView(at=at, task=f"{request.name}.1", node="host1", stream="stderr", line=line) for line in self._lines
         )
         await asyncio.Event().wait()
+
+    @handles(STATS_HISTORY)
+    async def stats_history(self, request, caller):
+        return StatsHistory(points=self.usage)
 
     @handles(SCALE)
     async def scale(self, request: ScaleRequest, caller: Caller) -> ServiceView:

@@ -8,6 +8,7 @@ import { routeTable } from './names.js';
 import { rollout } from './overview.js';
 import { field, isRolling, problemSection } from './problems.js';
 import { cluster, slotsByService, state } from './store.js';
+import { usagePane } from './usage.js';
 import { serviceOf, volumeTable } from './volumes.js';
 import { whyButton } from './why.js';
 import {
@@ -77,6 +78,7 @@ export function stackView(ui, name, only) {
     problemSection((problem) => subjects.has(problem.subject) || (problem.stack === name && (!only || problem.subject === name)), true),
     routes.length > 0 && h('section.wide', { key: 'routes' }, h('h2', {}, 'Host names'), routeTable(routes)),
     volumes.length > 0 && h('section.wide', { key: 'volumes' }, h('h2', {}, 'Volumes'), volumeTable(volumes)),
+    h('section.wide.usage', { key: `usage ${name} ${only}`, ref: (el) => usagePane(el, name, only) }),
     h(
       'div.columns.even',
       { key: 'columns' },
