@@ -243,7 +243,7 @@ def a_usage_point(age_seconds):
         memory_bytes=(300 - age_seconds % 1200 // 6) << 20 if known else None,
         received_bytes_per_second=2048 + age_seconds % 450 if known else None,
         sent_bytes_per_second=10_240 + age_seconds % 600 * 9 if known else None,
-        restarts=age_seconds in (1185, 2385),
+        restarts=int(age_seconds in (1185, 2385)),
     )
 
 
