@@ -65,7 +65,7 @@ DASHBOARD = {
 DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
     "watch": (WATCH_DASHBOARD, Empty()),
     "logs": (LOGS, LogsRequest(name="x")),
-    "usage": (STATS_HISTORY, StatsHistoryRequest(stack="x")),
+    "usage": (STATS_HISTORY, StatsHistoryRequest(stack="shop")),
     "why": (WHY, WhyRequest(name="x")),
     "plan": (PLAN_SOURCE, PlanSourceRequest(source="x")),
     "node-loss": (PLAN_NODE_LOSS, PlanNodeLossRequest(node="x")),
