@@ -13,7 +13,8 @@ from pathlib import Path
 import msgspec
 
 from stackd.base.errors import Position, Problem, StackdError
-from stackd.cli.stack_files import StackFile, relative_to_root
+from stackd.cli.stack_files import StackFile
+from stackd.cli.stack_search import relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS
 from stackd.gitops.shared_objects import conflicts_between
 from stackd.spec.load import LoadedStack

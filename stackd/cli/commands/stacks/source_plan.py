@@ -18,7 +18,8 @@ from stackd.base.errors import SpecErrors, StackdError
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.core.options import StackSelection
 from stackd.cli.render.plan import locate_plan
-from stackd.cli.stack_files import StackFile, relative_to_root
+from stackd.cli.stack_files import StackFile
+from stackd.cli.stack_search import relative_to_root
 from stackd.spec.named_environment import NamedEnvironment
 
 

@@ -15,7 +15,8 @@ from stackd.cli.enclosing_source import enclosing_source
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
-from stackd.cli.stack_files import StackLoadResult, check_stacks, named_environment, settings_problems
+from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
+from stackd.cli.stack_loading import named_environment
 from stackd.gitops.environments import OTHER_ENVIRONMENT
 from stackd.spec.cron import next_times
 from stackd.spec.report import format_problems, format_summarized, problem_record

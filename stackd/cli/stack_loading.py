@@ -1,0 +1,175 @@
+"""Loads one local stack file with its overlay, its override files and the variables that the command line selects."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import NamedTuple
+
+from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.cli.core.options import StackSelection
+from stackd.gitops import discovery
+from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.discovery import (
+    filter_load_problems,
+    is_override,
+)
+from stackd.gitops.load_options import env_file_format, override_texts
+from stackd.gitops.settings import NO_SETTINGS, SourceSettings
+from stackd.gitops.snapshot import Packer
+from stackd.spec.load import LoadedStack, load_stack
+from stackd.spec.load_context import FileText, LoadContext
+from stackd.spec.named_environment import NamedEnvironment
+from stackd.spec.problems import in_file_order
+from stackd.spec.stack import StackSpec
+
+
+class StackInputs(NamedTuple):
+    text: bytes
+    context: LoadContext
+    overrides: tuple[FileText, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class StackFile:
+    """A loaded stack file and its path. `inputs` is what it was loaded from."""
+
+    path: str
+    loaded: LoadedStack
+    inputs: StackInputs | None = None
+
+    @property
+    def folder(self) -> str:
+        """Return the directory that the stack's relative paths start from."""
+        assert self.inputs is not None
+        return self.inputs.context.files.directory or ""
+
+    def load_from_git(self, packer: Packer) -> LoadedStack:
+        """Load the stack again, with its relative bind mounts resolved as in a git source. Raises SpecErrors."""
+        assert self.inputs is not None
+        context = replace(self.inputs.context, pack=packer.pack, kind_of=packer.kind_of)
+        return load_stack(self.inputs.text, context, self.inputs.overrides)
+
+    @property
+    def spec(self) -> StackSpec:
+        return self.loaded.spec
+
+    def position(self, key: str) -> Position | None:
+        """Return the file position of `key` (such as `services.web.image`), or of its nearest ancestor."""
+        return self.loaded.sources.position(key)
+
+
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """A stack file to load, with its directory, file name, display path, default stack name and override files.
+
+    `was_named` is True if the user specified the file itself rather than its directory. `in_source` is the file as the
+    `settings` of its source in `root` see it. `result` is set if it has been loaded already, to find out whether it is a stack.
+    """
+
+    files: DirectoryFiles
+    file: str
+    display_path: str
+    name: str
+    overrides: tuple[Candidate, ...] = ()
+    was_named: bool = False
+    settings: SourceSettings = NO_SETTINGS
+    root: Path = Path()
+    in_source: discovery.StackFile = discovery.StackFile("", "")
+    result: tuple[StackFile | None, tuple[Problem, ...]] | None = None
+
+
+def named_environment(selection: StackSelection) -> NamedEnvironment:
+    """Return the environment that `--environment` and `--suffix` select. Raises StackdError if either is invalid."""
+    selected = NamedEnvironment(selection.environment, selection.suffix)
+    selected.check()
+    return selected
+
+
+def load_candidate(
+    candidate: Candidate, selection: StackSelection, environment: Mapping[str, str], builds: bool = False
+) -> tuple[StackFile | None, tuple[Problem, ...]]:
+    """Load a stack, and return it with its warnings. On failure, return None with the errors."""
+    try:
+        inputs = read_inputs(candidate, selection, environment)
+        loaded = load_stack(inputs.text, replace(inputs.context, builds=builds), inputs.overrides)
+    except SpecErrors as error:
+        return None, _explain_override(candidate, in_file_order((*error.problems, *error.warnings)))
+    except StackdError as error:
+        hint = "-f paths are relative to the current directory" if error.code == "spec.file.missing" else error.hint
+        return None, (Problem(error.code, error.message, error.position or Position(candidate.display_path), hint),)
+    return StackFile(candidate.display_path, loaded, inputs), loaded.warnings
+
+
+def read_inputs(candidate: Candidate, selection: StackSelection, environment: Mapping[str, str]) -> StackInputs:
+    """Read a stack file and its override files. Files that the user merges replace the override file of the source's
+    settings.
+    """
+    text = candidate.files.text(candidate.file)
+    syntax = env_file_format(candidate.settings, candidate.in_source, text)
+    context = replace(_load_context(candidate, selection, environment), env_file_format=syntax)
+    own = _own_overrides(candidate, only_overlay=bool(candidate.overrides))
+    return StackInputs(text, context, (*own, *_overrides(candidate, selection)))
+
+
+def _own_overrides(candidate: Candidate, *, only_overlay: bool) -> tuple[FileText, ...]:
+    file = replace(candidate.in_source, overrides=(), is_renamed=False) if only_overlay else candidate.in_source
+    return override_texts(file, candidate.files.text, posixpath.dirname(candidate.display_path))
+
+
+def _load_context(candidate: Candidate, selection: StackSelection, environment: Mapping[str, str]) -> LoadContext:
+    """Return the settings for loading one stack file: its default stack name, variables, Compose profiles and base directory.
+    Paths in the file are relative to `--project-directory`, or else to the file's own directory.
+    """
+    folder = selection.project_directory
+    return LoadContext(
+        candidate.display_path,
+        selection.name or candidate.name,
+        candidate.files if folder is None else DirectoryFiles(Path(folder), confined=False),
+        environment,
+        variable_files=read_variable_files(selection.env_files) if selection.env_files else None,
+        profiles=frozenset(selection.profiles),
+        folder=folder,
+        named_environment=named_environment(selection),
+    )
+
+
+def read_variable_files(paths: Sequence[str]) -> tuple[FileText, ...]:
+    return tuple(FileText(_variable_file(path), path) for path in paths)
+
+
+def _variable_file(path: str) -> bytes:
+    try:
+        return DirectoryFiles(Path(), confined=False).read(path)
+    except StackdError as error:
+        raise StackdError(error.code, error.message, hint="--env-file paths are relative to the current directory") from error
+
+
+def _overrides(candidate: Candidate, selection: StackSelection) -> tuple[FileText, ...]:
+    """Return the contents of the Compose override files to merge over a stack file. A stack name given with `--project-name` is
+    added as a last override that sets only the name, so it is validated like any file.
+    """
+    texts = [
+        text
+        for other in candidate.overrides
+        for text in (FileText(other.files.text(other.file), other.display_path), *_own_overrides(other, only_overlay=True))
+    ]
+    if selection.project_name is not None:
+        from stackd.spec.yaml_writer import yaml_text
+
+        texts.append(FileText(yaml_text({"name": selection.project_name}).encode(), "--project-name"))
+    return tuple(texts)
+
+
+def _explain_override(candidate: Candidate, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
+    """Adjust the load errors of a file that seems to be a Compose override file rather than a complete stack. If the user named
+    the file with `-f`, add a hint that `-n NAME` merges the given files into one stack.
+    """
+    if not candidate.was_named:
+        return filter_load_problems(candidate.display_path, problems)
+    if not is_override(candidate.display_path, problems):
+        return problems
+    hint = "use -n NAME to merge the files, in order, into one stack"
+    return tuple(replace(problem, hint=hint) if problem.code == "spec.name.bad" else problem for problem in problems)

@@ -1,0 +1,183 @@
+"""Finds the stack files that `-f` selects, by the same rules as a source, for the selected environment."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import click
+
+from stackd.base.errors import Problem, StackdError
+from stackd.cli.core.options import StackSelection
+from stackd.cli.enclosing_source import enclosing_source
+from stackd.cli.stack_loading import Candidate, StackFile, load_candidate, named_environment, read_variable_files
+from stackd.gitops import discovery
+from stackd.gitops.directory import DirectoryFiles, DirectoryTree
+from stackd.gitops.discovery import (
+    is_conventional,
+)
+from stackd.gitops.environments import OTHER_ENVIRONMENT, environment_problems
+from stackd.gitops.layout import derived_name, find_candidates, is_variant, with_settings
+from stackd.gitops.load_options import excluded_stack
+from stackd.gitops.not_stacks import LoadOutcome, files_to_skip
+from stackd.gitops.settings import NO_SETTINGS, load_settings
+
+
+class FoundStacks(NamedTuple):
+    candidates: list[Candidate]
+    problems: list[Problem]
+    skipped: dict[str, str]
+    excluded: dict[str, str]
+
+
+def find_stacks(
+    selection: StackSelection, environment: Mapping[str, str], *, new_names: bool, is_strict: bool = False
+) -> FoundStacks:
+    """Find the selected stack files. Return them with the problems and skipped files of the discovery."""
+    if not selection.paths:
+        ctx = click.get_current_context()
+        raise click.UsageError(f"no stack files specified; use -f, for example: {ctx.command_path} -f stack.yaml", ctx)
+    read_variable_files(selection.env_files)  # a missing one is an error of the command, not of each stack
+    candidates: list[Candidate] = []
+    problems: list[Problem] = []
+    skipped: dict[str, str] = {}
+    for path in map(Path, selection.paths):
+        if not path.is_dir():
+            candidates.append(_explicit_file(path, selection))
+            continue
+        found = _in_directory(path, selection, environment, new_names, is_strict)
+        if not found.candidates and found.skipped and not new_names:
+            found = _in_directory(path, selection, environment, new_names=True, is_strict=is_strict)
+        candidates += found.candidates
+        problems += found.problems
+        skipped |= found.skipped
+    if not candidates and not problems and not any(why.startswith(OTHER_ENVIRONMENT) for why in skipped.values()):
+        message = f"no stack file in {', '.join(selection.paths)}"
+        raise StackdError("cli.files.none", message, hint="name the file stack.yaml, or pass its path with -f")
+    return _in_environment(FoundStacks(candidates, problems, skipped, {}), selection, environment)
+
+
+def _in_environment(found: FoundStacks, selection: StackSelection, environment: Mapping[str, str]) -> FoundStacks:
+    """Check the names of the environment and of the overlays, and drop the stacks that exist only in other environments."""
+    by_root: dict[Path, list[tuple[Candidate, StackFile | None]]] = {}
+    for one in found.candidates:
+        if one.settings.known_environments:
+            by_root.setdefault(one.root, []).append((one, (one.result or load_candidate(one, selection, environment))[0]))
+    checked = []
+    for root, group in by_root.items():
+        settings, files = group[0][0].settings, dict.fromkeys(one.in_source.path for one, _ in group)
+        read = {
+            posixpath.normpath(posixpath.join(one.in_source.folder, path))
+            for one, stack in group
+            for path in (stack.loaded.side_files if stack else ())
+        }
+        problems = environment_problems(settings, files, DirectoryTree(root).names_in, read)
+        checked.append([relative_to_root(Path(os.path.relpath(root)), one) for one in problems])
+        for one, stack in group:
+            name, reason = excluded_stack(settings, one.in_source, stack.spec.name if stack else None, _text(one))
+            if reason:
+                found.excluded[name], found.skipped[one.display_path] = one.display_path, reason
+    is_known = any(all(one.position for one in problems) for problems in checked)  # one directory with an overlay is enough
+    found.problems.extend(one for problems in checked for one in problems if one.position or not is_known)
+    return found._replace(candidates=[one for one in found.candidates if one.display_path not in found.excluded.values()])
+
+
+def _in_directory(
+    root: Path, selection: StackSelection, environment: Mapping[str, str], new_names: bool, is_strict: bool
+) -> FoundStacks:
+    """Find the stack files in a directory, by the same rules as in a git repository that the cluster deploys from."""
+    tree, (settings, errors) = DirectoryTree(root, confined=False), load_settings(DirectoryFiles(root))
+    if is_inside := settings is NO_SETTINGS and not errors:
+        settings = replace(settings, environments=enclosing_source(root)[1].environments)
+    settings = settings.for_environment(named_environment(selection))
+    found = find_candidates(tree.paths(), tree.links, root.resolve().name, settings, new_names=new_names)
+    candidates, outcomes = {}, {}
+    for file in found.files:
+        files, path = _RecordingFiles(root, file.folder), _display_path(root / file.path)
+        candidate = Candidate(
+            files, posixpath.basename(file.path), path, _display_path(file.name), settings=settings, root=root, in_source=file
+        )
+        candidate = _in_enclosing_source(candidate, selection) if is_inside else candidate
+        stack, problems = load_candidate(candidate, selection, environment)
+        candidates[file] = replace(candidate, result=(stack, problems))
+        reads = {posixpath.normpath(posixpath.join(file.folder, path)) for path in files.paths}
+        outcomes[file] = LoadOutcome(any(one.severity == "error" for one in problems), reads)
+    skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: _text(candidates[file]), new_names=new_names)}
+    severity = "error" if is_strict else "warning"  # `apply` has always worked without valid settings
+    return FoundStacks(
+        [candidate for file, candidate in candidates.items() if file.path not in skipped],
+        [
+            relative_to_root(root, problem)
+            for problem in (*(replace(one, severity=severity) for one in errors), *found.problems)
+        ],
+        {_display_path(root / path): reason for path, reason in sorted(skipped.items())},
+        {},
+    )
+
+
+class _RecordingFiles(DirectoryFiles):
+    """Reads the files that a stack file references, and records their `paths`."""
+
+    def __init__(self, root: Path, base: str) -> None:
+        super().__init__(root, base, confined=False)
+        self.paths: set[str] = set()
+
+    def read(self, path: str) -> bytes:
+        self.paths.add(path)
+        return super().read(path)
+
+
+def _is_file_in(root: Path, path: str) -> bool:
+    return os.path.isfile(root / path)
+
+
+def _text(candidate: Candidate) -> bytes:
+    try:
+        return candidate.files.text(candidate.file)
+    except StackdError:
+        return b""
+
+
+def _in_enclosing_source(candidate: Candidate, selection: StackSelection) -> Candidate:
+    """Apply the nearest `.stackd.yaml` at or above a stack file within its checkout, so that the file means the same as
+    there.
+    """
+    folder = Path(candidate.files.directory)
+    root, settings = enclosing_source(folder)
+    if settings is NO_SETTINGS and not candidate.was_named:
+        return candidate
+    settings = settings.for_environment(named_environment(selection))
+    path = (folder / candidate.file).relative_to(root).as_posix()
+    file = with_settings(discovery.StackFile(path, candidate.name), settings, partial(_is_file_in, root))
+    return replace(candidate, settings=settings, root=root, in_source=file)
+
+
+def relative_to_root(root: Path, problem: Problem) -> Problem:
+    if problem.position is None:
+        return problem
+    return replace(problem, position=replace(problem.position, file=_display_path(root / problem.position.file)))
+
+
+def _display_path(path: str | Path) -> str:
+    """Return a path as printable text. Bytes that aren't valid UTF-8 are replaced."""
+    return os.fsencode(path).decode(errors="replace")
+
+
+def _explicit_file(path: Path, selection: StackSelection) -> Candidate:
+    """Prepare a file that the user named with `-f` for loading as a stack file, whatever it is called.
+
+    A file with a standard name, such as stack.yaml, takes its default stack name from the project directory.
+    """
+    folder = path.resolve().parent
+    project = folder if selection.project_directory is None else Path(selection.project_directory).resolve()
+    is_derived = is_conventional(path.name) or ("." in path.stem and is_variant(path.name) and ".override." not in path.name)
+    name = derived_name(path.name, project.name) if is_derived else path.stem
+    files = DirectoryFiles(folder, confined=False)
+    return _in_enclosing_source(
+        Candidate(files, path.name, _display_path(path), _display_path(name), was_named=True), selection
+    )
