@@ -1,7 +1,8 @@
-"""Deletes this node's copies of named volumes at the manager's request, after the user has removed them."""
+"""Deletes this node's copies of named volumes at the manager's request, after a user or a preview's end has removed them."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from typing import Protocol
 
@@ -11,6 +12,9 @@ from stackd.base.errors import StackdError
 
 log = logging.getLogger(__name__)
 
+RETRY_DELAYS_SECONDS = (0.5, 1.0, 2.0, 5.0, 15.0, 60.0)
+"""Delays between attempts. Docker refuses to delete a volume until the containers of its stopped tasks have been removed."""
+
 
 class VolumeRemover(Protocol):
     async def remove_volume(self, name: str) -> None: ...
@@ -18,8 +22,17 @@ class VolumeRemover(Protocol):
 
 async def remove_volumes(volumes: VolumeRemover, request: RemoveVolumes, stream: Stream[FromManager, FromAgent]) -> None:
     """Delete the volumes, and report those that were deleted. The manager requests the others again in the next session."""
+    left = request.names
+    for delay in (0.0, *RETRY_DELAYS_SECONDS):
+        await asyncio.sleep(delay)
+        removed = await _remove(volumes, left, stream)
+        if not (left := tuple(name for name in left if name not in removed)):
+            return
+
+
+async def _remove(volumes: VolumeRemover, names: tuple[str, ...], stream: Stream[FromManager, FromAgent]) -> list[str]:
     removed: list[str] = []
-    for name in request.names:
+    for name in names:
         try:
             await volumes.remove_volume(name)
             removed.append(name)
@@ -28,3 +41,4 @@ async def remove_volumes(volumes: VolumeRemover, request: RemoveVolumes, stream:
     if removed:
         log.info("volumes removed: volumes=%s", ",".join(removed))
         await stream.send(VolumesRemoved(names=tuple(removed)))
+    return removed

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 from stackd.agent.executor.process.host import ProcessHost
@@ -10,24 +9,30 @@ from stackd.agent.volumes.removal import remove_volumes
 from stackd.api.agent.messages import RemoveVolumes, VolumesRemoved
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.errors import TaskFault
+from stackd.simulation.loop import run
 from stackd.spec.stack import Mount, MountType
 
 
 class Disk:
-    """A fake volume backend in which the volume `busy` can't be removed."""
+    """A fake volume backend in which the volume `busy` can't be removed, and `late` only at the third attempt."""
+
+    def __init__(self) -> None:
+        self.attempts: list[str] = []
 
     async def remove_volume(self, name: str) -> None:
-        if name == "busy":
+        self.attempts.append(name)
+        if name == "busy" or (name == "late" and self.attempts.count(name) < 3):
             raise TaskFault("agent.docker.volume", "volume is in use")
 
 
-def test_volume_removal_reports_only_the_volumes_that_were_deleted() -> None:
+def test_volume_removal_retries_and_reports_only_the_volumes_that_were_deleted() -> None:
     async def story() -> None:
         agent, manager = memory_pair()
-        await remove_volumes(Disk(), RemoveVolumes(names=("old", "busy")), agent)
+        await remove_volumes(Disk(), RemoveVolumes(names=("old", "busy", "late")), agent)
         assert await manager.receive() == VolumesRemoved(names=("old",))
+        assert await manager.receive() == VolumesRemoved(names=("late",))
 
-    asyncio.run(story())
+    run(story())
 
 
 def test_process_executor_deletes_a_volumes_files_and_can_reuse_its_name(tmp_path: Path) -> None:
