@@ -82,6 +82,10 @@ def _in_environment(found: FoundStacks, selection: StackSelection, environment: 
             name, reason = excluded_stack(settings, one.in_source, stack.spec.name if stack else None, _text(one))
             if reason:
                 found.excluded[name], found.skipped[one.display_path] = one.display_path, reason
+    if not selection.environment and (listed := next((one.settings.environments for one in found.candidates), None)):
+        message = "no environment is selected, so no overlay is used"
+        hint = f"add --environment with one of {', '.join(listed)}"
+        found.problems.append(Problem("environment.none", message, hint=hint, severity="warning"))
     is_known = any(all(one.position for one in problems) for problems in checked)  # one directory with an overlay is enough
     found.problems.extend(one for problems in checked for one in problems if one.position or not is_known)
     return found._replace(candidates=[one for one in found.candidates if one.display_path not in found.excluded.values()])

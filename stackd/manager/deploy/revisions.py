@@ -71,6 +71,8 @@ class RevisionHandlers:
         )
         after = _revision_or_source(view, request.after) if request.after else latest_revision(view, before.source)
         assert after is not None  # at least `before` exists
+        if not {request.before, request.after} & {row.name for row in view.sources.values()}:
+            before, after = _in_one_source(view, before, after)
         old, new = (_manifests(self._view, row) for row in (before, after))
         if _compares_sources(view, request, before, after):
             old, new = without_suffix(view, before.source, old), without_suffix(view, after.source, new)
@@ -156,6 +158,18 @@ def _plan_rollback(view: View, request: RollbackRevisionRequest) -> _Rollback:
     """Find the deployment to roll back to. Raises NotFound, or Refused if the rollback cannot proceed as requested."""
     name, source = request.revision, request.source
     target = find_revision(view, name, source) if name else _last_good(view, source)
+    sources = sorted(
+        {row.source for row in view.revisions.values() if row.label == target.label and row.source in view.sources}
+    )
+    if (
+        name
+        and not source
+        and target.label.startswith(name)
+        and len(sources) > 1
+        and any(_has_environment(view, one) for one in sources)
+    ):
+        message = f"cannot roll back to {target.label[:12]}: the sources {', '.join(sources)} have each deployed it"
+        raise Refused("revision.whose", message, hint="choose a source with --source")
     if request.latest and request.latest != _latest_id(view, target.source):
         message = f"cannot roll back: source {target.source} has deployed another revision since the preview"
         raise Refused("revision.stale", message, hint="run `stackd rollback` again")
@@ -240,17 +254,25 @@ def _revision_or_source(view: View, name: str, *, is_alone: bool = False) -> Rev
     return _last_good(view, name) if is_alone else latest
 
 
+def _in_one_source(view: View, before: Revision, after: Revision) -> tuple[Revision, Revision]:
+    """Return revisions of the same two commits from one source, if it has both: several environments deploy each commit."""
+    for source in (after.source, before.source) if before.source != after.source and before.label != after.label else ():
+        labels = {row.label for row in view.revisions.values() if row.source == source}
+        if _has_environment(view, source) and {before.label, after.label} <= labels:
+            return find_revision(view, before.label, source), find_revision(view, after.label, source)
+    return before, after
+
+
+def _has_environment(view: View, source: str) -> bool:
+    row = view.sources.get(source)
+    return row is not None and bool(row.environment or row.suffix or row.after)
+
+
 def _compares_sources(view: View, request: DiffRequest, before: Revision, after: Revision) -> bool:
     """Return True if two revisions are of different sources, and one is named by its source or has an environment."""
-    sources = [view.sources.get(row.source) for row in (before, after)]
-    return (
-        before.source != after.source
-        and all(sources)
-        and any(
-            one is not None and (one.name in (request.before, request.after) or one.environment or one.suffix)
-            for one in sources
-        )
-    )
+    names = {before.source, after.source}
+    are_two = len(names) == 2 and all(name in view.sources for name in names)
+    return are_two and any(name in (request.before, request.after) or _has_environment(view, name) for name in names)
 
 
 def _current_commit(view: View, source: str) -> str:

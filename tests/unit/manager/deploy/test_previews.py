@@ -7,12 +7,14 @@ import asyncio
 import pytest
 
 from stackd.api.control.service import APPLY, PLAN, REMOVE_STACK, STACKS, ApplyRequest, NameRequest, PlanRequest
-from stackd.api.rpc.method import Empty
+from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY, HOUR
-from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.admit.inputs import PutUser, RaiseLevel
 from stackd.engine.check import check_state
+from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.simulation.loop import run
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import app
@@ -21,12 +23,12 @@ from tests.support.builders.spec import load
 WITH_DATA = app(more="volumes: ['data:/data']") + "volumes: {data: {}}\n"
 
 
-async def apply(manager, text=WITH_DATA, name="pr", preview=HOUR, level=FEATURE_LEVEL, **options):
+async def apply(manager, text=WITH_DATA, name="pr", preview=HOUR, level=FEATURE_LEVEL, caller=ANN, **options):
     """Deploy a stack, by default as a preview, and return the refusal if there is one."""
     await manager.submit(RaiseLevel(level=level))
     request = ApplyRequest(stacks=(load(text, name=name).spec,), files=("shop.yaml",), preview_ns=preview, **options)
     try:
-        await manager.calls.call(APPLY, request, ANN)
+        await manager.calls.call(APPLY, request, caller)
     except StackdError as error:
         return error
     return await manager.settle()
@@ -151,3 +153,21 @@ def test_the_plan_of_a_preview_ends_before_it_expires_and_warns_of_an_external_n
     plan = play(story)
     assert [(one.action, one.blocked) for one in plan.services] == [("create", "")]
     assert any("joins the network shop_default" in one.message for one in plan.warnings)
+
+
+def test_a_user_who_is_limited_to_previews_can_create_see_and_remove_one():
+    limit = StackLimit(stacks=("shop-pr-*",))
+    ci = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ci"), role=UserRole.DEPLOYER, limit=limit)
+    text = app(more="ports: ['8080:80'], volumes: ['data:/data']") + "volumes: {data: {}}"
+
+    async def story(manager):
+        await apply(manager, text, "shop", 0)
+        await manager.writer.execute(PutUser(name="ci", role=ci.role, principal=ANN.principal, limit=limit))
+        assert await apply(manager, text, "shop-pr-7", caller=ci, environment="preview") is None
+        (stack,) = (await manager.calls.call(STACKS, Empty(), ci)).items
+        assert stack.preview.urls
+        await manager.calls.call(REMOVE_STACK, NameRequest(name="shop-pr-7"), ci)
+        await manager.until(lambda: len(manager.view.services) == 1)
+        assert volumes(manager) == {"shop_data": False, "shop-ID": True}
+
+    play(story)

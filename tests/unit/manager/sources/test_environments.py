@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.api.control.revisions import DIFF, DiffRequest
+from stackd.api.control.revisions import DIFF, ROLLBACK_REVISION, DiffRequest, RollbackRevisionRequest
 from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import PutSource
 from stackd.engine.admit.revisions import latest_revision
@@ -114,3 +114,16 @@ def test_the_name_of_a_revision_wins_over_that_of_a_source():
 
     label, commit = play(story)
     assert commit.startswith(label)
+
+
+def test_commits_that_both_environments_have_deployed_are_not_mixed_up():
+    async def story(manager):
+        await both(manager, shop())
+        first = latest_revision(manager.view, "staging").label
+        await PlannedSource(manager, "production").push(shop() | {"wiki.yaml": app()})
+        request = DiffRequest(before=first, after=latest_revision(manager.view, "production").label)
+        assert (await manager.calls.call(DIFF, request, ANN)).before.source == "production"
+        with pytest.raises(StackdError, match="production, staging have each deployed it"):
+            await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision=first), ANN)
+
+    play(story)

@@ -67,3 +67,13 @@ def test_a_stack_of_another_environment_is_not_applied(stackd):
     assert done.code == 1
     assert "mail/stack.yaml is only for staging" in done.err
     assert stackd("validate", "-f", "mail").code == 0
+
+
+def test_leaving_out_the_environment_gets_a_warning(stackd):
+    assert "add --environment with one of staging, production" in stackd("config", "-f", "shop").err
+
+
+@pytest.mark.parametrize("options", [("--preview", "3d"), ("--environment", "staging")])
+def test_a_manager_that_would_ignore_the_options_deploys_nothing(stackd, options):
+    done = stackd("apply", "-f", "shop", *options)
+    assert (done.code, "the manager runs an older stackd" in done.err) == (3, True)
