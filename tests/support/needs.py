@@ -102,6 +102,7 @@ _CHECKS = {
     "ansible": partial(_program, "ansible-playbook"),
     "prometheus": partial(_program, "prometheus"),
     "traefik": partial(_program, "traefik"),
+    "actionlint": partial(_program, "actionlint"),
 }
 
 

@@ -1,0 +1,93 @@
+# Forgejo Actions: copy this file to .forgejo/workflows/stackd.yml. README.md shows how to create the contexts in ci/.
+# The runner's image needs Node.js, git, pipx and the Docker CLI. The secret REGISTRY_TOKEN needs the scope write:package.
+name: stackd
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+    types: [opened, reopened, synchronize, closed]
+
+env:
+  PIPX_BIN_DIR: /usr/local/bin
+  STACKD_PACKAGE: git+https://git.example.org/stackd.git
+  IMAGE: git.example.org/example/shop
+  TAG: ${{ github.sha }}
+  NUMBER: ${{ github.event.pull_request.number || 0 }}
+
+concurrency:
+  group: stackd-${{ github.event.pull_request.number || 'main' }}
+  cancel-in-progress: false
+
+jobs:
+  validate:
+    if: github.event.action != 'closed'
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - run: pipx install "$STACKD_PACKAGE"
+      - run: stackd validate -f shop
+      - run: stackd validate -f shop --environment preview
+
+  build:
+    needs: validate
+    # A pull request from a fork gets no OIDC token, and no secrets.
+    if: github.event_name == 'push' || github.event.pull_request.head.repo.full_name == github.repository
+    runs-on: ubuntu-latest
+    env:
+      REGISTRY_USER: ${{ github.repository_owner }}
+      REGISTRY_PASSWORD: ${{ secrets.REGISTRY_TOKEN }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: echo "$REGISTRY_PASSWORD" | docker login --username "$REGISTRY_USER" --password-stdin "${IMAGE%%/*}"
+      - run: docker build --tag "$IMAGE:$TAG" .
+      - run: docker push "$IMAGE:$TAG"
+
+  plan:
+    needs: build
+    if: github.event_name == 'pull_request'
+    runs-on: ubuntu-latest
+    enable-openid-connect: true
+    env:
+      STACKD_CONTEXT: ci/plan.json
+    steps:
+      - uses: actions/checkout@v4
+      - run: pipx install "$STACKD_PACKAGE"
+      - run: stackd plan -f shop
+
+  preview:
+    needs: build
+    if: github.event_name == 'pull_request'
+    runs-on: ubuntu-latest
+    enable-openid-connect: true
+    env:
+      STACKD_CONTEXT: ci/preview.json
+    steps:
+      - uses: actions/checkout@v4
+      - run: pipx install "$STACKD_PACKAGE"
+      - run: stackd apply -f shop --environment preview -p "shop-pr-$NUMBER" --preview 3d --yes
+
+  remove-preview:
+    if: github.event.action == 'closed' && github.event.pull_request.head.repo.full_name == github.repository
+    runs-on: ubuntu-latest
+    enable-openid-connect: true
+    env:
+      STACKD_CONTEXT: ci/preview.json
+    steps:
+      - uses: actions/checkout@v4
+      - run: pipx install "$STACKD_PACKAGE"
+      - run: |
+          stacks=$(stackd stack ls -o name)
+          if echo "$stacks" | grep -qx "shop-pr-$NUMBER"; then stackd stack rm --yes "shop-pr-$NUMBER"; fi
+
+  deploy:
+    needs: build
+    if: github.event_name == 'push'
+    runs-on: ubuntu-latest
+    enable-openid-connect: true
+    env:
+      STACKD_CONTEXT: ci/deploy.json
+    steps:
+      - uses: actions/checkout@v4
+      - run: pipx install "$STACKD_PACKAGE"
+      - run: stackd apply -f shop --on-failure revert --yes
