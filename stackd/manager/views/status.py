@@ -13,6 +13,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.views.backups import backup_views, cluster_backup_view
+from stackd.manager.views.canaries import CANARY
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.ingress import name_views
 from stackd.manager.views.problem_list import list_problems
@@ -73,8 +74,10 @@ def status_view(
 
 
 def _affects_health(problem: ProblemView) -> bool:
-    """Return True if a problem degrades the cluster. Those of git sources don't: they show in the sync status."""
-    return problem.level == ACT and (not problem.source or bool(problem.stack))
+    """Return True if a problem degrades the cluster. Those of git sources don't: they show in the sync status. Nor does a
+    canary that waits for a decision.
+    """
+    return problem.level == ACT and problem.kind != CANARY and (not problem.source or bool(problem.stack))
 
 
 def _sync(sources: tuple[SourceView, ...], stacks: tuple[StackView, ...]) -> str:

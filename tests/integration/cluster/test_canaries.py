@@ -187,7 +187,8 @@ def test_waiting_canary_is_reached_with_the_header_until_a_user_decides(shop, re
         output = shop.cli("apply", "--timeout", "15s", "-f", shop.file(release, "{time: 8s, then: wait}"), code=TIMED_OUT)
         shop.cluster.eventually(lambda: shop.canary().phase == "waiting", "the canary waits")
     assert "timed out" in output
-    assert "run `stackd service resume shop_web` to continue" in shop.cli("status", code=None)
+    status = shop.cli("status", code=None)
+    assert ("run `stackd service resume shop_web` to continue" in status, "degraded" in status) == (True, False)
     assert {shop.get(entry % 2, **{"X-Stackd-Canary": "1"}) for entry in range(10)} == {(200, release)}
     assert {shop.get() for _ in range(12)} == {(200, release), (200, "three")}
     shop.cli("service", "ps", "shop_web")
