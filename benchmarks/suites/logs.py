@@ -108,6 +108,7 @@ def measure_stats(node: BenchNode, executor: str, tasks: int, idle_seconds: floa
     (usage,) = node.client.call(STATS, StatsRequest()).items
     if len(usage.tasks) != tasks:
         raise RuntimeError(f"{len(usage.tasks)} tasks were measured, expected {tasks}")
+    time.sleep(idle_seconds / 4)  # the work of the deployment ends
     before = cpu_seconds(node.process.pid)
     time.sleep(idle_seconds)
     percent = 100 * (cpu_seconds(node.process.pid) - before) / idle_seconds

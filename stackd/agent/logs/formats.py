@@ -66,16 +66,25 @@ def _parse_lines(chunk: bytes) -> ParsedLines:
 def _parse_json(chunks: Iterable[bytes], newline: str) -> Iterator[ParsedLines]:
     unfinished: dict[str, _Entry] = {}
     for chunk in chunks:
-        entries = []
-        for entry in _decode(chunk):
-            if unfinished and (before := unfinished.pop(entry.stream, None)):
-                entry.log = before.log + entry.log
-            if entry.log.endswith("\n") or len(entry.log) >= LINE_BYTES:
-                entries.append(entry)
-            else:
-                unfinished[entry.stream] = entry
-        yield _lines_of(entries, newline)
-    yield _lines_of(list(unfinished.values()), newline)
+        entries = _decode(chunk)
+        text = "".join([entry.log for entry in entries])
+        if unfinished or text.count("\n") != len(entries):
+            entries = list(_join_split_lines(entries, unfinished))
+            text = "".join([entry.log for entry in entries])
+        yield _lines_of(entries, text, newline)
+    yield _lines_of(list(unfinished.values()), "".join(f"{entry.log}\n" for entry in unfinished.values()), newline)
+
+
+def _join_split_lines(entries: Iterable[_Entry], unfinished: dict[str, _Entry]) -> Iterator[_Entry]:
+    """Yield an entry for each complete line. The start of each stream's next line is left in `unfinished`."""
+    for entry in entries:
+        if before := unfinished.pop(entry.stream, None):
+            entry.log = before.log + entry.log
+        if entry.log.endswith("\n") or len(entry.log) >= LINE_BYTES:
+            entry.log = entry.log.removesuffix("\n").replace("\n", " ") + "\n"
+            yield entry
+        else:
+            unfinished[entry.stream] = entry
 
 
 def _decode(chunk: bytes) -> list[_Entry]:
@@ -86,8 +95,9 @@ def _decode(chunk: bytes) -> list[_Entry]:
         return [entry for row in rows for entry in _decode(row)] if len(rows) > 1 else []
 
 
-def _lines_of(entries: Sequence[_Entry], newline: str) -> ParsedLines:
-    texts = [entry.log.removesuffix(newline).removesuffix("\n").encode() for entry in entries]
+def _lines_of(entries: Sequence[_Entry], text: str, newline: str) -> ParsedLines:
+    """Return the lines of `entries`, given their joined `text`, which has one newline for each."""
+    *texts, _ = text.replace(newline, "\n").encode().split(b"\n")
 
     def line(index: int) -> LogLine:
         entry = entries[index]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import chain
@@ -14,8 +15,12 @@ from stackd.agent.logs.formats import parse_chunks
 from stackd.api.agent.log_filter import SEARCH_THREADS, LineBlocks, LineMatcher
 from stackd.api.agent.messages import LogLine
 from stackd.base.time import SECOND
+from stackd.util.merge import BATCH_ITEMS
 
 CHUNK_BYTES = 1 << 17
+
+STEP_SECONDS = 0.1
+"""Time for which a search keeps its thread while it finds few lines. Each step also costs a message to the manager."""
 
 _MTIME_LAG = 2 * SECOND
 """How much earlier than its last line a file's modification time may be, because file systems round it."""
@@ -45,14 +50,26 @@ def scan(files: LogFiles, matcher: LineMatcher, tail: int = -1) -> Scan:
 
 
 async def in_search_thread(blocks: Scan) -> LineBlocks:
-    """Yield the blocks of a `scan` without blocking the event loop. Concurrent searches take turns after each block."""
-    step = SEARCH_THREADS.submit(next, blocks, None)
+    """Yield the lines of a `scan` without blocking the event loop. Concurrent searches take turns."""
+    step = SEARCH_THREADS.submit(_step, blocks)
     try:
         while (block := await asyncio.wrap_future(step)) is not None:
             yield block
-            step = SEARCH_THREADS.submit(next, blocks, None)
+            step = SEARCH_THREADS.submit(_step, blocks)
     finally:
         step.add_done_callback(lambda _: blocks.close())
+
+
+def _step(blocks: Scan) -> list[LogLine] | None:
+    """Return the lines that a scan finds next, up to about a chunk's size or STEP_SECONDS, or None at its end."""
+    found: list[LogLine] = []
+    size, deadline = 0, time.monotonic() + STEP_SECONDS
+    for block in blocks:
+        found += block
+        size += sum(len(line.line) for line in block)
+        if len(found) >= BATCH_ITEMS or size >= CHUNK_BYTES or time.monotonic() > deadline:
+            return found
+    return found or None
 
 
 @contextmanager

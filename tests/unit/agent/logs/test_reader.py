@@ -33,6 +33,12 @@ def test_scan_applies_time_range_and_pattern_before_the_tail(tmp_path, log_forma
         assert texts(reader.scan(files, matcher, tail)) == (expected if tail < 0 else expected[::-1][:tail][::-1])
 
 
+def test_line_that_a_crash_damaged_is_skipped(tmp_path):
+    (tmp_path / "log").write_bytes(b"1790000000000000001 e a\n" * 5 + b"17900\0\0\n1790000000000000002 o \n17900")
+    found = [line for block in reader.scan(LogFiles(tmp_path / "log", LogFormat.LINES), ALL) for line in block]
+    assert [(line.at % 10, line.stream, line.line) for line in found] == [(1, "stderr", b"a")] * 5 + [(2, "stdout", b"")]
+
+
 def test_pattern_sees_only_the_text_of_a_line(tmp_path):
     files = write_log(tmp_path, [(1, "a"), (2, "stdout")], log_format=LogFormat.JSON)
     assert texts(reader.scan(files, LineMatcher(LogFilter(grep="stdout|1970")))) == ["stdout"]
