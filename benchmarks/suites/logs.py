@@ -15,6 +15,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -33,12 +34,14 @@ from benchmarks.support.figures import figure
 from stackd.api.control.service import REMOVE_STACK, STATUS, NameRequest
 from stackd.api.control.stats import STATS, StatsRequest
 from stackd.api.rpc.method import Empty
+from stackd.manager.usage.monitor import INTERVAL_SECONDS
 from tests.support.hosts.dockerd import wait_until
 
 WRITERS = 5
 """Tasks that write at once. With 100,000 lines each, no log is rotated away."""
 
 ROUNDS = 3
+REQUESTS = 20
 ERROR_EVERY = 1000
 
 _WRITE = (
@@ -102,7 +105,10 @@ def measure_logs(node: BenchNode, executor: str, total: int) -> None:
 
 
 def measure_stats(node: BenchNode, executor: str, tasks: int, idle_seconds: float) -> None:
-    """Print all CPU time of a daemon whose tasks are idle, which includes measuring them every 15 seconds."""
+    """Print the CPU time that measuring idle tasks takes, and beside it all CPU time of the idle daemon.
+
+    The periodic measurement can't be turned off for comparison, so its cost is taken from many requests for the same samples.
+    """
     create(node, BRIDGE_NETWORK if executor == "docker" else "", tasks)
     node.until(lambda service: service.converged)
     (usage,) = node.client.call(STATS, StatsRequest()).items
@@ -112,7 +118,12 @@ def measure_stats(node: BenchNode, executor: str, tasks: int, idle_seconds: floa
     before = cpu_seconds(node.process.pid)
     time.sleep(idle_seconds)
     percent = 100 * (cpu_seconds(node.process.pid) - before) / idle_seconds
-    figure("stats_idle_cpu_percent_100_tasks", percent, "%", executor=executor, tasks=tasks)
+    before = cpu_seconds(node.process.pid)
+    with ThreadPoolExecutor(REQUESTS // 4) as pool:
+        list(pool.map(lambda _: node.client.call(STATS, StatsRequest()), range(REQUESTS)))
+    per_sample = (cpu_seconds(node.process.pid) - before) / (2 * REQUESTS)
+    measuring = 100 * per_sample / INTERVAL_SECONDS
+    figure("stats_idle_cpu_percent_100_tasks", measuring, "%", daemon_idle_cpu_percent=percent, executor=executor, tasks=tasks)
     figure("stats_command_s", seconds(lambda: run(node, "stats")), "s", executor=executor, tasks=tasks)
 
 
