@@ -8,7 +8,6 @@ import errno
 import os
 import socket
 import stat
-from importlib import import_module
 from pathlib import Path
 
 from stackd.agent.executor.base import Executor
@@ -16,6 +15,7 @@ from stackd.base.errors import Refused
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity
 from stackd.engine.state.values import NodeWarning
+from stackd.util.imports import import_serially
 
 DOCKER = "docker"
 PROCESS = "process"
@@ -117,7 +117,7 @@ def import_executor(options: UpOptions, identity: Identity | None) -> None:
     """Import the modules that run tasks (with or without Docker) ahead of time. This takes a tenth of a second, which delays
     nothing while the node is still waiting to join a cluster.
     """
-    import_module(f"stackd.agent.executor.{choose_executor(options, identity, tasks_known=False)}")
+    import_serially(f"stackd.agent.executor.{choose_executor(options, identity, tasks_known=False)}")
 
 
 def build_executor(identity: Identity, data_dir: Path) -> Executor:

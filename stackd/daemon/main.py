@@ -8,6 +8,7 @@ error ends the process, but tasks keep running.
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import gc
 import logging
 import os
@@ -39,13 +40,13 @@ from stackd.daemon.local_api.host_shutdown import HostShutdownHandlers
 from stackd.daemon.local_api.images import ImageHandlers
 from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.options import Observer, UpOptions
-from stackd.daemon.roles.initial_source import source_from_options
-from stackd.daemon.roles.manager import ManagerRole
+from stackd.daemon.roles.base import is_manager
 from stackd.daemon.roles.supervisor import Supervisor, reason_of
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.images.logins import RegistryLogin
 from stackd.raft.directory import DirectoryLock
+from stackd.util.imports import import_in_thread
 
 if TYPE_CHECKING:
     from stackd.daemon.metrics import Metrics
@@ -99,6 +100,10 @@ class Node:
 
     def _check_source(self) -> None:
         """Raise StackdError unless this node can deploy from the git repository or directory given on the command line."""
+        if self._options.git is None and self._options.source_dir is None:
+            return
+        from stackd.daemon.roles.initial_source import source_from_options  # a manager's code
+
         if source_from_options(self._options, NodeId("")) is not None and self.supervisor.data_dir.mode is NodeMode.WORKER:
             raise Refused(
                 "daemon.source.worker",
@@ -114,7 +119,7 @@ class Node:
 
         def login_for(image: str) -> RegistryLogin | None:
             """Return the registry login for an image. A manager has all logins, and a worker only those that its tasks need."""
-            if isinstance(supervisor.role, ManagerRole):
+            if is_manager(supervisor.role):
                 return supervisor.role.manager.login_for(image)
             return supervisor.executor.images.logins.find(image) if supervisor.executor is not None else None
 
@@ -145,6 +150,7 @@ class Node:
         """Report host problems at the node's first start. After that, `stackd doctor` reports them."""
         if observer is None or not self._is_new:
             return
+        await import_in_thread("stackd.daemon.doctor.checks", "stackd.daemon.doctor.probes")
         from stackd.daemon.doctor.checks import format_finding, run_checks, startup_findings
         from stackd.daemon.doctor.probes import probe_host
 
@@ -273,7 +279,15 @@ a large state reach the oldest generation, and cause collections of the whole st
 """
 
 
+_M_ARENA_MAX = -8
+"""glibc's option for the number of malloc arenas. By default each thread gets its own, which costs 5 MiB and gains little
+under the GIL.
+"""
+
+
 def _set_up_process(options: UpOptions) -> None:
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):  # musl has none
+        mallopt(_M_ARENA_MAX, 1)
     sys.setswitchinterval(SWITCH_SECONDS)
     gc.set_threshold(GC_ALLOCATIONS)
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, nullcontext, suppress
+from typing import TYPE_CHECKING
 
 from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER
 from stackd.api.control.exec import EXEC
@@ -16,7 +17,9 @@ from stackd.api.rpc.method import AnyMethod, Caller
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.http.messages import Hijack
 from stackd.http.stream import Stream
-from stackd.manager.auth.authorization import Authorizer
+
+if TYPE_CHECKING:
+    from stackd.manager.auth.authorization import Authorizer
 
 MANAGER_CHECK_SECONDS = 1.0
 """Interval at which a user's proxied connection to the Docker Engine checks that this node is still a manager. Only a manager

@@ -11,7 +11,7 @@ import re
 import time
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, unquote
 
 import msgspec
@@ -47,8 +47,9 @@ from stackd.docker_api.refusals import node_wording, worded
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.swarm import ignored_settings_warnings
 from stackd.http.messages import Hijack, HttpError, Request, Response
-from stackd.http.server import Limits
-from stackd.manager.auth.authorization import Authorizer
+
+if TYPE_CHECKING:
+    from stackd.manager.auth.authorization import Authorizer
 
 HandlerResult = Response | Hijack
 
@@ -73,8 +74,6 @@ OVERRIDE = "x-stackd-override"
 """HTTP header with which a Docker client may change objects that are deployed from a watched git repository or directory.
 Without it, such changes are refused.
 """
-
-LIMITS = Limits(connections=1024, stalled_seconds=300.0)
 
 
 class DockerApi:

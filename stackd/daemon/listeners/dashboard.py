@@ -13,6 +13,7 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from stackd.api.node import INVITE, Invitation, InviteRequest
 from stackd.api.rpc.method import A, Caller, Q, Streaming, Unary
@@ -22,18 +23,20 @@ from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
 from stackd.base.time import Clock
 from stackd.daemon.listeners.server_certificate import ServerCertificate
-from stackd.daemon.roles.base import NOT_A_MANAGER
-from stackd.daemon.roles.manager import ManagerRole
+from stackd.daemon.roles.base import NOT_A_MANAGER, is_manager
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.engine.state.model import User
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.http.server import Limits, serve_tcp
-from stackd.manager.auth.issuer import Issuer
 from stackd.manager.auth.revocation import generation_of
 from stackd.security.tls import server_context
 from stackd.web.server import DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
+
+if TYPE_CHECKING:
+    from stackd.daemon.roles.manager import ManagerRole
+    from stackd.manager.auth.issuer import Issuer
 
 DASHBOARD_PATH = "page"
 """URL path of the dashboard. It doesn't have to be secret, because the session cookie applies to the whole host."""
@@ -160,7 +163,7 @@ def build_dashboard_listener(supervisor: Supervisor, address: str, url: str) -> 
     """
 
     def role() -> ManagerRole:
-        if not isinstance(supervisor.role, ManagerRole):
+        if not is_manager(supervisor.role):
             raise NOT_A_MANAGER
         return supervisor.role
 

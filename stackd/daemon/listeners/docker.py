@@ -5,7 +5,8 @@ from __future__ import annotations
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
-from functools import partial
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any
 
 from stackd.agent.tasks.api_socket import TaskApiSocket
 from stackd.api.rpc.method import Caller
@@ -14,19 +15,44 @@ from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.transport.paths import docker_socket_path
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
-from stackd.daemon.docker_api.router import LIMITS, DockerApi
 from stackd.daemon.executors import docker_address_of
 from stackd.daemon.listeners.docker_tls import PORT, DockerPort
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.attached_containers import NodeAttachments
-from stackd.daemon.roles.base import NOT_A_MANAGER
-from stackd.daemon.roles.manager import ManagerRole
+from stackd.daemon.roles.base import NOT_A_MANAGER, is_manager
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.engine.state.values import Principal, PrincipalKind
-from stackd.http.server import serve_socket, serve_tcp, serve_unix
-from stackd.manager.manager import Manager
+from stackd.http.messages import Hijack, Request, Response
+from stackd.http.server import Limits, serve_socket, serve_tcp, serve_unix
+from stackd.util.imports import import_in_thread
+
+if TYPE_CHECKING:
+    from stackd.daemon.docker_api.router import DockerApi
+    from stackd.manager.manager import Manager
 
 _WILDCARD_HOSTS = ("", "0.0.0.0", "::")  # wildcard addresses
+
+LIMITS = Limits(connections=1024, stalled_seconds=300.0)
+
+
+class _OnDemandApi:
+    """A `DockerApi` with these arguments, whose code is loaded at the first request. Most nodes never get one."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        self._arguments, self._options = arguments, options
+        self._is_loaded = False
+
+    async def handle(self, request: Request) -> Response | Hijack:
+        if not self._is_loaded:
+            await import_in_thread("stackd.daemon.docker_api.router")
+            self._is_loaded = True
+        return await self._api.handle(request)
+
+    @cached_property
+    def _api(self) -> DockerApi:
+        from stackd.daemon.docker_api.router import DockerApi
+
+        return DockerApi(*self._arguments, **self._options)
 
 
 @asynccontextmanager
@@ -45,11 +71,11 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
 
     def manager() -> Manager:
         role = supervisor.role
-        if not isinstance(role, ManagerRole):
+        if not is_manager(role):
             raise NOT_A_MANAGER
         return role.manager
 
-    new_api = partial(DockerApi, lambda: supervisor.role, node_id, engine_address, attachments=NodeAttachments(supervisor))
+    new_api = partial(_OnDemandApi, lambda: supervisor.role, node_id, engine_address, attachments=NodeAttachments(supervisor))
     local_api = new_api(lambda _: owner, own=own)
     task = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name=f"task@{socket.gethostname()}"))
     task_api = new_api(lambda _: task, own=own, allows_browsers=True)
@@ -73,7 +99,7 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
 
 
 @asynccontextmanager
-async def _serving_tasks(api_socket: TaskApiSocket, api: DockerApi) -> AsyncIterator[None]:
+async def _serving_tasks(api_socket: TaskApiSocket, api: _OnDemandApi) -> AsyncIterator[None]:
     """Serve the socket that tasks mount for the duration of the block. Raises Refused("api.listen.failed")."""
     try:
         endpoint = api_socket.open().dup()

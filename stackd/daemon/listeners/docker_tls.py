@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from stackd.api.rpc.method import Caller
 from stackd.api.transport.mtls import Peer
@@ -14,10 +15,12 @@ from stackd.base.ids import NodeId
 from stackd.base.time import Clock
 from stackd.daemon.listeners.server_certificate import ServerCertificate
 from stackd.http.messages import Request
-from stackd.manager.auth.authorization import Authorizer
-from stackd.manager.auth.issuer import Issuer
 from stackd.security.identity import read_certificate
 from stackd.security.tls import mutual_context
+
+if TYPE_CHECKING:
+    from stackd.manager.auth.authorization import Authorizer
+    from stackd.manager.auth.issuer import Issuer
 
 PORT = 2376
 """Docker's standard port for TLS."""

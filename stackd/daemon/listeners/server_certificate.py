@@ -6,13 +6,16 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, Clock, Duration, Instant, after
-from stackd.manager.auth.issuer import Issuer
 from stackd.security.identity import NodeKey
+
+if TYPE_CHECKING:
+    from stackd.manager.auth.issuer import Issuer
 
 LIFETIME = Duration(7 * DAY)
 """Lifetime of a server certificate. It is renewed after half of that."""

@@ -1,7 +1,7 @@
 """Handlers of the Node service, `stackd.v1.Node`, which acts on the local daemon.
 
 Each command updates the data directory, tells the supervisor to start the resulting role, and responds once the node has that
-role. Commands run one at a time.
+role. Commands run one at a time. A manager's code is imported where it is used, so that workers don't load it.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.local_api.adoption import plan_adoption, release
 from stackd.daemon.roles import base
 from stackd.daemon.roles.attached_containers import attach, detach
+from stackd.daemon.roles.base import is_manager, load_manager_code
 from stackd.daemon.roles.listen_addresses import (
     Addresses,
     check_free,
@@ -55,21 +56,14 @@ from stackd.daemon.roles.listen_addresses import (
     resolve_data_path,
     update_addresses,
 )
-from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.identity import Identity
-from stackd.engine.admit.inputs import CreateAuthority, UpdateCluster
 from stackd.engine.state.host_policy import DATA_FOLDERS, EVERYTHING
 from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.values import Principal, PrincipalKind, Role
-from stackd.manager.auth.issuer import check_root, new_authority
-from stackd.manager.cluster.role_manager import status_of
-from stackd.manager.core.reply import accepted
-from stackd.manager.views.network_problems import local_problems
+from stackd.manager.core.local_problems import local_problems
 from stackd.net.constants import WIREGUARD_PORT
-from stackd.raft.membership import Membership, decode_membership
-from stackd.raft.restore import recover
 from stackd.security.identity import NodeKey
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import Purpose
@@ -129,7 +123,9 @@ class NodeHandlers:
         membership = self._supervisor.membership
         if membership is not None and membership.manager_client.is_removed:
             return "a cluster to join: the managers report that this node was removed"
-        if isinstance(role, ManagerRole) and not role.manager.managers.leader:
+        if is_manager(role) and not role.manager.managers.leader:
+            from stackd.manager.cluster.role_manager import status_of
+
             with contextlib.suppress(StackdError):  # the Raft member is shutting down
                 members = await role.member.members()
                 missed = ", ".join(status_of(member).address for member in members if not member.is_connected)
@@ -155,6 +151,9 @@ class NodeHandlers:
             data_path_address = resolve_data_path(request.data_path_address)
             _check_data_path_port(request.data_path_port, is_new=state == base.IDLE)
             if request.root:
+                await load_manager_code()
+                from stackd.manager.auth.issuer import check_root
+
                 check_root(request.root, request.key, self._supervisor.clock.now())
             if state == base.IDLE:
                 self._supervisor.create_cluster(request.data_path_port)
@@ -290,8 +289,11 @@ class NodeHandlers:
         """Set a new cluster's default policy for what stacks may use on a host: only admins may use any path or privilege, and
         others are limited to a few data directories.
         """
+        from stackd.engine.admit.inputs import UpdateCluster
+        from stackd.manager.core.reply import accepted
+
         role = self._supervisor.role
-        assert isinstance(role, ManagerRole)
+        assert is_manager(role)
         command = UpdateCluster(principal=caller.principal, allow=DATA_FOLDERS, disallow=EVERYTHING)
         accepted(await role.manager.writer.submit(command))
 
@@ -300,15 +302,18 @@ class NodeHandlers:
         enabled.
         """
         role = self._supervisor.role
-        cluster = role.manager.writer.view.cluster if isinstance(role, ManagerRole) and role.state == base.ALONE else None
+        cluster = role.manager.writer.view.cluster if is_manager(role) and role.state == base.ALONE else None
         return cluster is not None and cluster.feature_level == FEATURE_LEVEL
 
     async def _make_joinable(self, addresses: Addresses, request: InitRequest, caller: Caller) -> None:
         """Make a single-node cluster joinable: create the CA, record the address, issue a certificate and start the
         listeners.
         """
+        from stackd.engine.admit.inputs import CreateAuthority, UpdateCluster
+        from stackd.manager.core.reply import accepted
+
         role = self._supervisor.role
-        assert isinstance(role, ManagerRole)
+        assert is_manager(role)
         identity, manager, now = self._data_dir.identity, role.manager, self._supervisor.clock.now()
         authority = self._authority(self._data_dir.open_keys(self._supervisor.unlock_key), request)
         accepted(await manager.writer.submit(CreateAuthority(authority=authority, principal=caller.principal)))
@@ -327,6 +332,9 @@ class NodeHandlers:
 
     async def _force_new(self, request: InitRequest) -> None:
         """Restart this manager as the only one of its cluster, keeping its Raft log and its tasks. Raises StackdError."""
+        from stackd.raft.membership import Membership, decode_membership
+        from stackd.raft.restore import recover
+
         data_dir, failures = self._data_dir, []
         identity, keys = data_dir.identity, data_dir.open_keys(self._supervisor.unlock_key)
         former = Addresses(ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise))
@@ -351,6 +359,8 @@ class NodeHandlers:
             raise failures[0]
 
     def _authority(self, keys: NodeKeys, request: InitRequest) -> CertificateAuthority:
+        from stackd.manager.auth.issuer import new_authority
+
         return new_authority(
             keys.cluster.sealer(Purpose.AUTHORITY),
             self._data_dir.identity.cluster_id,
@@ -361,7 +371,7 @@ class NodeHandlers:
 
     def _is_leader(self) -> bool:
         role = self._supervisor.current_role
-        return isinstance(role, ManagerRole) and role.state == base.MANAGER and role.manager.role.dispatcher is not None
+        return is_manager(role) and role.state == base.MANAGER and role.manager.role.dispatcher is not None
 
     # Leaving
 
@@ -375,7 +385,7 @@ class NodeHandlers:
                 hint="run `stackd down` to shut the cluster down, or use --force to discard it and all its state",
             )
         changes = self._supervisor.changes
-        if isinstance(role, ManagerRole) and role.manager.managers.is_leader:
+        if is_manager(role) and role.manager.managers.is_leader:
             me = Caller(principal=Principal(kind=PrincipalKind.NODE, name=self._data_dir.identity.node_id))
             await role.manager.cluster.leave(LeaveRequest(), me)
         else:
@@ -384,7 +394,7 @@ class NodeHandlers:
             except StackdError as error:
                 error.hint = error.hint or "run `stackd cluster leave --force` to leave without contacting the managers"
                 raise
-        if isinstance(role, ManagerRole):
+        if is_manager(role):
             await self._wait_until_removed(changes)
 
     async def _wait_until_removed(self, changes: int) -> None:
@@ -419,7 +429,7 @@ class NodeHandlers:
         role, credentials = self._supervisor.current_role, self._data_dir.credentials
         if credentials is None or credentials.presented.node.role is Role.WORKER:
             return role is not None
-        return isinstance(role, ManagerRole) and role.manager.managers.leader_address != ""
+        return is_manager(role) and role.manager.managers.leader_address != ""
 
 
 def _check_data_path_port(port: int, *, is_new: bool) -> None:

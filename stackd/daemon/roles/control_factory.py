@@ -1,4 +1,4 @@
-"""A factory that builds the handlers of the Control gRPC service (the CLI's API) for each role that the node takes."""
+"""A factory that builds the handlers of the Control gRPC service (the CLI's API) on a manager."""
 
 from __future__ import annotations
 
@@ -9,13 +9,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from stackd import __version__
-from stackd.api.control.service import DOWN, DownProgress, DownRequest, VersionResponse
+from stackd.api.control.service import DOWN, DownProgress, DownRequest
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.metrics import CallObserver
-from stackd.api.rpc.router import RpcRouter, handlers_of, handles
+from stackd.api.rpc.router import handles
 from stackd.base.errors import Refused, Unavailable
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.base import NonManagerHandlers
 from stackd.daemon.roles.sources import SourceController
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
@@ -68,7 +67,7 @@ class NodeControl(Control):
 
 @dataclass(frozen=True, slots=True)
 class ControlFactory:
-    """Builds the handlers of the RPC service that the CLI calls, for a manager or for any other node. `node_idle` waits until
+    """Builds the handlers of the RPC service that the CLI calls on a manager. `node_idle` waits until
     this node's agent has removed all tasks, and `stop` stops the daemon. `metrics` is None if metrics are disabled.
     """
 
@@ -96,11 +95,6 @@ class ControlFactory:
             planner=manager.planner,
             usage=manager.usage,
         )
-
-    def non_manager_router(self, why: Refused, node_id: str = "") -> RpcRouter:
-        """Build the router of a node that isn't a manager, which rejects cluster calls with `why`."""
-        version = VersionResponse(version=__version__, data_dir=str(self.options.data_dir), pid=os.getpid(), node_id=node_id)
-        return RpcRouter(handlers_of(NonManagerHandlers(why, version, self.stop)), otherwise=why, called=self.called)
 
     @property
     def called(self) -> CallObserver | None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import random
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from stackd import __version__
 from stackd.agent.agent import Agent
 from stackd.agent.executor.base import Executor
 from stackd.agent.host_monitor import HostMonitor
@@ -24,6 +26,8 @@ from stackd.agent.tasks.api_socket import FilesWithApiSocket, TaskApiSocket
 from stackd.agent.tasks.mounted_files import FetchedFiles
 from stackd.agent.tasks.state_store import FileTaskStateStore
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, NodeConfig
+from stackd.api.control.service import VersionResponse
+from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
@@ -32,11 +36,21 @@ from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.executors import DOCKER, build_executor, choose_executor, docker_host, executor_warnings, import_executor
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.base import ALONE, IDLE, IS_LOCKED, LOCKED, NO_CLUSTER, NOT_A_MANAGER, Role, WaitingRole
+from stackd.daemon.roles.base import (
+    ALONE,
+    IDLE,
+    IS_LOCKED,
+    LOCKED,
+    NO_CLUSTER,
+    NOT_A_MANAGER,
+    NonManagerHandlers,
+    Role,
+    WaitingRole,
+    is_manager,
+    load_manager_code,
+)
 from stackd.daemon.roles.certificate_renewal import CertificateRenewer
-from stackd.daemon.roles.control_factory import ControlFactory
 from stackd.daemon.roles.listen_addresses import Addresses, is_local_address, update_addresses
-from stackd.daemon.roles.manager import ManagerNetwork, ManagerRole, run_manager
 from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.credentials import Credentials
@@ -83,7 +97,8 @@ class Supervisor:
         self.current_role: Role | None = None
         """The current role, or None during a role change."""
         self.membership: ClusterMembership | None = None
-        self._controls = ControlFactory(options, self.wait_idle, stop, metrics)
+        self._stop_daemon = stop
+        self._metrics = metrics
         self._changes = Watermark()
         self._switch_requested = asyncio.Event()
         self._stopping = False
@@ -245,9 +260,9 @@ class Supervisor:
                         )
                     over = await self._wait_for_role_end(role)
                     self.current_role = None
-                if isinstance(role, WorkerRole | ManagerRole):
+                if isinstance(role, WorkerRole) or is_manager(role):
                     self.unlock_key = role.unlock_key
-                if over and isinstance(role, ManagerRole):
+                if over and is_manager(role):
                     self.data_dir.remove_manager_state()
             for task in self._background_tasks:
                 task.cancel()
@@ -292,21 +307,42 @@ class Supervisor:
             data_dir.remove_manager_state()
         match data_dir.mode:
             case NodeMode.IDLE:
-                yield WaitingRole(IDLE, NO_CLUSTER, self._controls.non_manager_router(NO_CLUSTER))
+                yield WaitingRole(IDLE, NO_CLUSTER, self._non_manager_router(NO_CLUSTER))
             case NodeMode.WORKER:
                 data_dir.save(self.with_executor(data_dir.identity))
-                calls = self._controls.non_manager_router(NOT_A_MANAGER, data_dir.identity.node_id)
+                calls = self._non_manager_router(NOT_A_MANAGER, data_dir.identity.node_id)
                 yield WorkerRole(data_dir, self._ensure_membership().manager_client, calls)
             case NodeMode.ALONE | NodeMode.MANAGER:
                 data_dir.save(self.with_executor(data_dir.identity))
                 if (keys := self._keys()) is None:
-                    calls = self._controls.non_manager_router(IS_LOCKED, data_dir.identity.node_id)
+                    calls = self._non_manager_router(IS_LOCKED, data_dir.identity.node_id)
                     yield WaitingRole(
                         LOCKED, IS_LOCKED, calls, self._ensure_membership().manager_client if data_dir.credentials else None
                     )
                     return
-                async with run_manager(data_dir, keys, self._network(), self.clock, self._controls, self.contents) as role:
+                async with self._run_manager(keys) as role:
                     yield role
+
+    @asynccontextmanager
+    async def _run_manager(self, keys: NodeKeys) -> AsyncIterator[Role]:
+        await load_manager_code()
+        from stackd.daemon.roles.control_factory import ControlFactory
+        from stackd.daemon.roles.manager import ManagerNetwork, run_manager
+
+        network = None
+        if self.data_dir.credentials is not None:
+            identity, membership = self.data_dir.identity, self._ensure_membership()
+            address, advertised = ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise)
+            network = ManagerNetwork(membership.credentials, membership.manager_client, address, advertised)
+        controls = ControlFactory(self.options, self.wait_idle, self._stop_daemon, self._metrics)
+        async with run_manager(self.data_dir, keys, network, self.clock, controls, self.contents) as role:
+            yield role
+
+    def _non_manager_router(self, why: Refused, node_id: str = "") -> RpcRouter:
+        """Build the router of a node that isn't a manager, which rejects cluster calls with `why`."""
+        version = VersionResponse(version=__version__, data_dir=str(self.options.data_dir), pid=os.getpid(), node_id=node_id)
+        called = self._metrics.called if self._metrics is not None else None
+        return RpcRouter(handlers_of(NonManagerHandlers(why, version, self._stop_daemon)), otherwise=why, called=called)
 
     def _is_demoted(self) -> bool:
         credentials = self.data_dir.credentials
@@ -320,13 +356,6 @@ class Supervisor:
             if error.code not in _LOCKED:
                 raise
             return None
-
-    def _network(self) -> ManagerNetwork | None:
-        if self.data_dir.credentials is None:
-            return None
-        identity, membership = self.data_dir.identity, self._ensure_membership()
-        address, advertised = ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise)
-        return ManagerNetwork(membership.credentials, membership.manager_client, address, advertised)
 
     def _configured_managers(self) -> tuple[str, ...]:
         """Return the manager addresses given on the command line."""
@@ -347,7 +376,7 @@ class Supervisor:
 
     async def _wait_until_ready(self, role: Role) -> None:
         """Wait until a single-node cluster has registered its own node, because no task can be scheduled before that."""
-        if role.state == ALONE and isinstance(role, ManagerRole):
+        if role.state == ALONE and is_manager(role):
             await role.wait_registered()
 
     async def _wait_for_role_end(self, role: Role) -> bool:
@@ -456,7 +485,7 @@ class Supervisor:
         """Sign a replacement for this node's expired certificate locally, without contacting another node. Do nothing unless
         the node is a manager, which has the CA key.
         """
-        if isinstance(self.current_role, ManagerRole):
+        if is_manager(self.current_role):
             self.current_role.renew_expired()
 
     def _certificate_renewed(self) -> None:
@@ -465,7 +494,7 @@ class Supervisor:
             self._agent.send_heartbeat_now()
         if isinstance(self.current_role, WorkerRole):
             self.current_role.certificate_renewed()
-        if isinstance(self.current_role, ManagerRole) and self._is_demoted():
+        if is_manager(self.current_role) and self._is_demoted():
             self._switch_requested.set()
 
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
 
 from stackd.api.views import NETWORK_PROBLEM, ProblemView
 from stackd.engine.allocate.networks import hidden_routes
-from stackd.engine.state.values import NodeDescription, NodeWarning
 from stackd.engine.state.view import View
+from stackd.manager.core.local_problems import MAX_SENDERS_SHOWN, warning_problem
 from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.endpoints import host_of
 from stackd.manager.networks.probe_peers import BlockedPath, blocked_paths
@@ -17,9 +16,6 @@ from stackd.manager.views.problems import ACT, KNOW
 from stackd.net.firewall.commands import Firewall
 from stackd.net.probes.advice import how_to_open, port_of
 from stackd.net.probes.paths import ENCRYPTED, MESH, OVERLAY, PATH_NAMES
-
-MAX_SENDERS_SHOWN = 3
-"""Number of silent senders up to which each gets a problem of its own."""
 
 _EFFECTS = {
     OVERLAY: "tasks on these nodes cannot reach each other, and published ports lose connections",
@@ -32,7 +28,7 @@ def network_problems(view: View) -> Iterator[ProblemView]:
     """Yield the problems with the networks of all nodes."""
     yield from path_problems(view)
     for status in view.node_statuses.values():
-        yield from (_warning_problem(node_name(view, status.id), warning) for warning in node_warnings(view, status))
+        yield from (warning_problem(node_name(view, status.id), warning) for warning in node_warnings(view, status))
     for network, subnet, node, route in hidden_routes(view):
         yield ProblemView(
             level=KNOW,
@@ -45,35 +41,6 @@ def network_problems(view: View) -> Iterator[ProblemView]:
             next="create the network again, with a free subnet under `ipam` or after `stackd cluster update "
             "--default-addr-pool RANGE`",
         )
-
-
-def local_problems(description: NodeDescription) -> Iterator[ProblemView]:
-    """Yield the network problems that a node knows of without a manager. It can't tell a blocked path from a stopped peer."""
-    name, firewall = description.hostname, Firewall(description.firewall, description.firewall_chain)
-    yield from (_warning_problem(name, warning) for warning in description.warnings)
-    silent = (host for report in description.paths if report.path == OVERLAY for host in report.silent)
-    for host in islice(silent, MAX_SENDERS_SHOWN):
-        yield ProblemView(
-            level=KNOW,
-            kind=NETWORK_PROBLEM,
-            code="net.path.blocked",
-            subject=name,
-            what=f"{name} receives nothing from {host} on {port_of(OVERLAY)}/udp",
-            why="the path is blocked, or that node is down",
-            next=f"if that node runs, {how_to_open(OVERLAY, firewall, host)}",
-        )
-
-
-def _warning_problem(node: str, warning: NodeWarning) -> ProblemView:
-    return ProblemView(
-        level=ACT if warning.is_outage else KNOW,
-        kind=NETWORK_PROBLEM,
-        code=warning.code,
-        subject=node,
-        what=f"node {node}: {warning.effect}",
-        why=warning.cause,
-        next=warning.hint,
-    )
 
 
 def path_problems(view: View) -> Iterator[ProblemView]:

@@ -11,6 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 
 from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
+from stackd.api.views import ACT as ACT
+from stackd.api.views import KNOW as KNOW
 from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
 from stackd.base.formatting import describe_principal
 from stackd.base.ids import ServiceId
@@ -41,9 +43,6 @@ Troubles = Mapping[ServiceId, ServiceCondition | None]
 
 COMMIT_DIGITS = 12
 """Number of commit ID characters shown to users."""
-
-ACT = "act"
-KNOW = "know"
 
 PERSISTENT_FAILURES = 3
 """Number of consecutive failures after which a failure is considered persistent."""

@@ -150,3 +150,33 @@ def test_every_task_gets_every_change_on_a_kernel_without_queues(
     monkeypatch.setattr(balancer, "queue_expression", lambda: b"")
     replace_a_with_b(a_node(testbed, 2))
     assert backends_of(testbed, "c0") == backends_of(testbed, "c1") == {"b"}
+
+
+def test_packets_are_held_beside_a_tasks_own_firewall_which_is_left_alone(testbed: OverlayTestbed) -> None:
+    reconciler = a_node(testbed, 1)
+    testbed.serve("b", "0.0.0.0")
+    own = "table inet own { chain out { type filter hook output priority raw; tcp dport 81 reject with tcp reset; }; }"
+    testbed.inside("c0", "nft", own)
+    reconciler.observations()
+    replace_a_with_b(reconciler)
+    assert testbed.connect("c0", VIP) == ["b"]
+    assert "tcp dport 81" in testbed.inside("c0", "nft", "list", "table", "inet", "own")
+    assert reconciler.repairs == 0
+
+
+def test_restarted_daemon_holds_packets_again_and_moves_an_earlier_udp_flow(testbed: OverlayTestbed) -> None:
+    first = a_node(testbed, 1)
+    for name in SERVERS:
+        testbed.run(name, UDP_SERVER, name)
+    client = testbed.run("c0", UDP_CLIENT, VIP, wait=False)
+    print("ask", file=client.stdin, flush=True)
+    assert client.stdout.readline() == "a\n"
+    first.close()
+    second = testbed.reconciler()
+    second.submit(a_service(VIP, **SERVERS))
+    second.open([(member, f"/proc/{testbed.tasks[id].pid}/ns/net") for id, member in first._members.items()])
+    second.barrier().result()
+    replace_a_with_b(second)
+    assert backends_of(testbed, "c0") == {"a"}
+    print("ask", file=client.stdin, flush=True)
+    assert client.stdout.readline() == "b\n"
