@@ -60,9 +60,9 @@ log = logging.getLogger(__name__)
 CHECK_INTERVAL_SECONDS = 2.0
 """Interval at which the overlay networks in the kernel are compared with their desired state and repaired."""
 
-CHECK_PAUSE_RATIO = 50
+CHECK_PAUSE_RATIO = 100
 """Minimum ratio of the pause after a check of the overlay networks to the CPU time that the check used, which limits checks to
-2 % of a core. Time spent waiting, mostly for a core on a busy host, doesn't count.
+1 % of a core. Time spent waiting, mostly for a core on a busy host, doesn't count.
 """
 
 _AllowedPeers = Mapping[TaskId, tuple[str, ...]]
