@@ -40,7 +40,7 @@ from stackd.daemon.local_api.host_shutdown import HostShutdownHandlers
 from stackd.daemon.local_api.images import ImageHandlers
 from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.options import Observer, UpOptions
-from stackd.daemon.roles.base import is_manager
+from stackd.daemon.roles.manager_code import is_manager
 from stackd.daemon.roles.supervisor import Supervisor, reason_of
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.engine.state.values import Principal, PrincipalKind

@@ -23,7 +23,8 @@ from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
 from stackd.base.time import Clock
 from stackd.daemon.listeners.server_certificate import ServerCertificate
-from stackd.daemon.roles.base import NOT_A_MANAGER, is_manager
+from stackd.daemon.roles.base import NOT_A_MANAGER
+from stackd.daemon.roles.manager_code import is_manager
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.engine.state.model import User
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole

@@ -19,7 +19,8 @@ from stackd.daemon.executors import docker_address_of
 from stackd.daemon.listeners.docker_tls import PORT, DockerPort
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.attached_containers import NodeAttachments
-from stackd.daemon.roles.base import NOT_A_MANAGER, is_manager
+from stackd.daemon.roles.base import NOT_A_MANAGER
+from stackd.daemon.roles.manager_code import is_manager
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.http.messages import Hijack, Request, Response

@@ -47,7 +47,6 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.local_api.adoption import plan_adoption, release
 from stackd.daemon.roles import base
 from stackd.daemon.roles.attached_containers import attach, detach
-from stackd.daemon.roles.base import is_manager, load_manager_code
 from stackd.daemon.roles.listen_addresses import (
     Addresses,
     check_free,
@@ -56,6 +55,7 @@ from stackd.daemon.roles.listen_addresses import (
     resolve_data_path,
     update_addresses,
 )
+from stackd.daemon.roles.manager_code import is_manager, load_manager_code
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.identity import Identity

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import TYPE_CHECKING, Protocol, TypeGuard
+from typing import Protocol
 
 from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.control.service import DOWN, VERSION, DownProgress, DownRequest, VersionResponse
@@ -17,10 +17,6 @@ from stackd.api.rpc.router import RpcRouter, handles
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import Refused, Unavailable
 from stackd.daemon.roles.manager_client import ManagerClient
-from stackd.util.imports import import_in_thread
-
-if TYPE_CHECKING:
-    from stackd.daemon.roles.manager import ManagerRole
 
 IDLE = "idle"
 LOCKED = "locked"
@@ -58,16 +54,6 @@ class Role(Protocol):
         can't continue.
         """
         ...
-
-
-def is_manager(role: Role | None) -> TypeGuard[ManagerRole]:
-    """Return True if `role` is that of a running manager. Unlike `isinstance`, this needs none of a manager's code."""
-    return role is not None and role.state in (ALONE, MANAGER)
-
-
-async def load_manager_code() -> None:
-    """Import the code that only managers run. A worker saves a fifth of its memory by not loading it."""
-    await import_in_thread("stackd.daemon.roles.manager")
 
 
 class NonManagerHandlers:

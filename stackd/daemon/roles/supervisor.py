@@ -46,12 +46,11 @@ from stackd.daemon.roles.base import (
     NonManagerHandlers,
     Role,
     WaitingRole,
-    is_manager,
-    load_manager_code,
 )
 from stackd.daemon.roles.certificate_renewal import CertificateRenewer
 from stackd.daemon.roles.listen_addresses import Addresses, is_local_address, update_addresses
 from stackd.daemon.roles.manager_client import ManagerClient
+from stackd.daemon.roles.manager_code import is_manager, load_manager_code
 from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir, NodeMode
