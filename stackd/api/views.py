@@ -48,7 +48,7 @@ class PortView(View, frozen=True, kw_only=True):
 
 
 ACT, KNOW = "act", "know"
-"""The levels of a problem: somebody must act, or should know."""
+"""The levels of a problem: the user must act, or should know."""
 
 NETWORK_PROBLEM = "network"
 """The `kind` of a problem with a node's networks or executor, such as a blocked path or a reduced mode."""

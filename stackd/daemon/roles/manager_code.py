@@ -1,4 +1,4 @@
-"""How code that runs in every role deals with the manager role without importing it, so that workers don't load it."""
+"""Helpers that refer to the manager role without importing it, so that workers don't load its code."""
 
 from __future__ import annotations
 
