@@ -26,7 +26,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode
 
 PLACEMENT_TIMEOUT = Duration(30 * SECOND)
-"""Time after which a one-off command fails if no node can take it. Somebody is waiting for it."""
+"""Time after which a one-off command fails if no node can take it. A user is waiting for it."""
 
 
 def current_run(service: Service) -> Run | None:
