@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from stackd.api.control import runs
 from stackd.api.control import service as control
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
@@ -87,6 +88,11 @@ STACK = {
             "image": "api:1",
             "labels": _labels("api"),
             "x-stackd": {"route": "c.test/v1:8000", "update": {"canary": _CANARY}},
+        },
+        "report": {
+            "image": "report:1",
+            "deploy": {"mode": "replicated-job", "labels": {"swarm.cronjob.schedule": "@every 5m"}},
+            "x-stackd": {"run": {"schedule": "*/5 2 * * *", "time_zone": "Europe/Berlin", "timeout": "3s"}},
         },
     },
     "networks": {"default": {"driver_opts": {VXLAN_OPTION: "5000"}}},
@@ -169,7 +175,7 @@ class Round:
         entry_points: tuple[Callable[[], Awaitable[object]], ...] = (
             *(self._stack_file, self._apply, self._docker_update) * 3,
             *(self._user, self._limited_user),
-            *(self._docker_create, self._command, self._node_label, self._environment),
+            *(self._docker_create, self._command, self._one_off, self._node_label, self._environment),
         )
         before = self._objects()
         try:
@@ -234,6 +240,8 @@ class Round:
         network = NetworkSpec(name="own", driver_options=((VXLAN_OPTION, "7000"),), pools=(Pool(subnet="10.8.0.0/24"),))
         commands: tuple[tuple[Unary[Any, Any], Any], ...] = (
             (control.UPDATE, control.UpdateRequest(name="shop_web", image="web:2", env_add=("B=1",), parallelism=1)),
+            (runs.START_RUN, runs.RunRequest(name="shop_report", iteration=1)),
+            (runs.STOP_RUN, runs.RunRequest(name="shop_report", iteration=2)),
             (control.CREATE_NETWORK, control.NetworkRequest(spec=network)),
             (control.CREATE_CONFIG, control.FileRequest(name="own", data=b"1", stack="other")),
             (control.UPDATE_CLUSTER, control.ClusterRequest(history=2, address_pools=("10.64.0.0/12",), subnet_bits=24)),
@@ -288,6 +296,12 @@ class Round:
         odd = odd_record(self._random, msgspec.structs.replace(request, stacks=()) if method is control.APPLY else request)
         self.last = request = msgspec.structs.replace(odd, stacks=stacks, files=("a",)) if method is control.APPLY else odd
         codec.encode(await self._live.calls.call(method, request, ANN))
+
+    async def _one_off(self) -> None:
+        options = {"entrypoint": ("env",), "env": ("A=2",), "user": "1:1", "working_dir": "/", "timeout_ns": 10**9, "rows": 9}
+        request = runs.RunCommandRequest(name="shop_web", command=("sh", "-c"), detached=True, **options)
+        self.last = request = odd_record(self._random, request)
+        codec.encode(await first(self._live.calls.stream(runs.RUN_COMMAND, request, ANN), 1))
 
     async def _node_label(self) -> None:
         self.last = labels = ((ENTRY_LABEL, odd_text(self._random, "80:443")),)

@@ -66,5 +66,11 @@ def migrate():
             query(statement)
 
 
+def report():
+    """Print the number of orders that are waiting to be shipped."""
+    (waiting,) = query("select count(*) from orders where not shipped")
+    print(f"release {RELEASE}: {waiting} orders are waiting")
+
+
 if __name__ == "__main__":
-    {"work": work, "migrate": migrate}[sys.argv[1]]()
+    {"work": work, "migrate": migrate, "report": report}[sys.argv[1]]()

@@ -53,6 +53,15 @@ services:
       mode: replicated-job
       restart_policy: {condition: on-failure, max_attempts: 1, delay: 2s}
 
+  report:
+    <<: *app
+    command: [python3, shop.py, report]
+    depends_on:
+      migrate: {condition: service_completed_successfully}
+    deploy: {mode: replicated-job}
+    x-stackd:
+      run: {schedule: "30 2 * * *", timeout: 10m}
+
   queue:
     image: redis:7
     command: [redis-server, --save, "", --protected-mode, "no"]

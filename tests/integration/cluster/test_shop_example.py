@@ -116,6 +116,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 def test_shop_keeps_its_requests_and_its_data_through_ordinary_operations(shop: Shop) -> None:
     _release_and_roll_back(shop)
+    _run_the_report_and_a_command(shop)
     _crash_and_rename_the_proxy(shop)
     _rename_the_stack(shop)
     _lose_the_database_host(shop)
@@ -141,6 +142,12 @@ def _release_and_roll_back(shop: Shop) -> None:
         assert re.search(r"Rollback to \w+ \(converged\) release 2", shop.run("rollback").err)
     assert set(seen) == {"release 1", "release 2"}
     shop.edit('RELEASE: "3"', 'RELEASE: "2"')
+
+
+def _run_the_report_and_a_command(shop: Shop) -> None:
+    script = "import shop; print(shop.RELEASE, *shop.query('select 7'))"
+    assert shop.run("run", "shop_web", "python3", "-c", script).out == "2 7\n"
+    assert re.fullmatch(r"release 2: \d+ orders are waiting\n", shop.run("run", "shop_report").out)
 
 
 def _crash_and_rename_the_proxy(shop: Shop) -> None:

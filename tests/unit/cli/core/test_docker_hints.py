@@ -102,3 +102,10 @@ def test_stack_deploy_name_overrides_the_name_in_the_file(stackd: CliRunner, tmp
     (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: nginx}}\n")
     assert stackd("stack", "deploy", "--detach", "-c", str(tmp_path / "compose.yaml"), "staging").code == 0
     assert [stack.name for stack in stackd.control.requests[-1].stacks] == ["staging"]
+
+
+@pytest.mark.parametrize("typed", ["-d -p 80:80 nginx", "--rm nginx:1.27", "-e A=1 nginx"])
+def test_stackd_run_with_docker_run_arguments_shows_a_stack_file(stackd: CliRunner, typed: str) -> None:
+    ended = stackd("run", *typed.split())
+    assert ended.code == 64
+    assert "save this as nginx.yaml" in ended.err

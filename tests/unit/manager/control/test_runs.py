@@ -1,0 +1,54 @@
+"""Tests of the calls that start and follow a run of a job."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.control.runs import FOLLOW_RUN, START_RUN, RunRequest
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import RaiseLevel, ReportTasks
+from stackd.engine.state.task_state import TaskState
+from stackd.manager.deploy.environments import as_preview
+from stackd.simulation.loop import run
+from stackd.spec.run import RunSettings
+from stackd.spec.stack import StackSpec
+from tests.support.builders.live_manager import ANN, NODE, LiveManager, a_log_line
+from tests.support.builders.spec import load, service_file
+
+
+def a_stack(when: str) -> StackSpec:
+    return load(service_file(f"deploy: {{mode: replicated-job}}\nx-stackd: {{run: {when}}}"), name="shop").spec
+
+
+async def follow_failing_run(when: str, seen_ns: int = 0) -> tuple[bytes, int | None, str]:
+    """Run a job that writes two lines and exits with 3, and return its output, exit code and error."""
+    async with LiveManager().running() as live:
+        await live.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await live.apply(a_stack(when))
+        if when == "by-hand":
+            await live.calls.call(START_RUN, RunRequest(name="shop_web"), ANN)
+        await asyncio.sleep(5)
+        (status,) = live.view.statuses.values()
+        live.logs.lines[status.id] = [a_log_line(1, b"one"), a_log_line(2, b"two", "stderr")]
+        failed = replace(status, state=TaskState.FAILED, exit_code=3, error="exit 3")
+        await live.submit(ReportTasks(node_id=NODE, statuses=(failed,)))
+        request = RunRequest(name="shop_web", seen_ns=((status.id, seen_ns),) if seen_ns else ())
+        outputs = [output async for output in live.calls.stream(FOLLOW_RUN, request, ANN)]
+    return b"".join(output.data for output in outputs), outputs[-1].exit_code, outputs[-1].error
+
+
+@pytest.mark.parametrize(("seen_ns", "output"), [(0, b"one\ntwo\n"), (1, b"two\n")])
+def test_run_that_has_already_ended_is_followed_from_its_first_unseen_line(seen_ns: int, output: bytes) -> None:
+    assert run(follow_failing_run("by-hand", seen_ns)) == (output, 3, "exit 3")
+
+
+def test_job_that_is_retried_without_limit_is_followed_until_its_first_failure() -> None:
+    assert run(follow_failing_run("on-change")) == (b"one\ntwo\n", 3, "exit 3; the job is retried until it completes")
+
+
+def test_preview_runs_a_scheduled_job_only_by_hand() -> None:
+    (job,) = as_preview(a_stack("{schedule: '@daily'}"), "1").services
+    assert job.settings.run == RunSettings()
