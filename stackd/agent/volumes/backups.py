@@ -139,7 +139,8 @@ class VolumeBackupRunner:
                 yield
 
     async def _run_pre_backup_command(self, order: BackUp) -> None:
-        runner = next(filter(_runs, self._tasks.users_of(order.volume)), None)
+        users = filter(_runs, self._tasks.users_of(order.volume))
+        runner = min(users, key=lambda one: one.assignment.desired is TaskState.COMPLETE, default=None)  # jobs last
         if runner is None:
             hint = "start the service, or remove the pre-backup command"
             raise StackdError(

@@ -16,6 +16,7 @@ from stackd.engine.admit.inputs import (
     SetBackupTarget,
 )
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.runs import end_run
 from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live
@@ -170,7 +171,10 @@ def restart_volume_users(draft: Draft, dirty: Dirty, given: RestartVolumeUsers) 
 
 
 def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...], reason: str) -> list[Service]:
-    """Replace the tasks on a node that use any of `volumes`, regardless of their restart policy. Return their services."""
+    """Replace the tasks on a node that use any of `volumes`, regardless of their restart policy. Return their services.
+
+    A one-off command is stopped instead, because it must not run twice.
+    """
     affected: dict[ServiceId, set[SlotKey]] = {}
     restarted = []
     for task in draft.tasks_of_node(node):
@@ -181,6 +185,9 @@ def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...],
     for service_id in sorted(affected):
         service = draft.services.get(service_id)
         if service is None or service.removing:
+            continue
+        if service.one_off is not None:
+            end_run(draft, dirty, service, reason)
             continue
         if active_rollout(draft, service) is not None:
             raise Refusal(

@@ -180,7 +180,11 @@ class TagResolver:
 
     def _pinned(self) -> list[tuple[Service, TaskSpec]]:
         view = self._get_view()
-        rows = ((service, view.specs.get(service.spec)) for service in view.services.values() if not service.removing)
+        rows = (
+            (service, view.specs.get(service.spec))
+            for service in view.services.values()
+            if not (service.removing or service.one_off)
+        )
         found = [(service, row.spec) for service, row in rows if row is not None and row.spec.container.digest]
         return sorted(found, key=lambda one: one[0].name)
 

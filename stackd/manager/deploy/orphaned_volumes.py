@@ -76,7 +76,7 @@ def orphaned_volumes(view: View, prepared: PreparedStacks, removed: Collection[s
     A volume that lost its last user in a recent revision is included only if an empty one now takes its place.
     """
     affected = {*removed, *(stack.name for stack in prepared.manifests)}
-    present = list(_present_uses(view, view.services.values()))
+    present = list(_present_uses(view, (row for row in view.services.values() if row.one_off is None)))
     wanted = list(_wanted_uses(view, prepared))
     mounted = {use.volume for use in wanted} | {use.volume for use in present if use.stack not in affected}
     known = {use.volume for use in present}
@@ -99,7 +99,7 @@ def contested_volumes(view: View, prepared: PreparedStacks, lingering: Collectio
     """
     if not lingering:
         return []
-    present = list(_present_uses(view, view.services.values()))
+    present = list(_present_uses(view, (row for row in view.services.values() if row.one_off is None)))
     held = {use.volume: use for use in present if use.stack in lingering}
     known = {(use.service, use.volume) for use in present}
     new = (use for use in _wanted_uses(view, prepared) if (use.service, use.volume) not in known)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import HOUR, MINUTE
 from stackd.engine.admit import one_offs
-from stackd.engine.admit.inputs import RemoveStack, Reply, ScaleService
+from stackd.engine.admit.inputs import RemoveStack, Reply, RestartVolumeUsers, ScaleService
 from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.runs import RunResult
@@ -77,6 +77,15 @@ def test_service_follows_the_data_that_a_command_has_written_first() -> None:
     cluster.until(lambda: bool(cluster.running(NAME)))
     cluster.submit(ScaleService(name="shop_web", replicas=1, principal=TEST_USER))
     assert cluster.tasks()[0].node_id == cluster.tasks(NAME)[0].node_id
+
+
+def test_restore_of_its_volume_stops_a_command_instead_of_repeating_it() -> None:
+    cluster = with_service(with_mount(MountType.VOLUME, "data"))
+    start(cluster)
+    cluster.until(lambda: bool(cluster.running(NAME)))
+    cluster.submit(RestartVolumeUsers(name="data", node=cluster.tasks()[0].node_id, reason="restored", principal=TEST_USER))
+    cluster.until(lambda: outcome(cluster) is not None)
+    assert (outcome(cluster).error, len(cluster.tasks(NAME))) == ("restored", 1)
 
 
 def test_attached_command_starts_only_after_its_release_and_ends_with_the_leader() -> None:
