@@ -116,8 +116,8 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 def test_shop_keeps_its_requests_and_its_data_through_ordinary_operations(shop: Shop) -> None:
     _release_and_roll_back(shop)
-    _run_the_report_and_a_command(shop)
     _crash_and_rename_the_proxy(shop)
+    _run_the_report_and_a_command(shop)
     _rename_the_stack(shop)
     _lose_the_database_host(shop)
 
