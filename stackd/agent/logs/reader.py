@@ -23,7 +23,7 @@ STEP_SECONDS = 0.1
 """Time for which a search keeps its thread while it finds few lines. Each step also costs a message to the manager."""
 
 _MTIME_LAG = 2 * SECOND
-"""How much earlier than its last line a file's modification time may be, because file systems round it."""
+"""Maximum lag of a file's modification time behind its last line. File systems round that time."""
 
 _OpenFile = tuple[BinaryIO, int]
 """A file and its size when it was opened. Later lines are ignored, so that a search ends even if the task writes faster."""

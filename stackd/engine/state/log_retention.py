@@ -10,7 +10,7 @@ MAX_AGE = Duration(3650 * DAY)
 
 
 class LogRetention(Record):
-    """How long each node keeps a task's log after the task is removed (0: not at all), and the space for all such logs."""
+    """The time for which a node keeps a removed task's log (0: not at all), and its space for all such logs."""
 
     age_ns: Duration = Duration(7 * DAY)
     max_bytes: int = 1 << 30

@@ -27,7 +27,7 @@ MayRead = Callable[[str], bool]
 
 @dataclass(frozen=True, slots=True)
 class LogTarget:
-    """What a name means. `is_removed` is True if only the nodes still know it."""
+    """The tasks that a name refers to. `is_removed` is True if only the nodes still know the name."""
 
     selector: LogSelector
     is_removed: bool = False
