@@ -15,6 +15,10 @@ from stackd.cli.commands.host.systemd import ServiceManager
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example
 from stackd.cli.render.humanize import count
+from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until
+
+BUSY_SECONDS = 120.0
+"""Maximum wait for a daemon that is restarting, as it is when a reboot directly follows an upgrade."""
 
 
 @click.command(
@@ -42,20 +46,35 @@ def stop_tasks(
         return
     directory = data_dir or default_data_dir(invocation.environment)
     invocation.host = f"unix://{socket_path(directory)}"
+    if not poll_until(lambda: _try_to_stop(invocation, directory), BUSY_SECONDS, POLL_INTERVAL_SECONDS):
+        message = f"cannot stop the tasks: a daemon has locked {directory}, but is not responding"
+        raise StackdError("daemon.tasks.not_stopped", message, hint="check the daemon's log")
+
+
+def _try_to_stop(invocation: Invocation, directory: Path) -> bool:
+    """Stop the tasks through the daemon, or without one. Return False if a daemon is just starting or exiting."""
     try:
         with invocation.daemon() as client:
             for progress in client.stream(STOP_TASKS, Empty()):
                 _report(progress)
+        return True
     except Unavailable as error:
         if error.code != "api.no_daemon":
             raise
-        if not directory.exists():
-            click.echo(f"No node found: {directory} does not exist.")
-            return
-        from stackd.daemon import UpOptions, run_stop_tasks
+    if not directory.exists():
+        click.echo(f"No node found: {directory} does not exist.")
+        return True
+    from stackd.daemon import UpOptions, run_stop_tasks
 
-        for progress in run_stop_tasks(UpOptions(data_dir=directory, waits=True)):
-            _report(progress)
+    try:
+        reports = run_stop_tasks(UpOptions(data_dir=directory, waits=True))
+    except StackdError as error:
+        if error.code != "raft.directory.in_use":
+            raise
+        return False
+    for progress in reports:
+        _report(progress)
+    return True
 
 
 def _check_daemon_options(options: tuple[str, ...]) -> None:

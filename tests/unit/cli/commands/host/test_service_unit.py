@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from stackd.api.control.service import VERSION, VersionResponse
 from stackd.api.node import STOP_TASKS, StopTasksProgress
 from stackd.api.rpc.method import Empty
+from stackd.base.errors import Unavailable
 from stackd.cli.commands.host import service_unit, unit_file
+from stackd.cli.wait import poll
+from stackd.daemon import main as daemon_main
+from stackd.raft.directory import DirectoryLock
 from tests.support.fakes.cli_runner import CliRunner
 
 SHIPPED = Path(__file__).parents[5] / "packaging" / "stackd.service"
@@ -226,3 +231,16 @@ def test_service_unit_install_keeps_waiting_for_a_slow_daemon_that_has_not_faile
     host.set_properties("SubState=running NRestarts=0")
     ended = stackd("service-unit", "install", "--user")
     assert (ended.code, "is still starting" in ended.err) == (0, True)
+
+
+def test_stop_tasks_waits_for_a_daemon_that_has_locked_the_directory_but_does_not_listen_yet(stackd, tmp_path, monkeypatch):
+    def no_daemon(request):
+        raise Unavailable("api.no_daemon", "no daemon is listening")
+
+    stackd.control.handlers[STOP_TASKS] = no_daemon
+    directory = tmp_path / "starting"
+    lock = DirectoryLock.acquire(directory)
+    monkeypatch.setattr(daemon_main, "_set_up_process", lambda options: None)
+    monkeypatch.setattr(poll, "time", SimpleNamespace(monotonic=lambda: 0.0, sleep=lambda seconds: lock.release()))
+    ended = stackd("service-unit", "stop-tasks", "--data-dir", str(directory))
+    assert (ended.code, "All tasks have stopped" in ended.out) == (0, True), ended.err
