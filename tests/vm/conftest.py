@@ -57,13 +57,13 @@ def lab(request, package, tmp_path_factory):
             remove_network()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def manager(lab):
     lab.start_manager()
     return lab.manager
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def worker(lab, manager):
     lab.join_worker()
     return lab.worker

@@ -31,8 +31,7 @@ def old_task(lab):
 
 
 def assert_still_runs(lab, task):
-    eventually(lambda: lab.manager.stackd("node", "ls"))
-    assert lab.manager.stackd("exec", "old_web", "cat", "/data/file", "/tmp/first-task") == "kept"
+    assert eventually(lambda: lab.manager.stackd("exec", "old_web", "cat", "/data/file", "/tmp/first-task")) == "kept"
     assert run_in_task(lab.manager.address, PORT, "cat /data/file /tmp/first-task") == "kept"
     assert [(one["id"], one["pid"]) for one in lab.tasks("old_web")] == [(task["id"], task["pid"])]
 
