@@ -22,7 +22,7 @@ GATEWAY = f"{SUBNET}.254"
 
 _PACKAGES = """
     linux-image-cloud-amd64 initramfs-tools systemd-sysv systemd-resolved dbus openssh-server apparmor ufw firewalld iptables
-    docker.io docker-cli python3-venv ca-certificates bash-completion curl iproute2 procps
+    docker.io docker-cli python3-venv ca-certificates bash-completion curl iproute2 procps wireguard-tools
 """
 
 _NETWORK = """\

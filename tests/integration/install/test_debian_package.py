@@ -45,7 +45,8 @@ def test_package_installs_beside_docker_ce_and_a_purge_leaves_only_the_data(debi
     debian.run(DOCKER_CE)
     debian.run("apt-get update; cd /tmp; apt-get install -y ./stackd_*.deb")
     debian.run("dpkg --verify stackd; dpkg --status docker-ce | grep 'ok installed'")
-    debian.run("for program in git gpg haproxy nft restic ssh wg; do command -v $program; done")
+    debian.run("for program in git gpg haproxy nft restic ssh; do command -v $program; done")
+    assert "linux-image" not in debian.run("dpkg --get-selections")
     debian.run(f"/usr/lib/stackd/bin/python3 -I -c 'import {LIBRARIES}'")
     debian.run("cd /tmp; stackd new web; stackd validate -f web", PYTHONHOME="/nonexistent")
     version = json.loads(debian.run("stackd version -o json"))["version"]
