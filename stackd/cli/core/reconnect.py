@@ -25,13 +25,16 @@ def stream_with_reconnect(
     """
     lost: float | None = None
     while True:
+        opened = time.monotonic()
         try:
             for item in connect():
                 yield item
                 lost, known = None, True
             return
-        except Unavailable:
+        except Unavailable as error:
             now = time.monotonic()
+            if error.code == "api.certificate.expired" and now - opened > RETRY_SECONDS:
+                lost, known = None, True  # the stream was open, however quiet, and a job's next call logs in again
             lost = now if lost is None else lost
             if not known or now - lost > RECONNECT_TIMEOUT_SECONDS or (deadline is not None and now > deadline):
                 raise

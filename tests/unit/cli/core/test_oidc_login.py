@@ -11,7 +11,8 @@ import pytest
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.api.transport.join_protocol import OidcLoginRequest, OidcLoginResponse
-from stackd.base.errors import Refused, StackdError
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.cli.core import reconnect
 from stackd.cli.core.contexts import Context
 from stackd.cli.core.oidc_login import OidcSession, RenewingDaemon, job_token
 from tests.support.fakes.oidc_issuer import oidc_issuer
@@ -60,3 +61,17 @@ def test_token_comes_from_the_variable_or_else_from_the_forge_for_the_clusters_a
             with pytest.raises(StackdError) as raised:
                 job_token(environment, "c1")
             assert raised.value.code == f"login.token.{code}"
+
+
+def test_quiet_stream_is_reopened_each_time_that_its_certificate_expires(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = SimpleNamespace(now=0.0, sleep=lambda _seconds: None)
+    clock.monotonic = lambda: clock.now
+    monkeypatch.setattr(reconnect, "time", clock)
+
+    def connect() -> list[str]:
+        clock.now += 900
+        if clock.now < 3600:
+            raise Unavailable("api.certificate.expired", "the certificate has expired")
+        return ["a line"]
+
+    assert list(reconnect.stream_with_reconnect(connect, known=False)) == ["a line"]
