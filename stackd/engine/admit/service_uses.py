@@ -25,6 +25,7 @@ class UseKind(enum.StrEnum):
     NETWORK = "network"
     CONFIG = "config"
     SECRET = "secret"
+    NETWORK_OWNER = "network of the service"
     VOLUME = "volume"
     STORAGE = "external storage"
     HOST = "host name"
@@ -55,6 +56,8 @@ def uses_of(view: View, service: Service) -> Iterator[Use]:
             names = names_in(row.spec, kind) - (PREDEFINED if kind is ExternalKind.NETWORK else set())
             yield from (Use(UseKind(kind.value), name, f"{kind}s") for name in sorted(names))
         yield from _external_storage(row.spec)
+        if row.spec.network_of:
+            yield Use(UseKind.NETWORK_OWNER, view.full_service_name(service.stack, row.spec.network_of), "network_mode")
     yield from (Use(UseKind.VOLUME, claim.name, f"volumes.{claim.target}") for claim in volume_claims(view, service))
     yield from _routing_uses(view, service)
 

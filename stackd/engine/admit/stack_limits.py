@@ -25,6 +25,7 @@ CODE = "policy.limit"
 _SHARE_HINT = "give it a name that starts with {stack}_, or ask an admin to deploy one of the user's stacks with it once"
 _HINTS = {
     UseKind.HOST: "use another host name, or ask an admin to add it to the user's `--hosts`",
+    UseKind.NETWORK_OWNER: "name a service of the same stack",
     UseKind.STORAGE: "ask an admin to deploy the stack with it once",
     UseKind.RULE: "use x-stackd.route, or a rule that names its hosts with Host(`NAME`)",
     UseKind.MIDDLEWARE: "define the middleware in the stack's own labels",
@@ -114,6 +115,8 @@ class _ServiceCheck:
                 row = find_object(view, ExternalKind(use.kind.value), use.name)
                 row = row or find_object(view, ExternalKind(use.kind.value), f"{service.stack}_{use.name}")
                 return access.owns_name(use.name) if row is None else access.owns_object(row)
+            case UseKind.NETWORK_OWNER:
+                return access.owns_service(use.name)
             case UseKind.VOLUME:
                 head = use.name.partition("{{")[0]
                 return access.owns_name(head) and not any(access.claims_of_others.on_volume(use.name))

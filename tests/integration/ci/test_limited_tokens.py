@@ -89,6 +89,29 @@ def test_limited_token_works_for_its_stacks_alone_through_a_follower(cluster: Cl
     assert leader.cli("cluster", "ca", "user", "ci", "--role", "deployer", "--token").code == 3
 
 
+@pytest.mark.needs("git")
+def test_limited_token_waits_for_a_git_source_of_its_stacks(cluster: Cluster) -> None:
+    node = cluster.leader()
+    repository = node.home / "repository"
+    repository.mkdir()
+
+    def commit(word: str) -> None:
+        (repository / "news.yaml").write_text(STACK % (0, word))
+        for command in (("init", "-b", "main"), ("add", "."), ("commit", "-m", word)):
+            identity = ("-c", "user.name=Ann", "-c", "user.email=ann@example.com")
+            subprocess.run(["git", *identity, "-C", repository, *command], check=True, capture_output=True)
+
+    commit("first")
+    admin(node, "source", "add", "news", "--git", str(repository))
+    admin(node, "sync", "news", "--wait")
+    token = admin(node, "cluster", "ca", "user", "editor", "--role", "deployer", "--stacks", "news", "--token")
+    commit("second")
+    variables = {"STACKD_CONTEXT": token.strip(), "STACKD_HOST": f"tcp://{node.address}"}
+    done = job(node, variables, *STACKD, "sync", "news", "--wait")
+    assert (done.returncode, "blog" in done.stdout) == (0, False), done
+    assert "second" in job(node, variables, *STACKD, "history").stdout
+
+
 def test_docker_cli_deploys_and_lists_only_the_users_stacks(cluster: Cluster) -> None:
     node = cluster[1]
     certificates = str(node.home / "certificates")

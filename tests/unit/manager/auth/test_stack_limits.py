@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from stackd.api.control import backups, images, sources
+from stackd.api.control import backups, images, runs, sources, stats
 from stackd.api.control import service as control
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
@@ -133,6 +133,10 @@ def requests_about(scene: Scene, stack: str) -> list[tuple[Any, Any]]:
         (control.TASKS, control.ListRequest(service=service.id)),
         (control.EVENTS, control.EventsRequest(stack=stack)),
         (control.INSPECT, named),
+        (control.SEARCH_LOGS, control.LogsRequest(name=stack, grep="a")),
+        (stats.STATS, stats.StatsRequest(services=(service.name,))),
+        (stats.STATS_HISTORY, stats.StatsHistoryRequest(stack=stack)),
+        *((method, runs.RunRequest(name=service.name)) for method in (runs.START_RUN, runs.STOP_RUN)),
         (control.INSPECT_CONFIG, control.NameRequest(name=manual)),
         (control.PLAN, control.PlanRequest(stacks=(a_stack(stack),), files=("x.yaml",))),
         docker("POST", f"services/{service.id[:8]}/update", {}, version="0"),
@@ -289,6 +293,10 @@ def test_names_of_a_stack_with_a_longer_name_are_not_the_users() -> None:
         await scene.live.apply(a_stack("shop_admin"))
         assert await scene.apply(a_stack("shop", **external("volumes", "shop_admin_data"))) == LIMITED
         assert await scene.apply(a_stack("shop", key="admin_web")) == LIMITED
+        stack = a_stack("shop")
+        sharing = msgspec.structs.replace(stack.services[0].task, networks=(), network_of="admin_web")
+        services = (msgspec.structs.replace(stack.services[0], task=sharing),)
+        assert await scene.apply(msgspec.structs.replace(stack, services=services)) == LIMITED
 
     in_scene(scenario)
 
