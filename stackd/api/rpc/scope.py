@@ -1,6 +1,6 @@
 """Declarations of how an RPC method relates to stacks, for users who are limited to some stacks.
 
-A method without a `scope` is refused to these users, so a new method is safe until somebody declares one. The manager that
+A method without a `scope` is refused to these users, so a new method is safe until it declares one. The manager that
 handles a call checks the request's targets, and filters the response (`manager.auth.scope_check`, `manager.auth.scope_filter`).
 """
 

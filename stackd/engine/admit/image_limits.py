@@ -41,7 +41,7 @@ def limited_push(view: View, given: SetImages) -> SetImages:
         known = present.get(name)
         is_own = known is None or _tagged(name) in own or not set(known.stacks).isdisjoint(limit.stacks)
         if _tagged(name) in of_others or not is_own:
-            why = "other stacks run it" if is_own else "somebody else has pushed it"
+            why = "other stacks run it" if is_own else "another user has pushed it"
             message = f'cannot change the image "{name}": {why}, and {given.principal.name} is limited to the stacks {limit}'
             raise Refusal("policy.limit", message, "give the image another name or tag")
     images = (

@@ -1,6 +1,6 @@
 """Admission check that a deployer doesn't get at the secrets of a git source by overriding or adopting its stacks.
 
-Whoever chooses the code of a service can read the secrets that it mounts. So a manual command may keep a service with a
+A user who chooses a service's code can read the secrets that it mounts. So a manual command may keep a service with a
 source's secrets as it is, but may not change it. Adopting a secret needs its present content, which the caller then knows.
 """
 

@@ -40,7 +40,7 @@ def broken_links(page: Path) -> Iterator[str]:
 def commands(page: Path) -> Iterator[str]:
     text = page.read_text()
     for block in _BLOCK.findall(text):
-        yield from _TYPED.findall(block)
+        yield from _TYPED.findall(block.replace("\\\n", " "))
     yield from _QUOTED.findall(_BLOCK.sub("", text))
 
 
