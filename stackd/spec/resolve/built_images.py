@@ -20,7 +20,7 @@ def built_image_name(stack: str, service: str) -> str:
 def with_prebuilt_images(document: StackDocument, stack: str, problems: PathProblems) -> StackDocument:
     """Return `document` with the images that `docker compose build` produces, and warn that they must be provided.
 
-    They are never pulled, because a registry's image of that name, such as `mongo-express`, would be somebody else's.
+    They are never pulled, because a registry's image of that name, such as `mongo-express`, would be an unrelated one.
     """
     services = dict(document.services)
     for name, service in document.services.items():
