@@ -22,6 +22,8 @@ from tests.support.hosts.cluster import ClusterNode, cluster_of
 VOLATILE_FIELDS = (
     "status.version",
     "version.version",
+    "nodes.items.version",
+    "node.version",
     "version.daemon.*",
     "node*.cpus",
     "node*.memory_bytes",

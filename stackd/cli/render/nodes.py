@@ -1,4 +1,4 @@
-"""Text output for nodes: the table with Docker's columns, and the detail view. No I/O."""
+"""Text output for nodes: the table with Docker's columns and stackd's version, and the detail view. No I/O."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ def node_table(nodes: Sequence[NodeView], *, wide: bool) -> str:
     """
     if not wide:
         problems = [f"{one.hostname}: {text}" for one in nodes for text in (one.message, *one.warnings) if text]
-        return "\n".join((table(_COLUMNS, map(_row, nodes)), *([""] if problems else []), *problems))
+        rows = ((*_row(one), one.version) for one in nodes)
+        return "\n".join((table((*_COLUMNS, "STACKD"), rows), *([""] if problems else []), *problems))
     return table((*_COLUMNS, *_MORE_COLUMNS), ((*_row(one), *_details(one)) for one in nodes))
 
 

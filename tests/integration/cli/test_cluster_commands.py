@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from stackd import __version__
 from stackd.api.views import NodeView
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.node import STACKD, WAIT_SECONDS
@@ -70,7 +71,7 @@ def test_cluster_lifecycle_init_join_remote_access_ca_rotation_and_leave(cluster
     assert one.cli("node", "ls").err.startswith("error[daemon.no_cluster]")
     init_cluster(one)
     assert "joined the cluster as a worker." in join(two, one, "worker")
-    formed = [["*", "node1", "Ready", "Active", "Leader"], ["node2", "Ready", "Active"]]
+    formed = [["*", "node1", "Ready", "Active", "Leader", __version__], ["node2", "Ready", "Active", __version__]]
     cluster.eventually(lambda: [row.split()[1:] for row in run(one, "node", "ls").splitlines()[1:]] == formed, "both are ready")
     assert two.cli("node", "ls").err.startswith("error[daemon.not_a_manager]")
 
