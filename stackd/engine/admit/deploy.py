@@ -24,7 +24,7 @@ from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
 from stackd.engine.admit.isolation import checked_isolation
 from stackd.engine.admit.ports import check_ports
-from stackd.engine.admit.previews import check_previews, preview_after
+from stackd.engine.admit.previews import check_preview_hosts, check_previews, preview_after
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack
 from stackd.engine.admit.revisions import has_converged, keep_manifests, latest_revision
@@ -90,6 +90,7 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
             check_externals(draft, stack)
             deployment.put_stack(stack)
         deployment.rights.check()
+        check_preview_hosts(draft, given)
         record_volume_locations(draft, given.homes)
         for name in given.prune:
             deployment.prune_stack(name)
@@ -443,6 +444,7 @@ class _Deployment:
 
     def revision(self, manifests: tuple[ManifestDigest, ...]) -> Revision:
         given = self._given
+        rows = filter(None, (self._draft.stacks.get(stack.name) for stack in given.stacks))
         return Revision(
             id=self.revision_id,
             source=given.source,
@@ -461,4 +463,5 @@ class _Deployment:
             approved_by=approver_of(self._draft, given),
             left=given.left,
             reverts=given.reverts or reverts_on_failure(self._draft, given),
+            is_preview=any(row.preview is not None for row in rows),
         )

@@ -12,15 +12,18 @@ from msgspec.structs import replace
 
 from stackd.base.time import DAY, SECOND, Duration, after
 from stackd.engine.admit.environments import ServiceMount, mounts_of, refuse
+from stackd.engine.admit.held_access import HOST_INTERFACE_DRIVERS
 from stackd.engine.admit.inputs import DeployRevision, Violation
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack
 from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.environments import Preview
+from stackd.engine.state.environments import DeployEnvironment, Preview
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Stack
+from stackd.engine.state.ownership import Claims, is_preview
+from stackd.engine.state.routes import label_routing
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
@@ -45,10 +48,40 @@ def check_previews(view: View, given: DeployRevision) -> None:
             raise Refusal("preview.conflict", message, "give the preview its own name with -p")
         if present is not None and present.preview is not None and not (environment.preview_id or given.adopt):
             how = f"`stackd sync {given.source} --adopt`" if given.source else "--adopt"
-            hint = f"use --preview to update it, or {how} to keep it for good"
+            hint = f"use --preview to update it, or {how} to make it an ordinary stack"
             raise Refusal("preview.conflict", f'stack "{stack.name}" is a preview, which is removed with its volumes', hint)
     if environment.preview_id:
-        refuse(one for stack in given.stacks for one in _violations(view, stack, environment.preview_id))
+        refuse(one for stack in given.stacks for one in _violations(view, stack, preview_id_of(view, stack.name, environment)))
+
+
+def check_preview_hosts(view: View, given: DeployRevision) -> None:
+    """Raise Refusal if a preview that was just written could get the requests for another stack. A longer path or a priority
+    would be enough for that, so it can't have any route on the host name of an ordinary stack.
+    """
+    if given.environment is None or not given.environment.preview_id:
+        return
+    claims, violations = Claims(view, (row.submitted for row in view.services.values() if not row.removing)), []
+    for service in (row.submitted for stack in given.stacks for row in view.services_of_stack(stack.name) if not row.removing):
+        for route in service.settings.routes or label_routing(view, service).routes:
+            others = (one for one in claims.on_host(route.host) if one.stack != service.stack and one.route.host == route.host)
+            if rival := next((one for one in others if one.route.path == route.path or not is_preview(view, one.stack)), None):
+                key = "x-stackd.route" if service.settings.routes else "deploy.labels"
+                violations.append(
+                    Violation(
+                        code=_SHARED,
+                        message=f"{service.name} is a preview, and cannot share the host {route.host} with {rival.service}",
+                        hint="give it its own host name in the preview's overlay, with `!override`",
+                        stack=service.stack,
+                        key=f"services.{service.name.removeprefix(f'{service.stack}_')}.{key}",
+                    )
+                )
+    refuse(dict.fromkeys(violations))
+
+
+def preview_id_of(view: View, stack: str, environment: DeployEnvironment) -> str:
+    """Return the ID at the end of a preview's volume names. It stays the same for as long as the preview exists."""
+    present = view.stacks.get(stack)
+    return present.preview.id if present is not None and present.preview is not None else environment.preview_id
 
 
 def preview_after(draft: Draft, given: DeployRevision, stack: StackManifest, present: Stack | None) -> Preview | None:
@@ -64,7 +97,7 @@ def preview_after(draft: Draft, given: DeployRevision, stack: StackManifest, pre
     draft.wake(expires_at, PREVIEWS)
     message = f"the preview expires in {environment.preview_ns // SECOND} s"
     draft.event("stack.preview", stack.name, message, stack=stack.name, principal=given.principal)
-    return Preview(id=environment.preview_id, expires_at=expires_at, volumes=tuple(sorted(volumes)))
+    return Preview(id=preview_id_of(draft, stack.name, environment), expires_at=expires_at, volumes=tuple(sorted(volumes)))
 
 
 def expire_previews(draft: Draft, dirty: Dirty) -> None:
@@ -104,11 +137,29 @@ def _violations(view: View, stack: StackManifest, preview_id: str) -> Iterator[V
     for one in mounts_of(view, stack):
         if (violation := _mount_violation(view, one, preview_id, own)) is not None:
             yield violation
+    yield from _address_violations(view, stack)
     for kind, objects in (("network", stack.networks), ("config", stack.configs), ("secret", stack.secrets)):
         for name in (one.name for one in objects if not one.name.startswith(f"{stack.name}_")):
             message = f'the preview {stack.name} would own the {kind} "{name}", which has the same name in every copy'
             hint = "remove its `name:` in the preview's overlay, or mark it `external`"
             yield Violation(code=_SHARED, message=message, hint=hint, stack=stack.name, key=f"{kind}s")
+
+
+def _address_violations(view: View, stack: StackManifest) -> Iterator[Violation]:
+    """Yield the fixed IP addresses that a preview would have on a network where the original has them too."""
+    private = {one.name for one in stack.networks if one.driver not in HOST_INTERFACE_DRIVERS}
+    for service in stack.services:
+        row = view.specs.get(service.spec)
+        for one in row.spec.networks if row is not None else ():
+            if one.addresses and one.network not in private:
+                what = f"the fixed address {one.addresses[0]} on the shared network {one.network}"
+                yield Violation(
+                    code=_SHARED,
+                    message=f"{stack.name}_{service.name} is a preview, and cannot have {what}",
+                    hint="replace the service's `networks` in the preview's overlay, with `!override`",
+                    stack=stack.name,
+                    key=f"services.{service.name}.networks",
+                )
 
 
 def _mount_violation(view: View, one: ServiceMount, preview_id: str, own: tuple[str, ...]) -> Violation | None:

@@ -34,16 +34,28 @@ def last_good_revision(view: View, source: str, *, stack: str = "") -> Revision 
     """Return the deployment to revert to: the last one from a GitOps source that converged before the current one, and whose
     stack definitions are still stored.
 
-    For manual deployments, only those that include `stack` count. Repeated reverts go further back in the history. A revert
+    For manual deployments, only those that can restore `stack` count. Repeated reverts go further back in the history. A revert
     counts too, so a later failure returns to it and not to the commit that it reverted.
     """
-    own = [row for row in view.revisions.values() if row.source == source and (not stack or stack in row.stacks)]
+    own = [row for row in view.revisions.values() if row.source == source and (not stack or can_restore(view, row, stack))]
     latest = max(own, key=lambda row: (row.created_at, row.id), default=None)
     same = [row for row in own if latest is not None and row.label == latest.label]
     first = min((row.created_at for row in same), default=0)
     good = [row for row in own if row.created_at < first and row.state is RevisionState.CONVERGED and row.manifests]
     good.sort(key=lambda row: (row.created_at, row.id), reverse=True)
     return next((row for row in good if inherited_failure(view, row) is None), None)
+
+
+def can_restore(view: View, revision: Revision, stack: str) -> bool:
+    """Return True if a rollback may give a stack the definition that it had in a revision.
+
+    A preview and another stack that had the same name at another time are unrelated, and have different volumes.
+    """
+    if stack not in revision.stacks:
+        return False
+    if (present := view.stacks.get(stack)) is None:
+        return not revision.is_preview
+    return present.created_at <= revision.created_at or not (revision.is_preview or present.preview)
 
 
 def has_converged(view: View, source: str, label: str) -> bool:

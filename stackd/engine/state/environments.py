@@ -10,7 +10,8 @@ class DeployEnvironment(Record):
     """The environment that a deployment's stacks were loaded for. `name` is "" if there is none.
 
     - `external_volumes`: the volumes that the files mark `external`, and so share on purpose.
-    - `preview_id`, `preview_ns`: set if the stacks are previews, which are removed after that time.
+    - `preview_id`, `preview_ns`: set if the stacks are previews, which are removed after that time. Existing previews keep
+      their own ID.
     """
 
     name: str = ""

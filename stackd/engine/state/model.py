@@ -399,6 +399,7 @@ class Revision(Record, tag="revision"):
     - `covers_all_services`: the result includes the services that the revision did not change. Earlier releases left them out.
     - `healthy_since`: the time since which all its services have run without a failure, or 0. It is final once the source has a
       newer revision, and is recorded only for sources that take part in promotion.
+    - `is_preview`: its stacks were previews.
     """
 
     id: RevisionId
@@ -423,6 +424,7 @@ class Revision(Record, tag="revision"):
     evidence: Annotated[tuple[FailureEvidence, ...], since(4)] = ()
     covers_all_services: Annotated[bool, since(6)] = False
     healthy_since: Annotated[Instant, since(6)] = Instant(0)
+    is_preview: Annotated[bool, since(6)] = False
 
     @property
     def key(self) -> str:

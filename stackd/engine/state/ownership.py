@@ -63,6 +63,12 @@ def source_of(view: View, stack: str) -> str:
     return row.owner.source if row is not None else ""
 
 
+def is_preview(view: View, stack: str) -> bool:
+    """Return True if a stack exists and is a preview."""
+    row = view.stacks.get(stack)
+    return row is not None and row.preview is not None
+
+
 def describe_source(source: str) -> str:
     """Return a GitOps source's name as a phrase for messages."""
     return f'source "{source}"' if source else "a manual deployment"

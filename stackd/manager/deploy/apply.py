@@ -16,6 +16,7 @@ from stackd.api.views import PlanView
 from stackd.base.errors import Refused
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import Applied, DeployRevision
+from stackd.engine.admit.previews import preview_id_of
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.values import Owner
 from stackd.engine.state.view import View
@@ -100,7 +101,7 @@ class DeployHandlers:
     ) -> KeyDecision:
         check_time_zones(stacks)
         if environment is not None and environment.preview_id:
-            stacks = tuple(as_preview(stack, environment.preview_id) for stack in stacks)
+            stacks = tuple(as_preview(stack, preview_id_of(self._view, stack.name, environment)) for stack in stacks)
         return apply_compose_keys(
             self._view, stacks, prepare(zip(self._files.decrypt(stacks), owners, strict=True), self._sealer)
         )

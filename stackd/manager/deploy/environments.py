@@ -29,19 +29,17 @@ def deploy_environment(
     NamedEnvironment(name).check()
     if not (name or preview_ns or any(row.environment or row.preview for row in view.stacks.values())):
         return None
-    stacks = list(stacks)
-    known = (row.preview.id for one in stacks if (row := view.stacks.get(one.name)) is not None and row.preview is not None)
     return DeployEnvironment(
         name=name,
         external_volumes=tuple(sorted({volume for stack in stacks for volume in stack.external_volumes})),
-        preview_id=next(known, hashlib.sha256(str(now).encode()).hexdigest()[:PREVIEW_ID_LENGTH]) if preview_ns else "",
+        preview_id=hashlib.sha256(str(now).encode()).hexdigest()[:PREVIEW_ID_LENGTH] if preview_ns else "",
         preview_ns=Duration(preview_ns),
     )
 
 
 def as_preview(stack: StackSpec, preview_id: str) -> StackSpec:
-    """Return a stack with free ports instead of fixed ones, without schedules and backups, and with volume names that end with
-    `preview_id`. Admission refuses whatever else it would share.
+    """Return a stack with free ports instead of fixed ones, without schedules, backups and fixed MAC addresses, and with
+    volume names that end with `preview_id`. Admission refuses whatever else it would share.
     """
 
     def mount_of(mount: Mount) -> Mount:
@@ -56,7 +54,8 @@ def as_preview(stack: StackSpec, preview_id: str) -> StackSpec:
         when_lost = WhenLost.EMPTY if settings.when_lost is WhenLost.RESTORE else settings.when_lost
         run = None if settings.run is None else replace(settings.run, schedule="")
         settings = replace(settings, backup=None, when_lost=when_lost, run=run)
-        return replace(service, task=replace(task, container=container, ports=ports), settings=settings)
+        keys = tuple(key for key in service.compose_keys if key.name != "mac_address")
+        return replace(service, task=replace(task, container=container, ports=ports), settings=settings, compose_keys=keys)
 
     return replace(stack, services=tuple(map(service_of, stack.services)))
 

@@ -24,7 +24,7 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.admit.revisions import has_converged, inherited_failure, last_good_revision, latest_revision
+from stackd.engine.admit.revisions import can_restore, has_converged, inherited_failure, last_good_revision, latest_revision
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
@@ -173,6 +173,10 @@ def _plan_rollback(view: View, request: RollbackRevisionRequest) -> _Rollback:
     if request.latest and request.latest != _latest_id(view, target.source):
         message = f"cannot roll back: source {target.source} has deployed another revision since the preview"
         raise Refused("revision.stale", message, hint="run `stackd rollback` again")
+    for stack in (one for one in target.stacks if not can_restore(view, target, one)):
+        why = "was a preview then, which has ended" if target.is_preview else "is a preview now, and was another stack then"
+        message = f'cannot roll back to {target.label[:12]}: "{stack}" {why}'
+        raise Refused("preview.conflict", message, hint="deploy the stack file of that version with `stackd apply`")
     manifests = _manifests(view, target)
     owned = {stack.name for stack in view.stacks.values() if target.source and stack.owner.source == target.source}
     gone = tuple(sorted(owned - manifests.keys()))

@@ -17,7 +17,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.ids import ServiceId
 from stackd.engine.state.model import Secret, Service
-from stackd.engine.state.ownership import is_foreign_secret, source_of
+from stackd.engine.state.ownership import is_foreign_secret, is_preview, source_of
 from stackd.engine.state.routes import cluster_middlewares, label_routing, routers_of
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import route_key
@@ -191,7 +191,7 @@ class RouteResolver:
             return own
         defined = self._definitions.get((source_of(view, service.stack), key), [])
         found = {one for stack, one in defined if stack == service.stack} or (
-            {shared} if shared else {one for _, one in defined}
+            {shared} if shared else {one for stack, one in defined if self._may_provide(stack, service)}
         )
         if len(found) > 1:
             raise _unresolved(f"several services define the middleware {name} differently", "rename all but one of them")
@@ -230,6 +230,7 @@ class RouteResolver:
         """
         view, source, networks = self._view, source_of(self._view, service.stack), self._networks(service)
         named = self._auth_targets.get(url.host.removeprefix("tasks."), [])
+        named = [one for one in named if self._may_provide(one.service.stack, service)]
         found = (
             [one for one in named if one.service.stack == service.stack]
             or [one for one in named if source_of(view, one.service.stack) == source]
@@ -265,6 +266,12 @@ class RouteResolver:
                 ):
                     found[router.route.host].append(AuthTarget(service, port, router.https))
         return found
+
+    def _may_provide(self, stack: str, user: Service) -> bool:
+        """Return True if a service may use a stack's middlewares and authentication services. A preview has copies of its
+        original's, which must not replace those for ordinary stacks or make their names ambiguous.
+        """
+        return is_preview(self._view, user.stack) or not is_preview(self._view, stack)
 
     def _has_name(self, service: Service, dns_name: str) -> bool:
         named = self._auth_targets.get(dns_name.removeprefix("tasks."), [])

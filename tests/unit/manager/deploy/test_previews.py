@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.service import APPLY, PLAN, REMOVE_STACK, STACKS, ApplyRequest, NameRequest, PlanRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import StackdError
@@ -15,7 +16,9 @@ from stackd.engine.admit.inputs import PutUser, RaiseLevel
 from stackd.engine.check import check_state
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
+from stackd.manager.ingress.resolve import RouteResolver
 from stackd.simulation.loop import run
+from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import app
 from tests.support.builders.spec import load
@@ -169,5 +172,106 @@ def test_a_user_who_is_limited_to_previews_can_create_see_and_remove_one():
         await manager.calls.call(REMOVE_STACK, NameRequest(name="shop-pr-7"), ci)
         await manager.until(lambda: len(manager.view.services) == 1)
         assert volumes(manager) == {"shop_data": False, "shop-ID": True}
+
+    play(story)
+
+
+async def remove(manager, name="pr"):
+    """Remove a stack, and return the ID of its last revision."""
+    revision = manager.view.stacks.get(name).revision
+    await manager.calls.call(REMOVE_STACK, NameRequest(name=name), ANN)
+    await manager.until(lambda: not manager.view.services_of_stack(name))
+    return revision
+
+
+@pytest.mark.parametrize(("earlier", "now"), [(HOUR, None), (HOUR, HOUR), (HOUR, 0), (0, HOUR)])
+def test_a_rollback_never_crosses_between_a_preview_and_another_stack_of_its_name(earlier, now):
+    async def story(manager):
+        await apply(manager, preview=earlier)
+        revision = await remove(manager)
+        if now is not None:
+            await apply(manager, preview=now)
+        with pytest.raises(StackdError) as raised:
+            await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision=revision), ANN)
+        assert raised.value.code == "preview.conflict"
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "now", "is_same"), [(HOUR, HOUR, True), (HOUR, HOUR, False), (HOUR, 0, False), (0, HOUR, False)]
+)
+def test_a_failed_deployment_is_reverted_only_within_the_same_preview(earlier, now, is_same):
+    async def story(manager):
+        await apply(manager, preview=earlier)
+        if not is_same:
+            await remove(manager)
+        stack = load(WITH_DATA.replace("app:1", "bad"), name="pr").spec
+        await manager.calls.call(APPLY, ApplyRequest(stacks=(stack,), files=("a.yaml",), preview_ns=now, reverts=True), ANN)
+        await manager.until(lambda: all(row.finished_at for row in manager.view.revisions.values()))
+        await asyncio.sleep(5)
+        return manager.view.specs.get(manager.service("pr_web").spec).spec.container.image
+
+    assert play(story, FaultyNode()) == ("app:1" if is_same else "bad")
+
+
+def test_previews_that_are_applied_together_keep_their_own_volumes():
+    async def story(manager):
+        for name in "ab":
+            await apply(manager, name=name)
+        stacks = tuple(load(WITH_DATA, name=name).spec for name in "ab")
+        return await manager.calls.call(APPLY, ApplyRequest(stacks=stacks, files=("shop.yaml",) * 2, preview_ns=HOUR), ANN)
+
+    assert not play(story).changed
+
+
+def routed(host, path="/"):
+    return app(more=f"x-stackd: {{route: {{host: {host}, path: {path}, port: 80}}}}")
+
+
+def labelled(host, *labels):
+    found = (f"routers.r.rule=Host(`{host}`)", "services.r.loadbalancer.server.port=80", *labels)
+    return app(more=f"deploy: {{labels: {[f'traefik.http.{one}' for one in found]}}}")
+
+
+@pytest.mark.parametrize(
+    ("text", "is_shared"),
+    [
+        (routed("shop.test", "/api"), True),
+        (labelled("shop.test", "routers.r.priority=99"), True),
+        (labelled("previews.test", "routers.r.priority=99"), True),
+        (routed("previews.test", "/7"), False),
+        (routed("pr.shop.test"), False),
+    ],
+)
+def test_a_preview_cannot_take_requests_from_another_stack(text, is_shared):
+    async def story(manager):
+        await apply(manager, labelled("shop.test"), "shop", 0)
+        await apply(manager, labelled("previews.test"), "other")
+        error = await apply(manager, text)
+        assert (error and error.code) == ("preview.shared" if is_shared else None)
+
+    play(story)
+
+
+def test_a_preview_does_not_make_the_middlewares_of_its_original_ambiguous():
+    async def story(manager):
+        await apply(manager, labelled("blog.test", "routers.r.middlewares=lan"), "blog", 0)
+        await apply(manager, labelled("shop.test", "middlewares.lan.ipallowlist.sourcerange=10.0.0.0/8"), "shop", 0)
+        assert await apply(manager, labelled("pr.test", "middlewares.lan.ipallowlist.sourcerange=0.0.0.0/0")) is None
+        (route,) = RouteResolver(manager.view).routes(manager.service("blog_web"))
+        assert (route.problem, route.rules.restricts_access) == (None, True)
+
+    play(story)
+
+
+def test_a_preview_does_not_repeat_the_fixed_addresses_of_its_original():
+    async def story(manager):
+        await apply(manager, app() + "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}", "shop", 0)
+        shared = "networks: {lan: {external: true, name: shop_default}}"
+        error = await apply(manager, app(more="networks: {lan: {ipv4_address: 10.9.0.9}}") + shared)
+        assert error.code == "preview.shared"
+        assert await apply(manager, app(more="mac_address: '02:00:00:00:00:01'")) is None
+        assert [one.mac_address for one in manager.view.specs.get(manager.service("pr_web").spec).spec.networks] == [""]
 
     play(story)
