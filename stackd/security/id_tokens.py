@@ -103,6 +103,7 @@ def describe_job(claims: Claims) -> str:
 
 def _unverified_claims(token: str) -> Claims:
     try:
+        jwt.get_unverified_header(token)  # older versions of PyJWT validate the header only here
         claims: Claims = jwt.decode(token, options={"verify_signature": False})
     except (jwt.PyJWTError, ValueError, RecursionError) as error:
         raise InvalidToken("it is not a JSON Web Token") from error

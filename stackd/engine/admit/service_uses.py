@@ -32,6 +32,7 @@ class UseKind(enum.StrEnum):
     RULE = "proxy rule"
     MIDDLEWARE = "middleware"
     AUTH_HOST = "authentication service"
+    MAC_ADDRESS = "MAC address"
 
 
 class Use(NamedTuple):
@@ -58,6 +59,7 @@ def uses_of(view: View, service: Service) -> Iterator[Use]:
         yield from _external_storage(row.spec)
         if row.spec.network_of:
             yield Use(UseKind.NETWORK_OWNER, view.full_service_name(service.stack, row.spec.network_of), "network_mode")
+        yield from (Use(UseKind.MAC_ADDRESS, one.mac_address, "mac_address") for one in row.spec.networks if one.mac_address)
     yield from (Use(UseKind.VOLUME, claim.name, f"volumes.{claim.target}") for claim in volume_claims(view, service))
     yield from _routing_uses(view, service)
 

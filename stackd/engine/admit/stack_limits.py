@@ -27,6 +27,7 @@ _HINTS = {
     UseKind.HOST: "use another host name, or ask an admin to add it to the user's `--hosts`",
     UseKind.NETWORK_OWNER: "name a service of the same stack",
     UseKind.STORAGE: "ask an admin to deploy the stack with it once",
+    UseKind.MAC_ADDRESS: "remove it, or ask an admin to deploy the stack with it once: all stacks share a node's bridge",
     UseKind.RULE: "use x-stackd.route, or a rule that names its hosts with Host(`NAME`)",
     UseKind.MIDDLEWARE: "define the middleware in the stack's own labels",
     UseKind.AUTH_HOST: "use a service of the user's stacks, or a middleware in the cluster's settings",
@@ -130,7 +131,7 @@ class _ServiceCheck:
                 return use.name in cluster_middlewares(view) or any(use.name in middlewares_of(view, one) for one in own)
             case UseKind.AUTH_HOST:
                 return any(use.name in dns_names_of(view, one) for one in view.services_of_stack(service.stack))
-            case UseKind.STORAGE | UseKind.RULE:
+            case UseKind.STORAGE | UseKind.RULE | UseKind.MAC_ADDRESS:
                 return False
 
     def _is_served_by_others(self, host: str) -> bool:

@@ -226,6 +226,7 @@ USES: list[tuple[dict[str, Any], str]] = [
     ({"top": {"networks": {"it": {"name": "blog_default"}}}, "networks": ["it"]}, LIMITED),
     ({"volumes": ["/srv/shop/a:/a"]}, ""),
     ({"volumes": ["/srv/blog:/a"]}, "policy.path"),
+    ({"mac_address": "02:42:ac:11:00:02"}, LIMITED),
     ({"privileged": True}, "policy.host"),
     (route("a.pr.test"), ""),
     (route("shop.test", path="/new"), ""),
