@@ -67,7 +67,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `as_written`: don't resolve image tags to digests.
     - `homes`: the nodes that already have the volumes' data.
     - `lists_compose_keys`: the client fills in `ServiceSpec.compose_keys`, as older clients don't.
-    - `environment`: the environment that the stacks were loaded for.
+    - `environment`, `suffix`: the environment that the stacks were loaded for, and the suffix that their names have got.
     - `preview_ns`: deploy the stacks as previews, which are removed after this time.
     """
 
@@ -84,6 +84,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     lists_compose_keys: bool = False
     environment: str = ""
     preview_ns: int = 0
+    suffix: str = ""
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -110,6 +111,7 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     as_written: bool = False
     environment: str = ""
     preview_ns: int = 0
+    suffix: str = ""
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):

@@ -315,9 +315,14 @@ class _Deployment:
         draft, present = self._draft, self._draft.stacks.get(manifest.name)
         ignored_keys = self._ignored_keys.get(manifest.name, present.ignored_keys if present else None)
         environment = self._given.environment.name if self._given.environment else present.environment if present else ""
+        suffix = self._given.environment.suffix if self._given.environment else present.suffix if present else ""
         preview = preview_after(draft, self._given, manifest, present)
         if present is not None and present.owner == manifest.owner and not wrote:
-            draft.put(msgspec.structs.replace(present, ignored_keys=ignored_keys, environment=environment, preview=preview))
+            draft.put(
+                msgspec.structs.replace(
+                    present, ignored_keys=ignored_keys, environment=environment, preview=preview, suffix=suffix
+                )
+            )
             return
         self.touched = True
         draft.put(
@@ -331,6 +336,7 @@ class _Deployment:
                 ignored_keys=ignored_keys,
                 environment=environment,
                 preview=preview,
+                suffix=suffix,
             )
         )
         kind = "stack.changed" if present else "stack.created"

@@ -52,7 +52,8 @@ def check_environment(view: View, given: DeployRevision) -> None:
     for stack in given.stacks:
         _check_not_taken(view, given, stack, environment.name)
     replaced = {*given.prune, *(stack.name for stack in given.stacks)}
-    others = [row for row in view.stacks.values() if row.environment != environment.name and row.name not in replaced]
+    own = environment.name, environment.suffix
+    others = [row for row in view.stacks.values() if (row.environment, row.suffix) != own and row.name not in replaced]
     if not others:
         return
     used = defaultdict(list)
@@ -66,7 +67,7 @@ def check_environment(view: View, given: DeployRevision) -> None:
             if one.mount.source in environment.external_volumes:
                 continue
             for data in set(_data_of(one.mount, f"{stack.name}_{one.service}")) - known:
-                rivals = (row for row, other in used[data.group] if _is_shared(data, other, stack, environment.name, row))
+                rivals = (row for row, other in used[data.group] if _is_shared(data, other, stack, any(own), row))
                 if (rival := next(rivals, None)) is not None:
                     violations.append(_violation(one, data, rival))
     refuse(violations)
@@ -115,16 +116,16 @@ def _data_of(mount: Mount, service: str) -> Iterator[_Data]:
         yield _Data(False, server.removeprefix("addr=") + posixpath.normpath(path), not mount.read_only)
 
 
-def _is_shared(data: _Data, other: _Data, stack: StackManifest, environment: str, rival: Stack) -> bool:
+def _is_shared(data: _Data, other: _Data, stack: StackManifest, has_environment: bool, rival: Stack) -> bool:
     """Return True if `stack` would share its `data` with a stack of another environment, whose `other` is in the same group.
 
-    A stack without an environment may be a tool for the whole host, such as a backup program, so less counts for it.
+    A stack without an environment or suffix may be a tool for the whole host, such as a backup program, so less counts for it.
     """
-    if not (environment or stack.owner.file == rival.owner.file):
+    if not (has_environment or stack.owner.file == rival.owner.file):
         return False
     if data.is_volume:
         return True
-    if not (environment and rival.environment):
+    if not (has_environment and (rival.environment or rival.suffix)):
         return data.name == other.name and data.is_written and other.is_written
     is_nested = is_within(data.name, other.name) or is_within(other.name, data.name)
     return (is_nested and data.is_written and other.is_written) or (

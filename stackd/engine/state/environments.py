@@ -12,12 +12,14 @@ class DeployEnvironment(Record):
     - `external_volumes`: the volumes that the files mark `external`, and so share on purpose.
     - `preview_id`, `preview_ns`: set if the stacks are previews, which are removed after that time. Existing previews keep
       their own ID.
+    - `suffix`: what was appended to the stacks' names. Two suffixes are two environments, even with the same `name`.
     """
 
     name: str = ""
     external_volumes: tuple[str, ...] = ()
     preview_id: str = ""
     preview_ns: Duration = Duration(0)
+    suffix: str = ""
 
 
 class Preview(Record):

@@ -195,6 +195,7 @@ class Stack(Record, tag="stack"):
     ignored_keys: Annotated[tuple[IgnoredKey, ...] | None, since(COMPOSE_KEYS_LEVEL)] = None
     environment: Annotated[str, since(6)] = ""
     preview: Annotated[Preview | None, since(6)] = None
+    suffix: Annotated[str, since(6)] = ""
 
     @property
     def key(self) -> str:

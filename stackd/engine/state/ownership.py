@@ -63,6 +63,12 @@ def source_of(view: View, stack: str) -> str:
     return row.owner.source if row is not None else ""
 
 
+def environment_of(view: View, stack: str) -> tuple[str, str]:
+    """Return the name and the suffix of a stack's environment. Either may be ""."""
+    row = view.stacks.get(stack)
+    return (row.environment, row.suffix) if row is not None else ("", "")
+
+
 def is_preview(view: View, stack: str) -> bool:
     """Return True if a stack exists and is a preview."""
     row = view.stacks.get(stack)

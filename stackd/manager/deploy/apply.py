@@ -25,11 +25,12 @@ from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy import plan
 from stackd.manager.deploy.compose_keys import KeyDecision, apply_compose_keys
-from stackd.manager.deploy.environments import as_preview, deploy_environment, preview_warnings
+from stackd.manager.deploy.environments import as_preview, deploy_environment, preview_warnings, takeover_warnings
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.sops import SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
 from stackd.spec.mounts import contents_of
+from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import StackSpec
 from stackd.spec.time_zones import check_time_zones
 
@@ -94,7 +95,8 @@ class DeployHandlers:
         return 0 if is_another else service.submitted.spec_version
 
     def _environment(self, request: ApplyRequest | PlanRequest) -> DeployEnvironment | None:
-        return deploy_environment(self._view, request.stacks, request.environment, request.preview_ns, self._writer.now)
+        named = NamedEnvironment(request.environment, request.suffix)
+        return deploy_environment(self._view, request.stacks, named, request.preview_ns, self._writer.now)
 
     def _prepare(
         self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner], environment: DeployEnvironment | None
@@ -149,9 +151,10 @@ class DeployHandlers:
                 abandoned.set()
         warnings = encrypted_env_warnings(request.stacks, self._files.decrypt(request.stacks))
         previews = preview_warnings(copy.view, request.stacks) if request.preview_ns and not made.refused else ()
+        taken = () if made.refused else takeover_warnings(before, request.stacks, request.environment)
         return msgspec.structs.replace(
             made,
-            warnings=(*made.warnings, *warnings, *previews),
+            warnings=(*made.warnings, *warnings, *previews, *taken),
             environment=request.environment,
             is_preview=bool(request.preview_ns),
         )

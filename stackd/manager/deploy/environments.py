@@ -21,16 +21,22 @@ PREVIEW_ID_LENGTH = 6
 
 
 def deploy_environment(
-    view: View, stacks: Iterable[StackSpec], name: str, preview_ns: int = 0, now: int = 0
+    view: View, stacks: Iterable[StackSpec], named: NamedEnvironment, preview_ns: int = 0, now: int = 0
 ) -> DeployEnvironment | None:
     """Return the environment of a deployment, or None if neither it nor any stack has one. A cluster with older managers
     accepts only None. With `preview_ns`, the stacks are previews, and a new one gets an ID that is derived from `now`.
     """
-    NamedEnvironment(name).check()
-    if not (name or preview_ns or any(row.environment or row.preview for row in view.stacks.values())):
+    named.check()
+    if not (
+        named.name
+        or named.suffix
+        or preview_ns
+        or any(row.environment or row.suffix or row.preview for row in view.stacks.values())
+    ):
         return None
     return DeployEnvironment(
-        name=name,
+        name=named.name,
+        suffix=named.suffix,
         external_volumes=tuple(sorted({volume for stack in stacks for volume in stack.external_volumes})),
         preview_id=hashlib.sha256(str(now).encode()).hexdigest()[:PREVIEW_ID_LENGTH] if preview_ns else "",
         preview_ns=Duration(preview_ns),
@@ -58,6 +64,18 @@ def as_preview(stack: StackSpec, preview_id: str) -> StackSpec:
         return replace(service, task=replace(task, container=container, ports=ports), settings=settings, compose_keys=keys)
 
     return replace(stack, services=tuple(map(service_of, stack.services)))
+
+
+def takeover_warnings(before: View, stacks: Sequence[StackSpec], environment: str) -> Iterator[WarningView]:
+    """Yield a warning for each running stack that is about to get its first environment. That is how an existing stack becomes
+    production, but also what a forgotten `--suffix` looks like.
+    """
+    for row in filter(None, (before.stacks.get(stack.name) for stack in stacks if environment)):
+        if not (row.environment or row.preview):
+            yield WarningView(
+                message=f"the existing stack {row.name} becomes part of the environment {environment}, with its volumes",
+                hint=f"to run a copy beside it instead, use --suffix -{environment}",
+            )
 
 
 def preview_warnings(after: View, stacks: Sequence[StackSpec]) -> Iterator[WarningView]:

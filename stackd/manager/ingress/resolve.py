@@ -17,7 +17,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.ids import ServiceId
 from stackd.engine.state.model import Secret, Service
-from stackd.engine.state.ownership import is_foreign_secret, is_preview, source_of
+from stackd.engine.state.ownership import environment_of, is_foreign_secret, is_preview, source_of
 from stackd.engine.state.routes import cluster_middlewares, label_routing, routers_of
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import route_key
@@ -190,8 +190,9 @@ class RouteResolver:
         if (own := dict(label_routing(view, service).middlewares).get(key)) is not None:
             return own
         defined = self._definitions.get((source_of(view, service.stack), key), [])
+        providers = self._providers(service, {stack for stack, _ in defined})
         found = {one for stack, one in defined if stack == service.stack} or (
-            {shared} if shared else {one for stack, one in defined if self._may_provide(stack, service)}
+            {shared} if shared else {one for stack, one in defined if stack in providers}
         )
         if len(found) > 1:
             raise _unresolved(f"several services define the middleware {name} differently", "rename all but one of them")
@@ -231,9 +232,12 @@ class RouteResolver:
         view, source, networks = self._view, source_of(self._view, service.stack), self._networks(service)
         named = self._auth_targets.get(url.host.removeprefix("tasks."), [])
         named = [one for one in named if self._may_provide(one.service.stack, service)]
+        providers = self._providers(
+            service, {one.service.stack for one in named if source_of(view, one.service.stack) == source}
+        )
         found = (
             [one for one in named if one.service.stack == service.stack]
-            or [one for one in named if source_of(view, one.service.stack) == source]
+            or [one for one in named if one.service.stack in providers]
             or [one for one in named if one.port or networks & self._networks(one.service)]
         )
         if len({one.service.id for one in found}) != 1:
@@ -266,6 +270,11 @@ class RouteResolver:
                 ):
                     found[router.route.host].append(AuthTarget(service, port, router.https))
         return found
+
+    def _providers(self, user: Service, stacks: set[str]) -> set[str]:
+        """Return the `stacks` whose definition of a name counts for a service: those in its environment, if any are."""
+        view, usable = self._view, {stack for stack in stacks if self._may_provide(stack, user)}
+        return {stack for stack in usable if environment_of(view, stack) == environment_of(view, user.stack)} or usable
 
     def _may_provide(self, stack: str, user: Service) -> bool:
         """Return True if a service may use a stack's middlewares and authentication services. A preview has copies of its

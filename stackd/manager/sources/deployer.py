@@ -168,7 +168,7 @@ class SourceDeployer:
             left=(*(wait.stack for wait in part.waits), *skipped) if self._level() >= WAITS_LEVEL else (),
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
             ignored_keys=tuple(one for one in keys.ignored if all(wait.stack != one.stack for wait in part.waits)),
-            environment=deploy_environment(view, specs, snapshot.settings.environment.name),
+            environment=deploy_environment(view, specs, snapshot.settings.environment),
         )
         return Deployment(prepared, command, waits)
 
@@ -196,7 +196,7 @@ class SourceDeployer:
             principal=Principal(kind=PrincipalKind.SOURCE, name=source),
             prune=prune,
             adopt=adopt,
-            environment=deploy_environment(view, (spec for spec, _ in stacks), snapshot.settings.environment.name),
+            environment=deploy_environment(view, (spec for spec, _ in stacks), snapshot.settings.environment),
         )
         store = self._writer.store
         copy = approved_copy(store, source, snapshot.label) if self._is_dry_run else store.fork()

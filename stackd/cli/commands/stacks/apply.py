@@ -112,6 +112,7 @@ def apply(
             brief=True,
             as_written=in_place or resolve_image == "never",
             environment=selection.environment,
+            suffix=selection.suffix,
             preview_ns=preview,
         )
         plan = _plan(daemon, files, dry_run)
@@ -145,6 +146,7 @@ def apply(
             homes=migration.volume_affinities if migration else (),
             lists_compose_keys=True,
             environment=selection.environment,
+            suffix=selection.suffix,
             preview_ns=preview,
         )
         with (

@@ -101,6 +101,7 @@ def plan(
                 files=tuple(file.path for file in files),
                 adopt=adopt,
                 environment=selection.environment,
+                suffix=selection.suffix,
                 preview_ns=preview,
             )
             found = annotate_plan(request_plan(daemon, request), files)

@@ -254,11 +254,12 @@ def test_a_preview_cannot_take_requests_from_another_stack(text, is_shared):
     play(story)
 
 
-def test_a_preview_does_not_make_the_middlewares_of_its_original_ambiguous():
+@pytest.mark.parametrize("copy", [{}, {"preview": 0, "environment": "staging"}])
+def test_a_copy_does_not_make_the_middlewares_of_its_original_ambiguous(copy):
     async def story(manager):
         await apply(manager, labelled("blog.test", "routers.r.middlewares=lan"), "blog", 0)
         await apply(manager, labelled("shop.test", "middlewares.lan.ipallowlist.sourcerange=10.0.0.0/8"), "shop", 0)
-        assert await apply(manager, labelled("pr.test", "middlewares.lan.ipallowlist.sourcerange=0.0.0.0/0")) is None
+        assert await apply(manager, labelled("pr.test", "middlewares.lan.ipallowlist.sourcerange=0.0.0.0/0"), **copy) is None
         (route,) = RouteResolver(manager.view).routes(manager.service("blog_web"))
         assert (route.problem, route.rules.restricts_access) == (None, True)
 
@@ -275,3 +276,22 @@ def test_a_preview_does_not_repeat_the_fixed_addresses_of_its_original():
         assert [one.mac_address for one in manager.view.specs.get(manager.service("pr_web").spec).spec.networks] == [""]
 
     play(story)
+
+
+@pytest.mark.parametrize("environment", ["", "staging"])
+def test_a_suffix_alone_keeps_a_copy_from_sharing_a_volume(environment):
+    async def story(manager):
+        text = WITH_DATA.replace("{}", "{name: orders}")
+        await apply(manager, text, "shop", 0, environment=environment)
+        return await apply(manager, text, "shop-b", 0, environment=environment, suffix="-b")
+
+    assert play(story).code == "environment.shared"
+
+
+def test_the_plan_warns_before_an_existing_stack_gets_an_environment():
+    async def story(manager):
+        await apply(manager, name="shop", preview=0)
+        request = PlanRequest(stacks=(load(WITH_DATA, name="shop").spec,), files=("shop.yaml",), environment="staging")
+        return await manager.calls.call(PLAN, request, ANN)
+
+    assert any("--suffix -staging" in one.hint for one in play(story).warnings)
