@@ -26,7 +26,8 @@ PATIENCE_SECONDS = float(os.environ.get("STACKD_VM_PATIENCE", "300"))
 """Limit for any one step, such as a boot. An emulated CPU is 10 to 20 times slower than a real one."""
 
 _POLL_SECONDS = 2.0
-_KERNEL_OPTIONS = "root=/dev/vda rw console=ttyS0 net.ifnames=0 quiet mitigations=off systemd.default_device_timeout_sec=600"
+_KERNEL_OPTIONS = "root=/dev/vda rw console=ttyS0 net.ifnames=0 quiet mitigations=off"
+_KERNEL_OPTIONS += " systemd.default_device_timeout_sec=600 systemd.default_timeout_start_sec=600"
 
 
 def eventually(check: Callable[[], T]) -> T:

@@ -52,7 +52,7 @@ def assert_unpublished_port_is_closed(guest):
 def test_tasks_reach_each_other_and_the_outside_without_a_firewall(guests, assert_every_path_works):
     assert_every_path_works()
     for guest in guests:
-        assert run_in_task(guest.address, PORTS[guest.name], "echo $REMOTE_ADDR") == GATEWAY
+        assert run_in_task(guest.address, PORTS[guest.name], "echo $REMOTE_ADDR") == f"[::ffff:{GATEWAY}]"
     assert_unpublished_port_is_closed(guests[0])
 
 
@@ -91,7 +91,7 @@ def test_ufw_with_closed_ports_is_reported_and_the_guide_opens_them(lab, guests,
         assert f"ufw allow from {manager.address} to any port 2377 proto udp" in lab.problems()
 
     eventually(reported)
-    worker.run(guide_commands("ufw"))
+    worker.run(guide_commands("ufw") + guide_commands("ufw allow in").replace("8080", str(PORTS[worker.name])))
     manager.run(f"ufw allow 22/tcp\n{guide_commands('ufw')}ufw --force enable")
     assert_every_path_works()
     assert_unpublished_port_is_closed(manager)

@@ -15,7 +15,8 @@ CHECKOUT = Path(__file__).parents[3]
 
 DOCKER_CE = """
     cd /tmp && mkdir -p ce/DEBIAN
-    printf 'Package: docker-ce\\nVersion: 5:28\\nArchitecture: all\\nConflicts: docker.io, containerd\\n' >ce/DEBIAN/control
+    printf '%s\\n' 'Package: docker-ce' 'Version: 5:28' 'Architecture: all' 'Maintainer: test' 'Description: stand-in' \\
+        'Conflicts: docker.io, containerd' >ce/DEBIAN/control
     dpkg-deb --build ce ce.deb && dpkg --install ce.deb
 """
 """Installs a stand-in for Docker's own package, which conflicts with Debian's packages of the same programs."""

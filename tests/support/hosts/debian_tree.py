@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-_ENTER = 'mount -t proc proc "$0/proc"; mount --rbind /dev "$0/dev"; exec chroot "$0" "$@"'
+_ENTER = 'mount -t proc proc "$0/proc"; mount --rbind /dev "$0/dev"; chroot "$0" "$@"; exit'
+"""The shell stays process 1, so that the namespace ends with `unshare` even if the command changes its user."""
 _ENVIRONMENT = {
     "PATH": "/usr/local/bin:/usr/sbin:/usr/bin",
     "HOME": "/root",
