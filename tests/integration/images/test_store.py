@@ -288,7 +288,7 @@ def broken(change: str) -> bytes:
         case "truncated":
             blobs[packed] = blobs[packed][:-1000]
         case "changed":
-            blobs[packed] = blobs[packed][:-1000] + b"!" + blobs[packed][-999:]
+            blobs[packed] = blobs[packed][:-1000] + bytes([blobs[packed][-1000] ^ 1]) + blobs[packed][-999:]
         case "missing":
             del blobs[packed]
     return oci_archive(blobs, top, "app:1")

@@ -164,7 +164,8 @@ def test_dns_server_forwards_each_query_with_a_new_source_port_and_id() -> None:
 
         async with running_resolver(resolver) as server:
             await asyncio.to_thread(run_with_dns_server, script, server)
-        assert resolver.queries == len(resolver.clients) == len(resolver.ids) >= 5  # a busy machine may cause retries
+        assert resolver.queries >= 5  # a busy machine may cause retries
+        assert min(len(resolver.clients), len(resolver.ids)) >= resolver.queries - 1  # two may be equal by chance
 
     asyncio.run(main())
 

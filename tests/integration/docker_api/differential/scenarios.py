@@ -380,17 +380,18 @@ def events_of(body):
 def events(t):
     since = f"{time.time():.6f}"
     create_referenced_objects(t)
-    t.call("create", "POST", "/services/create", a_spec("web"))
-    changed = a_spec("web", Mode={"Replicated": {"Replicas": 1}}, **{"Container.Image": "busybox:2"})
-    t.update("update", "/services/web", changed)
+    t.call("create", "POST", "/services/create", a_spec("my-web"))
+    changed = a_spec("my-web", Mode={"Replicated": {"Replicas": 1}}, **{"Container.Image": "busybox:2"})
+    t.update("update", "/services/my-web", changed)
     t.update("relabel", "/configs/config", {"Name": "config", "Labels": {"a": "1"}})
     clear(t)
     cases = [{"type": [kind]} for kind in ("service", "secret", "config")] + [
         {"type": ["network"], "event": ["create", "remove"]}
     ]
-    cases += [{"service": ["we"]}, {"secret": ["secret"]}, {"config": ["config"]}, {"network": ["net"], "event": ["remove"]}]
-    cases += [{"scope": ["swarm"], "label": ["name=web", "image.new"]}, {"scope": ["local"], "type": ["config"]}]
-    cases += [{"image": ["web"]}, {"other": ["a"], "type": ["config"]}]
+    cases += [{"service": ["my-"]}]  # a prefix that no random ID has
+    cases += [{"secret": ["secret"]}, {"config": ["config"]}, {"network": ["net"], "event": ["remove"]}]
+    cases += [{"scope": ["swarm"], "label": ["name=my-web", "image.new"]}, {"scope": ["local"], "type": ["config"]}]
+    cases += [{"image": ["my-web"]}, {"other": ["a"], "type": ["config"]}]
     until = f"{time.time():.6f}"
     for case in cases:
         t.get(f"events {json.dumps(case)}", "/events", only=events_of, since=since, until=until, filters=case)
