@@ -263,7 +263,7 @@ def test_container_that_never_becomes_healthy_fails_with_the_health_check_output
 
 def test_container_that_exits_before_it_is_healthy_fails_its_start(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
-        async with bench.task(a_context(shell("exit 5"), healthcheck=check("true", start_period_ns=SECOND))) as task:
+        async with bench.task(a_context(shell("exit 5"), healthcheck=check("false", start_period_ns=60 * SECOND))) as task:
             await task.prepare()
             with pytest.raises(TaskExitedError, match=r"non-zero exit \(5\)") as raised:
                 await task.start()
@@ -273,7 +273,7 @@ def test_container_that_exits_before_it_is_healthy_fails_its_start(bench: Docker
 
 
 def test_container_that_becomes_unhealthy_is_stopped_with_the_health_check_output(bench: DockerHarness, run: Run) -> None:
-    turning = check("test -e /tmp/up || { echo lost it; exit 1; }", retries=1)
+    turning = check("test -e /tmp/up || { echo lost it; exit 1; }", retries=1, start_period_ns=60 * SECOND)
 
     async def scenario() -> None:
         command = shell("trap 'exit 3' TERM; touch /tmp/up; sleep 1000000 & wait")

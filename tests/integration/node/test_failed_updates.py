@@ -42,7 +42,7 @@ def test_crashing_release_pauses_the_rollout_until_a_good_release_is_applied(nod
     file = _deploy(node, "delay: 1s, monitor: 2s, failure_action: pause")
     before = node.tasks("work_job")
 
-    file.write_text(workers("bad", update="delay: 1s, monitor: 2s, failure_action: pause"))
+    file.write_text(workers("bad", update="delay: 1m, monitor: 1m, failure_action: pause"))
     done = node.cli("apply", "-f", file)
 
     assert done.code == 5
@@ -60,12 +60,11 @@ def test_crashing_release_pauses_the_rollout_until_a_good_release_is_applied(nod
 
 
 def test_crashing_release_is_rolled_back_with_failure_action_rollback(node: RunningNode) -> None:
-    update = "delay: 1s, monitor: 2s, failure_action: rollback"
-    file = _deploy(node, update)
+    file = _deploy(node, "delay: 1s, monitor: 2s, failure_action: rollback")
     spec = node.services()["work_job"].spec_digest
     before = node.tasks("work_job")
 
-    file.write_text(workers("bad", update=update))
+    file.write_text(workers("bad", update="delay: 1m, monitor: 1m, failure_action: rollback"))
     done = node.cli("apply", "-f", file)
 
     assert done.code == 6

@@ -18,11 +18,17 @@ services:
     volumes: [data:/data]
     stop_signal: SIGKILL
     depends_on: {{migrate: {{condition: service_completed_successfully}}}}
-    deploy: {{replicas: 2, update_config: {{monitor: 500ms, delay: {delay}}}}}
+    deploy: {{replicas: 2, update_config: {{monitor: {monitor}, delay: {delay}}}}}
 volumes:
   data:
 """
 """Stack file in which `web` exits immediately if its data is older than its release."""
+
+
+def stack(release: int, *, exit_code: int = 0, wanted: int = 0, delay: str = "0s") -> str:
+    """Return the stack file of a release. One that wants other data is monitored until it fails, however slowly it starts."""
+    monitor = "1m" if wanted else "500ms"
+    return STACK.format(release=release, exit_code=exit_code, wanted=wanted or release, delay=delay, monitor=monitor)
 
 
 def test_app_update_waits_for_its_migration_job_and_a_failed_job_keeps_the_old_version(process_node: RunningNode) -> None:
@@ -30,7 +36,7 @@ def test_app_update_waits_for_its_migration_job_and_a_failed_job_keeps_the_old_v
     file = node.home / "shop.yaml"
 
     def apply(release: int, *options: str, exit_code: int = 0, wanted: int = 0, delay: str = "0s") -> int:
-        file.write_text(STACK.format(release=release, exit_code=exit_code, wanted=wanted or release, delay=delay))
+        file.write_text(stack(release, exit_code=exit_code, wanted=wanted, delay=delay))
         return node.cli("apply", "-f", file, *options).code
 
     assert apply(1) == 0
@@ -58,7 +64,7 @@ def test_gitops_sync_reverts_a_failed_deployment_and_resumes_with_the_next_chang
     node = process_node
 
     def release(number: int, wanted: int = 0) -> None:
-        node.write("shop.yaml", STACK.format(release=number, exit_code=0, wanted=wanted or number, delay="0s"))
+        node.write("shop.yaml", stack(number, wanted=wanted))
 
     node.write(".stackd.yaml", "on_failure: revert\n")
     release(1)

@@ -14,7 +14,7 @@ services:
     command: ["sh", "-c", "sleep 0.3; exit 3"]
     deploy:
       restart_policy: {delay: 100ms}
-      update_config: {monitor: 1s}
+      update_config: {monitor: 3s}
 """
 
 
@@ -41,7 +41,7 @@ def test_crash_looping_service_is_never_reported_as_converged(process_node: Runn
     node = process_node
     file = node.home / "shop.yaml"
     file.write_text(CRASHING)
-    assert node.cli("apply", "-f", file, "--timeout", "4s").code == 4
+    assert node.cli("apply", "-f", file, "--timeout", "5s").code == 4
     node.until(lambda services: services["shop_web"].failures, "a task has failed")
     with node.watching() as seen:
         node.until(lambda services: services["shop_web"].failures > 3, "the service is crash-looping")
@@ -56,7 +56,7 @@ def test_good_change_is_deployed_beside_a_failed_service_but_converges_only_with
     node = process_node
     node.write("one.yaml", workers(name="one", replicas=1))
     node.converged("one_job")
-    node.write("one.yaml", workers("bad", name="one", replicas=1, update="monitor: 200ms, failure_action: pause"))
+    node.write("one.yaml", workers("bad", name="one", replicas=1, update="monitor: 1m, failure_action: pause"))
     node.eventually(lambda: node.status().sources[0].state == "failed", "the update has failed")
     node.write("two.yaml", workers(name="two", replicas=1))
     node.converged("two_job")
