@@ -5,12 +5,14 @@ from __future__ import annotations
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.support.builders.stack_files import workers
 from tests.support.clients.browser import Browser
+from tests.support.hosts.namespaces import Host, loopback_host
 from tests.support.hosts.node import RunningNode
 
 MARKUP = "<img src=x onerror=document.title=1>"
@@ -41,15 +43,24 @@ def http_status(url: str, **headers: str) -> int:
         return error.code
 
 
+@pytest.fixture
+def host() -> Iterator[Host]:
+    """Provide a host for the browser and `stackd ui`. Chromium aborts requests when an interface is added to its host."""
+    with loopback_host() as host:
+        yield host
+
+
 @pytest.mark.needs("chromium")
-def test_dashboard_shows_services_and_failures_and_updates_live(process_node: RunningNode, tmp_path: Path) -> None:
+def test_dashboard_shows_services_and_failures_and_updates_live(process_node: RunningNode, host: Host, tmp_path: Path) -> None:
     node = process_node
     node.write("work.yaml", workers(replicas=2))
     node.write("bad.yaml", BAD)
     node.converged("work_job")
     node.eventually(lambda: node.services()["bad_loop"].failures > 2, "the service is crash-looping")
 
-    with node.cli_in_background("ui", "--no-browser") as ui, Browser(tmp_path / "browser") as browser:
+    node.where = host.enter
+    with node.cli_in_background("ui", "--no-browser") as ui, Browser(tmp_path / "browser", enter=host.enter) as browser:
+        node.where = ()
         link = link_of(ui)
         shown = browser.open(link, "Needs attention")
         assert "1 problem needs attention" in shown
@@ -70,7 +81,7 @@ def test_dashboard_shows_services_and_failures_and_updates_live(process_node: Ru
         assert min(seconds) < 5, "a square fills within a second; beside other tests it may take longer"
 
         browser.run("[...document.querySelectorAll('button')].find(one => one.textContent == 'Scale…').click()")
-        browser.wait_for("stackd service scale work_job=3 --override")
+        browser.wait_for(f"stackd service scale work_job={replicas} --override")
         browser.run("{const i = document.querySelector('dialog input'); i.value = 1; i.dispatchEvent(new Event('input'))}")
         browser.run("document.querySelector('dialog button[type=submit]').click()")
         node.until(lambda services: services["work_job"].replicas == 1, "the dashboard has scaled the service")
@@ -81,8 +92,8 @@ def test_dashboard_shows_services_and_failures_and_updates_live(process_node: Ru
             browser.wait_for(text)
             assert browser.run("document.documentElement.scrollWidth <= innerWidth"), view
         assert browser.run("document.title").endswith("stackd")
-        assert [said for said in browser.console if "ERR_NETWORK_CHANGED" not in said] == []
+        assert browser.console == []
 
         home = browser.run("location.href.split('#')[0]")
-        assert http_status(f"{home}watch") == 403  # without the cookie
-        assert http_status(link.partition("#")[0], Host="evil.example") == 403
+        assert host.call(lambda: http_status(f"{home}watch")) == 403  # without the cookie
+        assert host.call(lambda: http_status(link.partition("#")[0], Host="evil.example")) == 403

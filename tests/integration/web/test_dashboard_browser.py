@@ -20,9 +20,10 @@ from stackd.manager.core.ingress_activity import Series
 from stackd.spec.stack import ContainerSpec, FailureAction, Mount, MountType, Placement, Route, TaskSpec, UpdateConfig
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.clients.browser import Browser
-from tests.support.fakes.dashboard_cluster import a_recent_cluster, running_dashboard
+from tests.support.fakes.dashboard_cluster import DashboardServer, a_recent_cluster, running_dashboard
+from tests.support.hosts.namespaces import loopback_host
 
-pytestmark = pytest.mark.needs("chromium")
+pytestmark = pytest.mark.needs("chromium", "root", "net")
 
 MARKUP = "<img src=x onerror=document.title=1>"
 DATA = Mount(type=MountType.VOLUME, source="shop_data", target="/data")
@@ -72,13 +73,12 @@ def populate(cluster: ToyCluster) -> None:
 
 @pytest.fixture(scope="module")
 def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
-    with Browser(tmp_path_factory.mktemp("browser")) as browser:
-        yield browser
-
-
-def console_messages(browser: Browser) -> list[str]:
-    """Return the browser's console messages, except network-change errors caused by other tests on this host."""
-    return [one for one in browser.console if "ERR_NETWORK_CHANGED" not in one]
+    """Run the browser and the dashboards on their own host. Chromium aborts requests when other tests add interfaces."""
+    with loopback_host() as host, pytest.MonkeyPatch.context() as patch:
+        start = DashboardServer.start
+        patch.setattr(DashboardServer, "start", lambda server: host.call(lambda: start(server)))
+        with Browser(tmp_path_factory.mktemp("browser"), enter=host.enter) as browser:
+            yield browser
 
 
 def test_dashboard_views_render_without_errors_at_all_widths_in_light_and_dark_mode(browser: Browser) -> None:
@@ -107,7 +107,7 @@ def test_dashboard_views_render_without_errors_at_all_widths_in_light_and_dark_m
                 assert unnamed == []
         browser.wait_for(f"line with {MARKUP}")
         assert str(browser.run("document.title")).endswith("stackd")
-        assert console_messages(browser) == []
+        assert browser.console == []
         assert {url.partition("/")[0] for url in browser.requested_urls} == {f"127.0.0.1:{server.port}"}
 
 
@@ -260,4 +260,4 @@ def test_service_page_plots_the_last_hour_with_gaps_and_restarts(browser):
         captions = browser.run("[...document.querySelectorAll('.plots figcaption')].map(one => one.innerText.split('\\n'))")
         assert captions == [["CPU", "20%"], ["Memory", "300 MiB"], ["Network", "2 KiB/s in", "10 KiB/s out"]]
         assert browser.run("document.querySelector('.plots path.line0').getAttribute('d').split('M').length - 1") == 2
-        assert console_messages(browser) == []
+        assert browser.console == []

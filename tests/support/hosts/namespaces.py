@@ -136,6 +136,18 @@ def network_of_hosts(number: int) -> Iterator[Network]:
         network.close()
 
 
+@contextlib.contextmanager
+def loopback_host() -> Iterator[Host]:
+    """Provide a host that has only a loopback interface, so that its addresses never change."""
+    host = Host(0, f"sdh{secrets.token_hex(3)}-lo")
+    _run("ip", "netns", "add", host.namespace)
+    try:
+        _ip(host.namespace, "link", "set", "lo", "up")
+        yield host
+    finally:
+        _run("ip", "netns", "delete", host.namespace)
+
+
 def _ip(namespace: str, *arguments: str) -> None:
     _run("ip", "-n", namespace, *arguments)
 
