@@ -11,12 +11,12 @@ from functools import partial
 
 import pytest
 
-from stackd.agent.executor.network.proxy_namespace import OWNER_FILE, PROXIES_DIR
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from tests.released.life import run
 from tests.released.releases import Release
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.node import STACKD
+from tests.support.hosts.shared_state import proxy_directories
 
 pytestmark = [pytest.mark.needs("root", "net", "git", "haproxy"), pytest.mark.timeout(200)]
 
@@ -72,10 +72,7 @@ def send_requests(cluster: Cluster, *, cross_node: bool) -> set[str]:
 
 def haproxy_pids(node: ClusterNode) -> list[str]:
     """Return the PID of the node's HAProxy in a list, which is empty if the node runs none."""
-    owner = str((node.data / "process").resolve())
-    return [
-        HaproxyRuntime(path.parent).info()["Pid"] for path in PROXIES_DIR.glob(f"*/{OWNER_FILE}") if path.read_text() == owner
-    ]
+    return [HaproxyRuntime(directory).info()["Pid"] for directory in proxy_directories(node.data / "process")]
 
 
 def test_upgrade_keeps_tasks_running_and_the_service_reachable(release: Release) -> None:

@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 
-from stackd.agent.executor.network.proxy_namespace import PROXIES_DIR
 from stackd.ingress.dns_check import host_resolvers
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from tests.support.clients import host_name_clients
@@ -19,6 +18,7 @@ from tests.support.clients.browser import Browser
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
+from tests.support.hosts.shared_state import proxy_directories
 from tests.support.images.archives import busybox_image, docker_archive
 from tests.support.images.rootfs import python_archive
 from tests.support.servers.pebble import name_server, pebble_server
@@ -113,12 +113,7 @@ def until_served(cluster: Cluster, number: int) -> None:
 
 
 def proxy_of(node: ClusterNode) -> HaproxyRuntime:
-    return HaproxyRuntime(owners()[str((node.data / "process").resolve())])
-
-
-def owners() -> dict[str, Path]:
-    """Return the runtime directory of each ingress proxy, by owner."""
-    return {path.read_text(): path.parent for path in PROXIES_DIR.glob("*/owner")}
+    return HaproxyRuntime(proxy_directories(node.data / "process")[0])
 
 
 def nodes_behind(cluster: Cluster, entry: int) -> set[str]:
@@ -311,4 +306,4 @@ def test_ingress_proxy_survives_a_daemon_restart_and_is_restarted_if_killed(clus
     assert proxy_of(node).info()["Pid"] != pid
     run_cli(cluster[0], "node", "update", "--entry", "off", "node2")
     cluster.eventually(lambda: not fetch(cluster, 1, "http://plain.test/"), "the port is closed")
-    cluster.eventually(lambda: str((node.data / "process").resolve()) not in owners(), "nothing is left of the proxy")
+    cluster.eventually(lambda: not proxy_directories(node.data / "process"), "nothing is left of the proxy")

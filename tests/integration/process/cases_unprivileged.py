@@ -23,6 +23,7 @@ from stackd.images import archive
 from stackd.images.model import Platform
 from stackd.spec.stack import FileRef, Mount, MountType, Port, Resources
 from tests.support.hosts.process_host import ProcessHarness, a_task, drive, sh, until, until_logged
+from tests.support.hosts.shared_state import command_lines
 from tests.support.images.archives import busybox_image, entry, layer
 
 HERE = Platform("linux", "amd64")
@@ -249,10 +250,4 @@ def an_image_task(image: str, **more: Any) -> TaskContext:
 
 def running(argument: str) -> bool:
     """Return True if any process on this host has `argument` in its command line."""
-    for path in Path("/proc").glob("[0-9]*/cmdline"):
-        try:
-            if argument.encode() in path.read_bytes().split(b"\0"):
-                return True
-        except OSError:
-            continue
-    return False
+    return any(argument.encode() in command.split(b"\0") for command in command_lines().values())

@@ -27,6 +27,7 @@ from tests.support.hosts.process_host import (
     until,
     until_logged,
 )
+from tests.support.hosts.shared_state import command_lines
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -275,13 +276,6 @@ def parent_of(pid: int) -> int:
     return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
 
 
-def _running(argument: str) -> list[str]:
+def _running(argument: str) -> list[int]:
     """Return the PIDs of the host's processes whose last command-line argument is `argument`."""
-    found = []
-    for path in Path("/proc").glob("[0-9]*/cmdline"):
-        try:
-            if path.read_bytes().endswith(b"\0" + argument.encode() + b"\0"):
-                found.append(path.parent.name)
-        except OSError:
-            continue
-    return found
+    return [pid for pid, command in command_lines().items() if command.endswith(f"\0{argument}\0".encode())]

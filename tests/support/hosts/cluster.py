@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from stackd.agent.executor.network.proxy_namespace import OWNER_FILE, PROXIES_DIR, remove_proxy_dir
+from stackd.agent.executor.network.proxy_namespace import remove_proxy_dir
 from stackd.api.cluster import JOIN_TOKEN, JoinTokenRequest
 from stackd.api.control.service import NODES, TASKS, ListRequest
 from stackd.api.node import INIT_CLUSTER, JOIN_CLUSTER, LOCAL_NODE, InitRequest, JoinClusterRequest
@@ -31,6 +31,7 @@ from stackd.net.overlay.wireguard import WireGuard
 from tests.support.hosts.dockerd import WITH_HOSTNAME, PrivateDockerd
 from tests.support.hosts.namespaces import Host, Network, network_of_hosts
 from tests.support.hosts.node import WAIT_SECONDS, RunningNode, alive, poll_until
+from tests.support.hosts.shared_state import proxy_directories
 
 PORT = 2377
 
@@ -167,10 +168,9 @@ class ClusterNode(RunningNode):
 
     def _end_proxy(self) -> None:
         """Stop the ingress proxy. It is not the daemon's child, and its command line doesn't name the data directory."""
-        for path in PROXIES_DIR.glob(f"*/{OWNER_FILE}"):
-            if path.read_text() == str((self.data / self.executor).resolve()):
-                stop_proxy(path.parent)
-                remove_proxy_dir(path.parent)
+        for directory in proxy_directories(self.data / self.executor):
+            stop_proxy(directory)
+            remove_proxy_dir(directory)
 
     def _end_encryption(self) -> None:
         """Stop wireguard-go by deleting its device. It outlives the daemon, and would keep the network namespace alive."""

@@ -28,6 +28,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from tests.support.hosts.shared_state import command_lines
+
 PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
 
 USES_CONTAINERD_STORE = bool(os.environ.get("STACKD_CONTAINERD_STORE"))
@@ -170,11 +172,11 @@ class PrivateDockerd:
     def _end_shims(self) -> None:
         """Kill the containerd shims that a killed dockerd left behind."""
         place = os.fsencode(self.directory)
-        for path in Path("/proc").glob("[0-9]*/cmdline"):
-            with contextlib.suppress(OSError):
-                argv = path.read_bytes().split(b"\0")
-                if os.path.basename(argv[0]).startswith(b"containerd-shim") and any(word.startswith(place) for word in argv):
-                    os.kill(int(path.parent.name), signal.SIGKILL)
+        for pid, command in command_lines().items():
+            argv = command.split(b"\0")
+            if os.path.basename(argv[0]).startswith(b"containerd-shim") and any(word.startswith(place) for word in argv):
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
 
     def _responds(self) -> bool:
         if self._process is None or self._process.poll() is not None:

@@ -33,6 +33,7 @@ from stackd.api.views import EventView, ServiceView, StatusView, TaskView
 from stackd.base.errors import StackdError
 from tests.support.hosts.dockerd import PrivateDockerd
 from tests.support.hosts.other_user import as_user, program_for
+from tests.support.hosts.shared_state import command_lines
 from tests.support.registry_isolation import disable_tag_resolution
 
 T = TypeVar("T")
@@ -351,7 +352,7 @@ class RunningNode:
     def _processes(self) -> list[int]:
         """Return the PIDs of the daemon and its task monitor processes, which have the data directory in their command line."""
         place = str(self.data).encode()
-        return [int(path.parent.name) for path in Path("/proc").glob("[0-9]*/cmdline") if place in _content(path)]
+        return [pid for pid, command in command_lines().items() if place in command]
 
     def _interfaces(self) -> list[str]:
         if self.executor != "process" or os.geteuid():

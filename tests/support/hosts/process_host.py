@@ -27,6 +27,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment
 from stackd.net.overlay import apply
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Port, Resources, TaskSpec
+from tests.support.hosts.shared_state import command_lines
 
 SECONDS = 30.0
 """Timeout for all waits, several hundred times what they take on an idle machine."""
@@ -187,7 +188,7 @@ def host_resources(state_dir: Path) -> dict[str, list[str]]:
     ours = [link["ifname"] for link in links if str(state_dir) in link.get("ifalias", "")]
     rules = [line for line in _command_output("nft", "list", "tables").splitlines() if line.split()[-1] in ours]
     mounts = [line for line in Path("/proc/self/mountinfo").read_text().splitlines() if str(state_dir) in line]
-    commands = (_content(path).decode(errors="replace") for path in Path("/proc").glob("[0-9]*/cmdline"))
+    commands = (command.decode(errors="replace") for command in command_lines().values())
     zygote = f"{state_dir}/tasks/---"  # the zygote runs for as long as the executor
     helpers = (zygote, "multiprocessing.forkserver")  # from Python 3.13, the latter repeats the test's own arguments
     processes = [command for command in commands if str(state_dir) in command and not any(one in command for one in helpers)]
@@ -211,10 +212,3 @@ def assert_no_leaks(state_dir: Path) -> Iterator[None]:
 
 def _command_output(*command: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout or "[]"
-
-
-def _content(path: Path) -> bytes:
-    try:
-        return path.read_bytes()
-    except OSError:
-        return b""

@@ -8,7 +8,6 @@ import os
 import struct
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from pathlib import Path
 
 import pytest
 
@@ -16,6 +15,7 @@ from stackd.daemon.docker_api.router import BODY_BYTES
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
 from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEngine, with_docker
 from tests.support.fakes.exec_node import FakeExecNode, exec_helper_pids
+from tests.support.hosts.shared_state import command_lines
 
 SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
 DEEP = "[" * 100_000
@@ -160,11 +160,4 @@ def _is_below(now: tuple[int, int], before: tuple[int, int]) -> bool:
 
 def _is_running(number: str) -> bool:
     """Return True if a `sleep` process with this argument is running."""
-    return any(f"sleep\0{number}\0".encode() == _content(path) for path in Path("/proc").glob("[0-9]*/cmdline"))
-
-
-def _content(path: Path) -> bytes:
-    try:
-        return path.read_bytes()
-    except OSError:
-        return b""
+    return f"sleep\0{number}\0".encode() in command_lines().values()
