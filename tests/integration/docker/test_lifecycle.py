@@ -19,18 +19,13 @@ from stackd.base.ids import BlobDigest
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import FileRef, Healthcheck, Mount, MountType, Port, PublishMode, Resources
 from tests.support.builders.docker import SERVING, a_context, shell, wait_for_signal_handler
+from tests.support.hosts.node import free_port
 
 if TYPE_CHECKING:
     from tests.integration.docker.conftest import DockerHarness
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 Run = Callable[..., None]
-
-
-def a_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 async def read_log(controller: object) -> list[tuple[str, bytes]]:
@@ -183,7 +178,7 @@ def test_bind_mount_of_a_missing_path_fails_when_the_container_is_created(bench:
 
 
 def test_host_mode_port_is_reachable_and_a_second_task_on_it_fails(bench: DockerHarness, run: Run) -> None:
-    ports = {"ports": (Port(target=8080, published=a_port(), mode=PublishMode.HOST),)}
+    ports = {"ports": (Port(target=8080, published=free_port(), mode=PublishMode.HOST),)}
     serve = shell("while true; do echo hello | nc -l -p 8080; done")
 
     def answer() -> bytes:
@@ -205,7 +200,7 @@ def test_host_mode_port_is_reachable_and_a_second_task_on_it_fails(bench: Docker
 
 
 def test_published_port_is_free_as_soon_as_the_task_has_stopped(bench: DockerHarness, run: Run) -> None:
-    ports = {"ports": (Port(target=8080, published=a_port()),)}
+    ports = {"ports": (Port(target=8080, published=free_port()),)}
 
     async def scenario() -> None:
         async with bench.executor() as executor:

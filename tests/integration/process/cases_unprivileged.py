@@ -22,6 +22,7 @@ from stackd.base.time import SECOND, Duration
 from stackd.images import archive
 from stackd.images.model import Platform
 from stackd.spec.stack import FileRef, Mount, MountType, Port, Resources
+from tests.support.hosts.node import free_port
 from tests.support.hosts.process_host import ProcessHarness, a_task, drive, sh, until, until_logged
 from tests.support.hosts.shared_state import command_lines
 from tests.support.images.archives import busybox_image, entry, layer
@@ -89,9 +90,7 @@ def test_restarted_daemon_adopts_an_unprivileged_task(tmp_path: Path) -> None:
 
 
 def test_unprivileged_task_may_publish_a_port_equal_to_its_target_port(tmp_path: Path) -> None:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
+    port = free_port()
 
     async def script(bench: ProcessHarness) -> None:
         await bench.running(a_task("sleep", "60", ports=(Port(target=port, published=port),)))
@@ -111,9 +110,7 @@ with socket.create_server(("", int(os.environ["PORT"]))) as server:
 
 
 def test_unprivileged_replicas_that_listen_on_different_host_ports_share_one_published_port(tmp_path: Path) -> None:
-    with socket.socket() as probe:
-        probe.bind(("", 0))
-        published = probe.getsockname()[1]
+    published = free_port()
 
     def greeters() -> set[str]:
         found = set()
