@@ -203,6 +203,7 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
         "-r",
         str(tmp_path / "nas"),
         "restore",
+        "--no-lock",  # every minute, the scheduled backups lock the repository to forget old snapshots
         "latest",
         "--host",
         "@cluster",

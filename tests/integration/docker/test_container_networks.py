@@ -142,9 +142,8 @@ def test_container_dns_survives_a_daemon_restart_and_a_deleted_interface_is_repa
                 subprocess.run, ["nsenter", "-t", str(pid), "-n", "ip", "link", "delete", "eth1"], check=True
             )
             assert check_networks(bench.state_dir)[1] or executor.networks.repair_count
-            while check_networks(bench.state_dir) != (1, []):
+            while check_networks(bench.state_dir) != (1, []) or not executor.networks.repair_count:
                 await asyncio.sleep(0.1)
-            assert executor.networks.repair_count
             await found.stop()
             await found.remove()
             assert await executor.known_tasks() == ()

@@ -29,13 +29,16 @@ from tests.support.fakes.ingress_namespace import FakeIngressHost
 PORTS = (8080, 8443)
 KEPT, GRPC, SOCKET = "127.0.1.7", "127.0.1.8", "127.0.1.9"
 REQUESTS = 200
+SLOW_HAS_ARRIVED, SLOW_MAY_END = threading.Event(), threading.Event()
 
 
 class AddressHandler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_GET(self) -> None:
-        time.sleep(0.5 if self.path == "/slow" else 0)
+        if self.path == "/slow":
+            SLOW_HAS_ARRIVED.set()
+            SLOW_MAY_END.wait()
         body = self.server.server_address[0].encode()  # type: ignore[union-attr]
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
@@ -170,9 +173,10 @@ def main(folder: str) -> None:
     slow = subprocess.Popen(
         ["curl", "-s", "-H", "Host: a.test", "http://127.0.0.1:8080/slow"], stdout=subprocess.PIPE, text=True
     )
-    until(lambda: ",t1.9000,0,0,1," in runtime._send("show stat -1 4 -1"), "the slow request is under way")
+    until(SLOW_HAS_ARRIVED.is_set, "the slow request is under way")
     apply(proxy, site("a.test", "127.0.1.3"))
     results["after_change"] = get("http://a.test:8080/")
+    SLOW_MAY_END.set()
     results["finishes"] = slow.communicate(timeout=5)[0]
     client.sendall(b"still there")
     results["websocket"] = client.recv(4096).decode()

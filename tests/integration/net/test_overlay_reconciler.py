@@ -216,7 +216,7 @@ def test_pause_between_overlay_network_checks_depends_on_their_cpu_time_not_thei
     reconciler = OverlayReconciler(tmp_path, repair_others=wait)
     reconciler.open([])
     try:
-        until(lambda: len(checks) == 3, "the next drift check runs", 30)
+        until(lambda: len(checks) >= 3, "the next drift check runs", 30)
     finally:
         reconciler.close()
 

@@ -25,7 +25,9 @@ def test_following_a_log_yields_every_line_until_the_task_exits(tmp_path: Path) 
 
 def test_logs_are_filtered_by_tail_and_since(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
-        task = await bench.running(sh("for i in $(seq 9); do echo $i; done; sleep 0.1; echo late"))
+        task = await bench.running(sh("seq 9; until [ -e /tmp/go ]; do sleep 0.02; done; echo late"))
+        await until_logged(task, "9")  # lines that are read together have the same time
+        Path(f"/proc/{await task.pid()}/root/tmp/go").touch()
         await task.wait()
         assert [line.line for line in await lines_of(task, tail=2)] == [b"9", b"late"]
         assert await lines_of(task, tail=0) == []

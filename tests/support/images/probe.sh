@@ -64,7 +64,7 @@ done
 for path in $PROBE_TREES; do show "tree.$path" tree "$path"; done
 [ -z "$PROBE_COMMAND" ] || show command sh -c "$PROBE_COMMAND"
 
-echo end=yes
 trap 'exit 3' TERM
 trap 'exit 4' 37
+echo end=yes
 while :; do sleep 1000 & wait; done

@@ -284,6 +284,7 @@ def networks(t):
             t.call(f"remove {number}", "DELETE", f"/networks/{made['Id']}")
     for first in ("overlay", "bridge"):
         t.call(f"create {first}", "POST", "/networks/create", {"Name": f"my-{first}", "Driver": first})
+        t.wait(lambda first=first: t.api.get(f"/networks/my-{first}")["Driver"])
         for second in ("overlay", "bridge"):
             spec = {"Name": f"my-{first}", "Driver": second, "CheckDuplicate": True}
             t.call(f"create {second} after {first}", "POST", "/networks/create", spec)
@@ -385,6 +386,8 @@ def events(t):
     t.update("update", "/services/my-web", changed)
     t.update("relabel", "/configs/config", {"Name": "config", "Labels": {"a": "1"}})
     clear(t)
+    last = {"type": ["network"], "event": ["remove"]}  # Swarm dates a removal when it publishes the event, after its response
+    t.wait(lambda: t.api.get("/events", since=since, until=f"{time.time():.6f}", filters=last))
     cases = [{"type": [kind]} for kind in ("service", "secret", "config")] + [
         {"type": ["network"], "event": ["create", "remove"]}
     ]
