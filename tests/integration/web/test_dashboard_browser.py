@@ -72,7 +72,7 @@ def populate(cluster: ToyCluster) -> None:
 
 
 @pytest.fixture(scope="module")
-def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+def shared_browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
     """Run the browser and the dashboards on their own host. Chromium aborts requests when other tests add interfaces."""
     with loopback_host() as host, pytest.MonkeyPatch.context() as patch:
         start = DashboardServer.start
@@ -81,11 +81,17 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
             yield browser
 
 
+@pytest.fixture
+def browser(shared_browser: Browser) -> Browser:
+    """Provide the browser without the previous test's page, which reports errors since its server has stopped."""
+    shared_browser.reset()
+    return shared_browser
+
+
 def test_dashboard_views_render_without_errors_at_all_widths_in_light_and_dark_mode(browser: Browser) -> None:
     cluster = a_recent_cluster(3)
     populate(cluster)
     with running_dashboard(cluster, lines=[f"line with {MARKUP}"]) as server:
-        browser.console.clear()
         shown = browser.open(server.link(), "Needs attention")
         assert f'unknown key "{MARKUP}"' in shown
         buttons = {one["what"]: one["buttons"] for one in browser.run(CARDS)}  # type: ignore[attr-defined]
@@ -253,7 +259,6 @@ def test_service_page_plots_the_last_hour_with_gaps_and_restarts(browser):
     cluster.settle()
     with running_dashboard(cluster) as server:
         server.usage = tuple(map(a_usage_point, range(3585, -1, -15)))
-        browser.console.clear()
         browser.open(server.link(), "shop")
         browser.run("location.hash = '#/stack/shop/shop_web'")
         browser.wait_for("red marks show 2 restarts")

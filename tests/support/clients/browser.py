@@ -86,6 +86,13 @@ class Browser:
             else:
                 self._call("Page.reload")
 
+    def reset(self) -> None:
+        """Leave the current page, and forget its messages and requests, including those that are still on their way."""
+        self._call("Page.navigate", url="about:blank")
+        self.run("document.readyState")
+        self.console.clear()
+        self.requested_urls.clear()
+
     def run(self, script: str) -> object:
         """Evaluate a JavaScript expression in the page, and return its value. Promises are awaited."""
         response = self._call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
