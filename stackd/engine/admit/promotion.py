@@ -49,6 +49,21 @@ def check_not_followed(view: View, name: str) -> None:
         raise Refusal("promotion.followed", f"source {other.name} takes its commits from source {name}", hint)
 
 
+def check_ref_change(view: View, source: Source) -> None:
+    """Raise Refusal if a followed source is to track another ref without the consent of its followers. Otherwise, trying a
+    branch on staging would deploy it to production.
+    """
+    for other in (one for one in view.sources.values() if one.after == source.name):
+        if other.ref not in ("", source.ref):
+            hint = f"first run `stackd source update {other.name} --ref ''`"
+        elif other.suspension is None:
+            hint = f"first run `stackd source suspend {other.name}`, and resume it when the ref is the one to release from"
+        else:
+            continue
+        message = f"cannot change the ref of source {source.name}: source {other.name} would deploy its commits too"
+        raise Refusal("promotion.followed", message, hint)
+
+
 def check_may_skip(view: View, source: Source, pending: Revision) -> None:
     """Raise Refusal unless `stackd approve --now` may let the upstream's latest revision through.
 

@@ -19,7 +19,14 @@ from stackd.engine.admit.inputs import (
     ReportSource,
     SuspendSource,
 )
-from stackd.engine.admit.promotion import check_may_skip, check_not_followed, check_upstream, forget_health, is_tracked
+from stackd.engine.admit.promotion import (
+    check_may_skip,
+    check_not_followed,
+    check_ref_change,
+    check_upstream,
+    forget_health,
+    is_tracked,
+)
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.revisions import latest_revision
 from stackd.engine.state.draft import Draft
@@ -92,6 +99,9 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         check_upstream(draft, source)
     if source.kind is not SourceKind.GIT:
         check_not_followed(draft, source.name)
+    if before is not None and before.ref != source.ref:
+        check_ref_change(draft, source)
+        forget_health(draft, source.name)  # commits of the former ref must not be promoted
     for name in filter(None, (source.after, source.name if source.environment else "")):
         if not is_tracked(draft, name):
             forget_health(draft, name)

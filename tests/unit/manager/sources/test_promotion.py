@@ -20,7 +20,7 @@ from stackd.api.control.sources import (
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE
-from stackd.engine.admit.inputs import ReportTasks, ScaleService
+from stackd.engine.admit.inputs import ReportTasks, ScaleService, SuspendSource
 from stackd.engine.admit.revisions import latest_revision
 from stackd.engine.slots.manifest_retention import REVISIONS_KEPT_WHOLE
 from stackd.engine.state.task_state import TaskState
@@ -255,5 +255,26 @@ def test_a_source_cannot_follow_itself_or_nothing_and_a_followed_one_cannot_be_r
         codes = [await pipeline.call(PUT_SOURCE, replace(one, git="https://git.test/ops.git")) for one in requests]
         assert codes == ["promotion.source.bad"] * len(requests)
         assert await pipeline.call(REMOVE_SOURCE, RemoveSourceRequest(name="staging")) == "promotion.followed"
+
+    with_pipeline(story)
+
+
+def test_a_branch_that_is_tried_on_staging_does_not_reach_production():
+    async def story(pipeline):
+        async def track(ref):
+            return await pipeline.call(PUT_SOURCE, PutSourceRequest(name="staging", git="https://git.test/ops.git", ref=ref))
+
+        async def suspend(**options):
+            await pipeline.manager.writer.execute(SuspendSource(name="production", principal=ANN.principal, **options))
+
+        assert await track("feature") == "promotion.followed"
+        await suspend()
+        assert await track("feature") == ""
+        await pipeline.push("experiment")
+        await asyncio.sleep(31 * 60)
+        assert await track("") == ""
+        await pipeline.push("app:2")
+        await suspend(resume=True)
+        assert (await pipeline.image_after(0), await pipeline.image_after(31)) == ("app:1", "app:2")
 
     with_pipeline(story)
