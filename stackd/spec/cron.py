@@ -88,9 +88,13 @@ def load_time_zone(name: str) -> ZoneInfo:
         raise StackdError("spec.schedule.zone", f'unknown time zone "{shortened(name)}"', hint=hint) from None
 
 
-@lru_cache(1024)
 def next_after(schedule: Schedule, zone: ZoneInfo, at: Instant) -> Instant | None:
     """Return the schedule's first run after `at` in the given time zone, or None if it never runs."""
+    return _search(schedule, zone, at)
+
+
+@lru_cache(1024)
+def _search(schedule: Schedule, zone: ZoneInfo, at: Instant) -> Instant | None:
     moment = datetime.fromtimestamp(at // SECOND, UTC)
     first = moment.astimezone(zone).date() - timedelta(days=1)  # a time skipped at midnight falls on the next day
     for offset in range(YEARS * 366):
