@@ -12,6 +12,7 @@ from stackd.gitops.directory import DirectoryFiles
 from stackd.spec.decoding import decoded
 from stackd.spec.load import load_document, load_stack
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
+from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.takeover.compose_file import RelocationError, relocate_compose_file
 from stackd.takeover.container_types import FILES, FOLDER, Engine
 from stackd.takeover.result import ImportedStack, Note
@@ -52,6 +53,8 @@ def _reuse_compose_file(labels: Mapping[str, str], stack: ImportedStack, environ
     text = side_files.text(file.name)
     load_context = LoadContext(str(file), stack.name, side_files, environment, env_file_format=COMPOSE_FORMAT)
     loaded = load_stack(text, load_context)
+    if any(warning.code == NEEDS_BUILD for warning in loaded.warnings):  # Compose's versions name such images differently
+        raise RelocationError("it builds an image without naming it")
     if missing := sorted(stack.document["services"].keys() - {service.name for service in loaded.spec.services}):
         raise RelocationError(f"it does not define the running service {', '.join(missing)}")
     changed, notes = relocate_compose_file(decoded(text, file.name), load_document(text, load_context), stack.name)
