@@ -152,7 +152,8 @@ def test_port_proxy_drops_no_client_while_tasks_are_added_and_removed(relays: Re
 
     asking = threading.Thread(target=ask)
     asking.start()
-    for _ in range(50):
+    rounds = 0
+    while (rounds := rounds + 1) <= 50 or (len(heard) <= 50 and asking.is_alive()):  # a busy machine may delay the client
         join(relays, greeters[1], port)
         relays.withdraw("t1")
         relays.release_ports("t1")
