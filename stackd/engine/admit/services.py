@@ -155,6 +155,13 @@ def drop_service(draft: Draft, dirty: Dirty, service: Service, why: str) -> None
     dirty.mark([service.id])
 
 
+def version_to_edit(service: Service) -> Service:
+    """Return the version of a service that a manual change starts from. For a triggered job, that includes the changes that
+    wait for the end of its run.
+    """
+    return service.submitted if service.is_triggered else service
+
+
 def scale_service(draft: Draft, dirty: Dirty, given: ScaleService) -> Applied:
     service = service_of(draft, given.name, given.version)
     check_not_owned(draft, service.stack, override=given.override)
@@ -162,7 +169,7 @@ def scale_service(draft: Draft, dirty: Dirty, given: ScaleService) -> Applied:
         raise Refusal("service.scale.global", f"cannot scale {service.name}: a global service runs one task on every node")
     if not 0 <= given.replicas <= REPLICAS_MAX:
         raise Refusal("service.scale.range", f"replicas must be between 0 and {REPLICAS_MAX}, not {given.replicas}")
-    if given.replicas == service.settings.replicas:
+    if given.replicas == version_to_edit(service).settings.replicas:
         return Applied(changed=False, version=service.version)
     settings = msgspec.structs.replace(service.settings, replicas=given.replicas)
     if (version := service.next) is not None:
@@ -197,7 +204,8 @@ def set_spec(draft: Draft, dirty: Dirty, given: SetSpec) -> Applied:
         raise Refusal(
             "service.mode", f"cannot change the mode of service {service.name}", "remove the service and deploy it again"
         )
-    if given.spec == service.spec and given.settings == service.settings:
+    edited = version_to_edit(service)
+    if given.spec == edited.spec and given.settings == edited.settings:
         return Applied(changed=False, version=service.version)
     service = msgspec.structs.replace(service, next=None)  # this change supersedes the pending version
     rights = HostAccessChecker(draft, given.principal, given.role)
@@ -237,6 +245,9 @@ def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Appl
     if service.previous is None:
         raise Refusal("service.rollback.none", f"{service.name} has no previous spec to roll back to")
     existing_spec(draft, service.previous.spec)
+    if is_mid_run(draft, service):  # queued until the run's end, like any other change
+        previous = service.previous
+        return _submit(draft, dirty, service, previous.spec, previous.settings, given.principal, allowed=previous.allowed)
     if _is_owned(draft, service):
         service = msgspec.structs.replace(service, override=True)
     roll_back(draft, service, "manually requested rollback", keep_present=True)

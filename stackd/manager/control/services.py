@@ -23,6 +23,7 @@ from stackd.engine.admit.inputs import (
     SetSpec,
     StageContent,
 )
+from stackd.engine.admit.services import version_to_edit
 from stackd.engine.slots.slots import has_completed, is_live
 from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.store import View
@@ -135,7 +136,7 @@ class ServiceHandlers:
     @handles(control.UPDATE)
     async def update(self, request: control.UpdateRequest, caller: Caller) -> ServiceView:
         """Update a service. Raises Refused("service.stale") on a concurrent change."""
-        service = find_service(self._view, request.name)
+        service = version_to_edit(find_service(self._view, request.name))
         row = self._view.specs.get(service.spec)
         if row is None:
             raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")

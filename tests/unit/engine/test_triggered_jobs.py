@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from stackd.base.time import MINUTE, SECOND, Instant
-from stackd.engine.admit.inputs import ForceUpdate, FullPass, PauseService, ScaleService
+from stackd.engine.admit.inputs import ForceUpdate, FullPass, PauseService, RollbackService, ScaleService
 from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
 from stackd.engine.state.runs import RunResult
 from stackd.engine.state.task_state import TaskState
@@ -212,3 +212,26 @@ def test_ordinary_job_can_be_run_again_by_hand() -> None:
 )
 def test_command_that_does_not_fit_the_service_is_refused(wanted: ServiceSettings, command: Any, code: str) -> None:
     assert code_of(with_job(wanted=wanted).submit(command)) == code
+
+
+def test_rollback_of_a_job_waits_for_the_end_of_its_run() -> None:
+    cluster = with_job(wanted=settings(mode=ServiceMode.REPLICATED_JOB))
+    cluster.settle()
+    cluster.run(a_spec("slow"), scheduled())
+    cluster.submit(BY_HAND)
+    cluster.until(lambda: bool(cluster.running()))
+    (task,) = cluster.running()
+    cluster.submit(RollbackService(name=JOB, principal=TEST_USER))
+    cluster.rounds(3)
+    assert cluster.live() == [task]
+    cluster.report(task, TaskState.COMPLETE)
+    cluster.until(lambda: not cluster.service().is_triggered)
+
+
+def test_scaling_back_during_a_run_undoes_the_queued_scaling() -> None:
+    cluster = with_job("slow")
+    cluster.submit(BY_HAND)
+    cluster.until(lambda: bool(cluster.running()))
+    for replicas in (0, 1):
+        cluster.submit(ScaleService(name=JOB, replicas=replicas, principal=TEST_USER))
+    assert cluster.service().submitted.settings.replicas == 1

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.api.control.runs import FOLLOW_RUN, START_RUN, RunRequest
+from stackd.api.control.service import UPDATE, UpdateRequest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel, ReportTasks
 from stackd.engine.state.task_state import TaskState
@@ -52,3 +53,17 @@ def test_job_that_is_retried_without_limit_is_followed_until_its_first_failure()
 def test_preview_runs_a_scheduled_job_only_by_hand() -> None:
     (job,) = as_preview(a_stack("{schedule: '@daily'}"), "1").services
     assert job.settings.run == RunSettings()
+
+
+def test_updates_of_a_job_during_a_run_add_up() -> None:
+    async def update_twice() -> tuple[str, tuple[str, ...]]:
+        async with LiveManager().running() as live:
+            await live.submit(RaiseLevel(level=FEATURE_LEVEL))
+            await live.apply(a_stack("by-hand"))
+            await live.calls.call(START_RUN, RunRequest(name="shop_web"), ANN)
+            await live.calls.call(UPDATE, UpdateRequest(name="shop_web", image="next", as_written=True), ANN)
+            await live.calls.call(UPDATE, UpdateRequest(name="shop_web", env_add=("A=1",)), ANN)
+            container = live.view.specs[live.view.service_named("shop_web").submitted.spec].spec.container
+            return container.image, container.env
+
+    assert run(update_twice()) == ("next", ("A=1",))
