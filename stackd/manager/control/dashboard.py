@@ -228,6 +228,7 @@ class DashboardHandlers:
                 and cached.service is service
                 and cached.rollout is rollout
                 and cached.trouble is None
+                and (service.runs is None or service.runs.current is None)  # a run may wait for another service
             ):
                 trouble = self._show.condition(service)
                 cached = _CachedService(service, rollout, trouble, self._show.service(service, {service.id: trouble}))

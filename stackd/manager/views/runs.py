@@ -9,8 +9,9 @@ from functools import partial
 from stackd.api.run_views import RunsView, RunView
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.errors import StackdError
-from stackd.base.time import Instant
-from stackd.engine.slots.dependencies import startup_wait_reason
+from stackd.base.time import MINUTE, Instant
+from stackd.engine.slots.dependencies import dependencies_of, startup_wait_reason
+from stackd.engine.slots.health import DEGRADED, FAILED, service_health
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.triggered_jobs import tasks_of_run
 from stackd.engine.slots.update_order import update_blockers
@@ -19,12 +20,19 @@ from stackd.engine.state.runs import Run, Runs
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.cron import load_time_zone, next_after, next_times, parse_schedule
+from stackd.spec.stack import ServiceMode
 
 SKIPS_TOLERATED = 1
 """Number of scheduled times that a run may overlap before that is a problem."""
 
 RETRIES_TOLERATED = 2
 """Number of failed tasks after which a run that is still being retried needs attention."""
+
+WAIT_TOLERATED = 15 * MINUTE
+"""Time for which a run may wait for dependencies that have not failed."""
+
+LAG_TOLERATED = 5 * MINUTE
+"""Time by which a schedule may lag the wall clock, as it does after the clock has jumped ahead."""
 
 
 def next_scheduled_time(service: Service) -> Instant | None:
@@ -77,22 +85,26 @@ def _run_view(run: Run, message: str) -> RunView:
 
 def wait_reason(view: View, service: Service) -> str:
     """Describe what keeps the tasks of a job's current iteration from starting, or return ""."""
-    if why := startup_wait_reason(view, service) or next((one.why for one in update_blockers(view, service)), ""):
+    if why := _dependency_wait_reason(view, service):
         return why
     statuses = (view.status_of(task.id) for task in tasks_of_run(view, service, service.iteration) if is_live(task))
     return next((status.error for status in statuses if status.state < TaskState.RUNNING and status.error), "")
 
 
-def run_problems(view: View, _now: Instant) -> Iterator[ProblemView]:
+def _dependency_wait_reason(view: View, service: Service) -> str:
+    return startup_wait_reason(view, service) or next((one.why for one in update_blockers(view, service)), "")
+
+
+def run_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     """Yield the problems of all triggered jobs. The result of a one-off command is left to the user who ran it."""
     for service in view.services.values():
         if service.one_off is None:
-            yield from problems_of_job(view, service)
+            yield from problems_of_job(view, service, now)
 
 
-def problems_of_job(view: View, service: Service) -> Iterator[ProblemView]:
+def problems_of_job(view: View, service: Service, now: Instant) -> Iterator[ProblemView]:
     """Yield the problems of a triggered job: a failed last run, a current run that is stuck or too long, and a schedule that
-    is paused or can't be evaluated.
+    is paused, is late or can't be evaluated.
     """
     runs, name = service.runs, service.name
     if runs is None or service.removing:
@@ -110,21 +122,45 @@ def problems_of_job(view: View, service: Service) -> Iterator[ProblemView]:
         )
     if runs.current is not None:
         yield from _current_run_problems(view, service, runs, problem)
+        if why := _blocking_reason(view, service, now - runs.current.started_at):
+            then = f"fix the dependency, or stop the run with `stackd run --stop {name}`"
+            since = rfc3339(runs.current.started_at)
+            yield problem(kind="run-blocked", since=since, what=f"the run of {name} can't start", why=why, next=then)
+    yield from _schedule_problems(service, runs, now, problem)
+
+
+def _blocking_reason(view: View, service: Service, waited_ns: int) -> str:
+    """Describe the dependency that a job's run waits for if one of them is failing or the wait is long, or return ""."""
+    if not (why := _dependency_wait_reason(view, service)):
+        return ""
+    awaited = (*dependencies_of(view, service), *(one.service for one in update_blockers(view, service)))
+    is_failing = any(service_health(view, one).health in (DEGRADED, FAILED) for one in awaited)
+    return why if is_failing or waited_ns > WAIT_TOLERATED else ""
+
+
+def _schedule_problems(service: Service, runs: Runs, now: Instant, problem: partial[ProblemView]) -> Iterator[ProblemView]:
+    name, settings = service.name, service.submitted.settings
+    paused = partial(problem, level="know", kind="schedule-paused", what=f"the schedule of {name} is paused", expected=True)
     if runs.paused_at:
-        yield problem(
-            level="know",
-            kind="schedule-paused",
-            since=rfc3339(runs.paused_at),
-            what=f"the schedule of {name} is paused",
-            why=f"paused by {runs.paused_by}",
-            next=f"run `stackd service resume {name}` to resume it",
-            expected=True,
-        )
+        then = f"run `stackd service resume {name}` to resume it"
+        yield paused(since=rfc3339(runs.paused_at), why=f"paused by {runs.paused_by}", next=then)
+    elif runs.schedule and settings.mode is ServiceMode.REPLICATED_JOB and not settings.replicas:
+        yield paused(why="the job has 0 replicas", next=f"run `stackd service scale {name}=1` to resume it")
     try:
-        next_scheduled_time(service)
+        due = next_scheduled_time(service)
     except StackdError as error:
         what, then = f"the schedule of {name} can't be evaluated", "install tzdata on the managers, or change time_zone"
         yield problem(kind="schedule", code=error.code, what=what, why=error.message, next=then)
+        return
+    if due is not None and now - due > LAG_TOLERATED:
+        yield problem(
+            level="know",
+            kind="schedule-late",
+            since=rfc3339(due),
+            what=f"the scheduled run of {name} is late",
+            why="the leader's clock has jumped ahead, and schedules follow it gradually",
+            next=f"check the managers' clocks; `stackd run {name}` runs the job now",
+        )
 
 
 def _current_run_problems(view: View, service: Service, runs: Runs, problem: partial[ProblemView]) -> Iterator[ProblemView]:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from stackd.base.time import MINUTE
 from stackd.cli.render.runs import last_run, next_run
-from stackd.engine.admit.inputs import PauseService
+from stackd.engine.admit.inputs import PauseService, ScaleService
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.runs import run_problems
 from stackd.manager.views.services import service_view
 from stackd.spec.run import RunSettings
-from stackd.spec.stack import ServiceMode
-from tests.support.builders.engine import FLAPPING, TEST_USER, ToyCluster, a_spec, on, settings
+from stackd.spec.stack import Dependency, DependencyCondition, ServiceMode
+from tests.support.builders.engine import FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 from tests.support.builders.jobs import finished, next_minute, scheduled, with_job
 
 
@@ -81,3 +81,39 @@ def test_time_zone_that_the_leader_lacks_is_a_problem() -> None:
     cluster = with_job(wanted=settings(mode=ServiceMode.REPLICATED_JOB, run=run))
     assert problems(cluster) == [("act", "schedule")]
     assert columns(cluster) == ("never", "unknown")
+
+
+def waiting_for_a_migration() -> ToyCluster:
+    cluster = ToyCluster()
+    job = scheduled(depends_on=(Dependency(service="migrate", condition=DependencyCondition.COMPLETED),))
+    migration = ("migrate", a_spec("slow", restart=once()), settings(mode=ServiceMode.REPLICATED_JOB))
+    cluster.deploy(migration, ("web", a_spec(), job))
+    next_minute(cluster)
+    cluster.until(lambda: bool(cluster.running("shop_migrate")))
+    assert problems(cluster) == []
+    return cluster
+
+
+def test_run_that_a_failed_migration_holds_is_a_problem_at_once() -> None:
+    cluster = waiting_for_a_migration()
+    cluster.report(cluster.running("shop_migrate")[0], TaskState.FAILED, error="exit 3")
+    (problem,) = run_problems(cluster.view, cluster.now)
+    assert (problem.kind, problem.why) == ("run-blocked", "waits until shop_migrate has completed (0 of 1)")
+    assert service_view(cluster.view, cluster.service()).health == "degraded"
+
+
+def test_run_that_waits_long_for_a_dependency_is_a_problem() -> None:
+    cluster = waiting_for_a_migration()
+    cluster.round(20 * MINUTE)
+    assert ("act", "run-blocked") in problems(cluster)
+
+
+def test_schedule_that_lags_the_wall_clock_is_reported() -> None:
+    cluster = with_job()
+    assert [one.kind for one in run_problems(cluster.view, cluster.now + 60 * MINUTE)] == ["schedule-late"]
+
+
+def test_schedule_of_a_job_without_replicas_is_reported() -> None:
+    cluster = with_job()
+    cluster.submit(ScaleService(name="shop_web", replicas=0, principal=TEST_USER))
+    assert problems(cluster) == [("know", "schedule-paused")]
