@@ -17,8 +17,10 @@ from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.ingress_activity import Series
+from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import ContainerSpec, FailureAction, Mount, MountType, Placement, Route, TaskSpec, UpdateConfig
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
+from tests.support.builders.jobs import scheduled
 from tests.support.clients.browser import Browser
 from tests.support.fakes.dashboard_cluster import DashboardServer, a_recent_cluster, running_dashboard
 from tests.support.hosts.namespaces import loopback_host
@@ -265,4 +267,17 @@ def test_service_page_plots_the_last_hour_with_gaps_and_restarts(browser):
         captions = browser.run("[...document.querySelectorAll('.plots figcaption')].map(one => one.innerText.split('\\n'))")
         assert captions == [["CPU", "20%"], ["Memory", "300 MiB"], ["Network", "2 KiB/s in", "10 KiB/s out"]]
         assert browser.run("document.querySelector('.plots path.line0').getAttribute('d').split('M').length - 1") == 2
+        assert browser.console == []
+
+
+def test_dashboard_shows_the_runs_of_a_job_and_a_canary(browser: Browser) -> None:
+    cluster = a_recent_cluster(1)
+    for image in ("v1", "v2"):
+        cluster.deploy(("web", a_spec(image), settings(canary=CanarySettings())), ("report", a_spec(), scheduled("")))
+        cluster.rounds(10, SECOND)
+    with running_dashboard(cluster) as server:
+        browser.open(server.link(), "of 2:00; no route, so no requests are counted")
+        browser.run("location.hash = '#/stack/shop'")
+        browser.wait_for("No run yet. Next run: by hand")
+        browser.wait_for("running beside a canary")
         assert browser.console == []
