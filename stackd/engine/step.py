@@ -23,7 +23,7 @@ from stackd.base.time import Instant
 from stackd.engine.admit import admit
 from stackd.engine.admit.handover import finish_handovers
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
-from stackd.engine.admit.one_offs import remove_if_expired, schedule_removal
+from stackd.engine.admit.one_offs import remove_if_expired, retire_if_finished
 from stackd.engine.admit.previews import delete_discarded_volumes, expire_previews
 from stackd.engine.admit.promotion import track_health
 from stackd.engine.admit.references import collect_objects
@@ -213,7 +213,7 @@ def _advance_run(slots: SlotSet, dirty: Dirty) -> None:
     service = draft.services.get(service_id) or slots.service
     run = triggered_jobs.current_run(service)
     if service.one_off is not None:
-        schedule_removal(draft, service)
+        retire_if_finished(draft, dirty, service)
     elif run is None and service.next is not None:
         draft.more[service_id] = None
     elif run is not None and run.result is None and service.settings.depends_on and not has_started(draft, service):

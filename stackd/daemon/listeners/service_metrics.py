@@ -12,7 +12,7 @@ _LABELS = ("stack", "service")
 
 def service_metrics(view: View, monitor: UsageMonitor) -> list[Metric]:
     """Return the CPU time, memory, network traffic and restarts of each service. A service whose tasks can't be measured has
-    only its restarts.
+    only its restarts. One-off commands are left out, because each would add new series.
     """
     cpu = CounterMetricFamily("stackd_service_cpu_seconds", "CPU time that a service's tasks have used.", labels=_LABELS)
     memory = GaugeMetricFamily("stackd_service_memory_bytes", "Memory that a service's running tasks use.", labels=_LABELS)
@@ -20,7 +20,7 @@ def service_metrics(view: View, monitor: UsageMonitor) -> list[Metric]:
     sent = CounterMetricFamily("stackd_service_network_transmit_bytes", "Bytes that its tasks sent.", labels=_LABELS)
     restarts = CounterMetricFamily("stackd_service_restarts", "Tasks that the restart policy has replaced.", labels=_LABELS)
     for service_id, history in monitor.services.items():
-        if (service := view.services.get(service_id)) is None:
+        if (service := view.services.get(service_id)) is None or service.one_off is not None:
             continue
         labels, totals = (service.stack, service.name), history.totals
         restarts.add_metric(labels, totals.restarts)

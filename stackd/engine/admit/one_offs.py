@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.base.ids import ServiceId
+from stackd.base.ids import ServiceId, SpecDigest
 from stackd.base.records import Pairs
 from stackd.base.time import HOUR, Duration, after
 from stackd.engine.admit.inputs import Applied
@@ -17,6 +17,7 @@ from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff
 from stackd.engine.admit.runs import end_run
 from stackd.engine.admit.services import drop_service, existing_spec
 from stackd.engine.admit.validation import check_service
+from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.triggered_jobs import current_run
 from stackd.engine.slots.volumes import persistent_volumes
@@ -54,8 +55,10 @@ _PROXY_LABELS = ("traefik.", "caddy")
 
 
 def start_one_off(draft: Draft, dirty: Dirty, given: StartOneOff) -> Applied:
-    """Create the job that runs a one-off command."""
+    """Create the job that runs a one-off command. During a canary, it gets the version that the service's replicas run."""
     origin = service_of(draft, given.service)
+    if origin.previous is not None and unfinished_canary(draft, origin) is not None:
+        origin = replace(stable_version(origin), allowed=origin.previous.allowed)
     _check_request(draft, origin, given)
     _make_room(draft, dirty, origin.stack)
     spec = _one_off_spec(draft, origin, given)
@@ -66,14 +69,12 @@ def start_one_off(draft: Draft, dirty: Dirty, given: StartOneOff) -> Applied:
         run=RunSettings(timeout_ns=Duration(given.timeout_ns)),
     )
     check_service(draft, given.name, spec, settings, origin)
-    if (digest := spec_digest(spec)) not in draft.specs:
-        draft.put(SpecRow(digest=digest, spec=spec, staged_at=draft.now))
     slot = 0 if origin.settings.mode in GLOBAL_MODES else 1
     job = Service(
         id=ServiceId(draft.new_id()),
         stack=origin.stack,
         name=given.name,
-        spec=digest,
+        spec=_store(draft, spec),
         settings=settings,
         created_at=draft.now,
         updated_at=draft.now,
@@ -90,6 +91,12 @@ def start_one_off(draft: Draft, dirty: Dirty, given: StartOneOff) -> Applied:
     program = (*(given.entrypoint or ()), *given.command)[0]  # the arguments may contain secrets
     draft.event("job.started", job.name, f"one-off run of {program} with the settings of {origin.name}", stack=job.stack)
     return Applied(changed=True, version=job.version)
+
+
+def _store(draft: Draft, spec: TaskSpec) -> SpecDigest:
+    if (digest := spec_digest(spec)) not in draft.specs:
+        draft.put(SpecRow(digest=digest, spec=spec, staged_at=draft.now))
+    return digest
 
 
 def _check_request(view: View, origin: Service, given: StartOneOff) -> None:
@@ -198,7 +205,15 @@ def remove_if_expired(draft: Draft, dirty: Dirty, job: Service) -> Service:
     return draft.services.get(job.id) or job
 
 
-def schedule_removal(draft: Draft, job: Service) -> None:
-    """Set the timer for the removal of a finished one-off command."""
-    if job.runs is not None and job.runs.last is not None:
-        draft.wake(after(job.runs.last.finished_at, RETENTION), job.id)
+def retire_if_finished(draft: Draft, dirty: Dirty, job: Service) -> None:
+    """Set the timer for the removal of a finished one-off command, and take the networks, configs, secrets and mounts out of
+    its spec, so that they no longer count as in use.
+    """
+    if job.runs is None or job.runs.last is None:
+        return
+    draft.wake(after(job.runs.last.finished_at, RETENTION), job.id)
+    spec = existing_spec(draft, job.spec)
+    bare = replace(spec, networks=(), container=replace(spec.container, configs=(), secrets=(), credentials=None, mounts=()))
+    if bare != spec:
+        draft.put(replace(job, spec=_store(draft, bare)))
+        dirty.garbage = True

@@ -29,7 +29,8 @@ def remove_service(draft: Draft, dirty: Dirty, given: RemoveService) -> Applied:
     will restore it. The stack record stays, so that removing the stack afterwards succeeds.
     """
     service = service_of(draft, given.name)
-    check_not_owned(draft, service.stack, override=given.override)
+    if service.one_off is None:  # no source defines a one-off command
+        check_not_owned(draft, service.stack, override=given.override)
     drop_service(draft, dirty, service, "removed manually")
     draft.event("service.removing", service.name, "removed manually", stack=service.stack, principal=given.principal)
     stack = draft.stacks.get(service.stack)

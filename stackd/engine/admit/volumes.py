@@ -55,6 +55,7 @@ def _pin_to_node(draft: Draft, given: ReleaseVolume) -> str:
         if (row := draft.specs.get(service.spec)) is not None
         and given.name in persistent_volumes(row.spec)
         and service.settings.mode not in GLOBAL_MODES
+        and service.one_off is None
         for slot in range(1, service.settings.replicas + 1)
     )
     if not users:

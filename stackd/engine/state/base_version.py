@@ -18,6 +18,6 @@ def base_version(view: View) -> int:
 
     It is never 0, which in a request means that any state is acceptable.
     """
-    versions = sorted((row.key, row.version) for row in view.services.values() if not row.removing)
+    versions = sorted((row.key, row.version) for row in view.services.values() if not row.removing and row.one_off is None)
     versions += sorted((row.key, row.version) for row in view.stacks.values())
     return int.from_bytes(hashlib.sha256(encode(versions)).digest()[:_BYTES], "big") | 1

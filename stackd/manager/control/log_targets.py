@@ -39,9 +39,8 @@ class LogTarget:
         wanted = self.selector
         if wanted.task and (task := view.tasks.get(wanted.task)) is not None:
             return (task,)
-        services = [
-            one for one in view.services_of_stack(wanted.stack) if wanted.service in ("", one.name) and not one.removing
-        ]
+        members = (*view.services_of_stack(wanted.stack), *view.one_offs_of_stack(wanted.stack))
+        services = [one for one in members if wanted.service in ("", one.name) and not one.removing]
         if wanted.task or not (services or (not wanted.service and wanted.stack in view.stacks)):
             raise NotFound("service.unknown", f'"{wanted.task or wanted.service or wanted.stack}" was removed')
         tasks = (task for service in services for task in view.tasks_of_service(service.id))

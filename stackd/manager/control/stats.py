@@ -23,6 +23,7 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import SECOND
+from stackd.engine.slots.triggered_jobs import current_run
 from stackd.engine.state.model import Service, Task
 from stackd.manager.core.lookup import find_service, node_name
 from stackd.manager.core.writer import Writer
@@ -42,7 +43,7 @@ class StatsHandlers:
     async def stats(self, request: StatsRequest, caller: Caller) -> Stats:
         view = self._writer.view
         services = [find_service(view, name) for name in request.services] or [
-            service for service in view.services.values() if not service.removing
+            service for service in view.services.values() if not (service.removing or _is_finished_command(service))
         ]
         wanted = {service.id: (service, running_tasks(view, view.tasks_of_service(service.id))) for service in services}
         samples: dict[TaskId, TaskSample] = {}
@@ -97,6 +98,10 @@ class StatsHandlers:
             for at, point in self._monitor.history(services)
         )
         return StatsHistory(points=tuple(points))
+
+
+def _is_finished_command(service: Service) -> bool:
+    return service.one_off is not None and current_run(service) is None
 
 
 def _task_stats(task: str, node: str, sample: TaskSample, memory_limit: int) -> TaskStats:

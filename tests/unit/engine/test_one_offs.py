@@ -9,13 +9,18 @@ from msgspec.structs import replace
 
 from stackd.base.time import HOUR, MINUTE
 from stackd.engine.admit import one_offs
-from stackd.engine.admit.inputs import RemoveStack, Reply, RestartVolumeUsers, ScaleService
+from stackd.engine.admit.inputs import RemoveObject, RemoveService, RemoveStack, Reply, RestartVolumeUsers, ScaleService
 from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff
 from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.base_version import base_version
+from stackd.engine.state.model import Source
 from stackd.engine.state.runs import RunResult
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import SourceKind
+from stackd.manager.control.log_targets import present_target
 from stackd.manager.jobs.results import Outcome, outcome_of
-from stackd.spec.stack import CONTAINER, Mount, MountType, Port, TaskSpec
+from stackd.spec.canary import CanarySettings
+from stackd.spec.stack import CONTAINER, ExternalKind, Mount, MountType, NetworkAttachment, NetworkSpec, Port, TaskSpec
 from tests.support.builders.engine import ENDING, TEST_USER, ToyCluster, a_spec, on, settings
 from tests.support.builders.jobs import code_of
 
@@ -158,3 +163,48 @@ def test_command_cannot_be_scaled() -> None:
     cluster = with_service()
     start(cluster)
     assert code_of(cluster.submit(ScaleService(name=NAME, replicas=2, principal=TEST_USER))) == "run.not_job"
+
+
+def test_only_a_running_command_keeps_its_network_in_use() -> None:
+    objects = {"networks": (NetworkSpec(name="back"),)}
+    cluster = with_service()
+    cluster.run(a_spec(networks=(NetworkAttachment(network="back"),)), settings(0), objects=objects)
+    start(cluster)
+    cluster.until(lambda: bool(cluster.running(NAME)))
+    cluster.run(a_spec(), settings(0), objects=objects)
+    removal = RemoveObject(kind=ExternalKind.NETWORK, name="back", principal=TEST_USER)
+    assert code_of(cluster.submit(removal)) == "object.in_use"
+    cluster.report(cluster.running(NAME)[0], TaskState.COMPLETE)
+    assert code_of(cluster.submit(removal)) == ""
+    assert outcome(cluster) == Outcome(0)
+
+
+def test_command_can_be_removed_from_a_stack_of_a_git_source() -> None:
+    cluster = with_service()
+    cluster.put(Source(name="ops", kind=SourceKind.GIT, location="/repo"))
+    cluster.run(a_spec(), source="ops", adopt=True)
+    start(cluster)
+    assert code_of(cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))) == "deploy.owned"
+    assert code_of(cluster.submit(RemoveService(name=NAME, principal=TEST_USER))) == ""
+
+
+def test_command_does_not_make_a_plan_stale() -> None:
+    cluster = with_service()
+    planned = base_version(cluster.view)
+    start(cluster)
+    assert base_version(cluster.view) == planned
+
+
+def test_command_has_the_version_of_the_replicas_during_a_canary() -> None:
+    cluster = with_service()
+    cluster.run(a_spec("v2"), settings(canary=CanarySettings()))
+    start(cluster)
+    cluster.until(lambda: bool(cluster.running(NAME)))
+    assert cluster.images(NAME) == ["v1"]
+
+
+def test_log_of_a_command_is_found_by_its_name_and_by_its_stack() -> None:
+    cluster = with_service(replicas=0)
+    start(cluster)
+    for name in (NAME, "shop"):
+        assert present_target(cluster.view, name).tasks(cluster.view) == cluster.tasks(NAME) != []

@@ -7,12 +7,13 @@ from stackd.api.control.stats import StatsHistoryRequest, StatsRequest
 from stackd.base.errors import NotFound, Unavailable
 from stackd.base.time import SECOND
 from stackd.daemon.listeners.service_metrics import service_metrics
+from stackd.engine.admit.run_inputs import StartOneOff
 from stackd.engine.schedule.filters import LEVEL_6_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.control.stats import StatsHandlers
 from stackd.manager.usage.monitor import HISTORY_POINTS, INTERVAL_SECONDS, UsageMonitor
 from stackd.simulation.loop import run
-from tests.support.builders.engine import ToyCluster, a_spec, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 
 
 class Leader:
@@ -138,3 +139,20 @@ def test_stats_name_the_tasks_of_silent_and_older_nodes(leader):
     )
     with pytest.raises(NotFound):
         run(leader.handlers.stats(StatsRequest(services=("nobody",)), None))
+
+
+def test_one_off_command_is_listed_only_while_it_runs_and_has_no_metrics():
+    leader = Leader()
+    cluster = leader.cluster
+
+    def listed():
+        return [one.service for one in run(leader.handlers.stats(StatsRequest(), None)).items]
+
+    cluster.submit(StartOneOff(name="once", service="shop_web", command=("sh",), principal=TEST_USER))
+    cluster.until(lambda: bool(cluster.running("once")))
+    leader.poll()
+    assert "once" in listed()
+    families = service_metrics(leader.view, leader.monitor)
+    assert {sample.labels["service"] for family in families for sample in family.samples} == {"shop_web"}
+    cluster.report(cluster.running("once")[0], TaskState.COMPLETE)
+    assert listed() == ["shop_web"]
