@@ -20,6 +20,7 @@ from stackd.gitops.settings import DeployRules, SourceSettings
 from stackd.gitops.snapshot import SourceTree
 from stackd.spec.compose_dialect import PROJECT_NAME
 from stackd.spec.load_context import COMPOSE_FORMAT
+from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.shorthand import MAX_NAME, parse_or_default, stack_name
 
 _PREFERRED = ("stack.yaml", "stack.yml", "compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
@@ -55,13 +56,15 @@ def propose_settings(
     second = StackReader({}, settings=replace(settings, include=tuple(map(pattern_for, further))))
     files = second.read(tree, root_name).files
     parts = set(further) & second.paths_read(with_stack_files=True)
-    files = tuple(file for file in files if file.path not in parts)
+    unbuilt = {stack.file for stack in found.stacks if any(one.code == NEEDS_BUILD for one in stack.warnings)}
+    examples = sorted(path for path in unbuilt if not _may_be_deployed(path))
+    files = tuple(file for file in files if file.path not in {*parts, *examples})
     listed = [file.path for file in files if file.path not in paths or not _counts_everywhere(file.path)]
     skipped = [path for path, reason in found.skipped.items() if not reason.endswith(NEEDS_INCLUDE)]
     return replace(
         settings,
         include=tuple(map(pattern_for, listed)),
-        exclude=tuple(map(pattern_for, skipped)),
+        exclude=tuple(map(pattern_for, (*skipped, *examples))),
         names=_names(tree, files, variables_in),
     )
 
