@@ -75,7 +75,9 @@ def _with_checked_host_access(view: View, given: Input, apply: Callable[[], Appl
         case DeployRevision():
             _check_revision(view, rights, given)
         case SetSpec() | CreateService():
-            effects.service(given.name, view.service_named(given.name), given.spec, given.settings)
+            present = view.service_named(given.name)
+            stack = given.stack if isinstance(given, CreateService) else present.stack if present is not None else ""
+            _Effects(view, rights, stack).service(given.name, present, given.spec, given.settings)
         case CreateFile() | UpdateFile():
             effects.file(given.kind, given.file)
         case CreateNetwork():
@@ -150,6 +152,8 @@ class _Effects:
         self.volumes(
             "write to", writable.difference(*(_volumes(one.spec, *named, writable=True) for one in known)), but=present
         )
+        if row.spec.network_of and all(unresolved_spec(one.spec) != unresolved_spec(row.spec) for one in known):
+            self._network_owner(row.spec.network_of, name)
         if hook := _hook(settings):
             is_new = hook not in map(_hook, before)
             reached = _volumes(row.spec, *named).difference(*(_volumes(one.spec, *named) for one in known if not is_new))
@@ -157,6 +161,14 @@ class _Effects:
             own = granted_specs(self._view, present, tasks=True) if present is not None and is_new else ()
             others = self._mounting(reached, but=present)
             self._require("set the command to run before backups", (*own, *others), with_node_files=True)
+
+    def _network_owner(self, key: str, user: str) -> None:
+        """Check the rights for the service whose network namespace the service `user` enters. That may be the host's, or be on
+        a macvlan network.
+        """
+        owner = self._view.service_named(self._view.full_service_name(self._stack, key))
+        specs = granted_specs(self._view, owner, previous=True, tasks=True) if owner is not None else ()
+        self._require(f"run {user} in the network of another service", specs, with_node_files=False)
 
     def volumes(self, verb: str, names: set[str], but: Service | None = None) -> None:
         """Check that a caller who changes the data in volumes is allowed the host resources and privileges of all services that

@@ -37,6 +37,7 @@ from stackd.spec.stack import (
     MountType,
     NetworkAttachment,
     NetworkSpec,
+    ServiceSettings,
     TaskSpec,
 )
 from tests.support.builders.engine import NO_WAIT, TEST_USER, ToyCluster, settings
@@ -205,3 +206,14 @@ def test_privilege_checked_only_by_managers_is_refused_if_new_and_warned_about_i
     cluster.put(msgspec.structs.replace(cluster.service(), allowed=("/srv",)))  # as an earlier release admitted it
     assert isinstance(deploy(cluster, ANN, plain("v2", **fields)), Applied)
     assert any("only with `host`" in one.message for one in warnings_of(cluster.view, "shop"))
+
+
+@pytest.mark.parametrize(("network", "is_allowed"), [("host", False), ("lan", False), ("bridge", True)])
+def test_sharing_the_network_of_a_service_needs_its_rights(cluster: ToyCluster, network: str, is_allowed: bool) -> None:
+    cluster.submit(CreateNetwork(spec=LAN, principal=ROOT))
+    owner = "vpn", plain(networks=(NetworkAttachment(network=network),)), ServiceSettings()
+    sidecar = "web", msgspec.structs.replace(plain(), network_of="vpn"), ServiceSettings()
+    assert isinstance(cluster.deploy(owner, principal=ROOT), Applied)
+    assert isinstance(cluster.deploy(owner, sidecar, principal=ANN), Applied if is_allowed else Rejected)
+    assert isinstance(cluster.deploy(owner, sidecar, principal=ROOT), Applied)
+    assert isinstance(cluster.deploy(owner, sidecar, principal=ANN), Applied)
