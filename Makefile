@@ -7,8 +7,9 @@ PIP := -m pip --quiet --disable-pip-version-check
 ARGS ?=
 
 DEPLOY := tests/integration/cli/test_demo.py::test_demo_serves_a_request_and_cleans_up
-RESOLVE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --universal \
-  --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links pyproject.toml
+COMPILE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --universal \
+  --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links
+RESOLVE := $(COMPILE) pyproject.toml
 UPGRADE ?= --upgrade
 
 # The start gate's binaries are committed, so that installing stackd needs no compiler. Builds differ between Zig versions.
@@ -28,7 +29,7 @@ define environment
 endef
 
 .PHONY: help env demo test test-long test-current test-lowest test-targets test-vm deb check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
-  churn attack soak commits mutants release-record cli-reference clean $(GATE_BUILDS) $(INIT_BUILDS)
+  churn attack soak commits mutants release-record cli-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 help:            ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*##/\t/' | expand -t 16
@@ -126,9 +127,19 @@ lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the l
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt --extra notify
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-dev.txt --extra dev
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
+	$(COMPILE) $(UPGRADE) --output-file packaging/requirements-docs.txt packaging/requirements-docs.in
 
 cli-reference: $(STAMP)  ## regenerate docs/reference/cli.md from the commands' help
 	$(BIN)/python -m docs.cli_reference docs/reference/cli.md
+
+build/docs/.installed: packaging/requirements-docs.txt
+	$(PYTHON) -m venv $(@D)
+	$(@D)/bin/python $(PIP) install --no-compile --require-hashes --requirement $<
+	@touch $@
+
+docs: build/docs/.installed  ## build the manual into a searchable site in build/site; broken links fail the build
+	build/docs/bin/mkdocs build
+	@echo "To read it, run: $(PYTHON) -m http.server --bind 127.0.0.1 --directory build/site"
 
 bench: $(STAMP)  ## NAME=single-node: run a benchmark and print its figures as JSON lines
 	$(BIN)/python -m benchmarks.run $(NAME) $(ARGS)

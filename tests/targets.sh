@@ -11,6 +11,8 @@ make env
 make check ARGS='-k test_targets'
 make demo ARGS='--once --executor process'
 make cli-reference  # writes the same text again, since `make test` has checked that the page is current
+make docs
+grep -q 'Rotate the database password' build/site/search/search_index.json
 make check-enter
 make test-long ARGS='--collect-only -qq'
 make deb DEB_ARGS=--this-python
