@@ -1,0 +1,98 @@
+"""The commands of docs/getting-started/tutorial.md work as they are printed, with a real daemon and real servers.
+
+The host is a network namespace without systemd or access to a registry, which makes three differences:
+
+- The test starts the daemon instead of running the section that installs it. `tests/vm` covers the package.
+- The images of Docker Hub are built from Debian's packages, and pushed to the new cluster.
+- The reader's `docker` command is a script that hands out such an image with the shop's code. Tasks run on a real Docker Engine.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.hosts.cluster import ClusterNode, cluster_of
+from tests.support.hosts.dockerd import private_dockerd
+from tests.support.hosts.namespaces import network_of_hosts
+from tests.support.hosts.node import STACKD
+from tests.support.images import applications
+from tests.support.images.archives import entry, layer
+from tests.support.transcripts import Shell, Step, steps
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.needs("root", "net", "docker", "git", "haproxy", "restic", "postgres", "applications"),
+    pytest.mark.timeout(2400),
+]
+
+CHECKOUT = Path(__file__).parents[3]
+PAGE = CHECKOUT / "docs/getting-started/tutorial.md"
+INSTALLATION = "Install stackd"
+SECONDS = 600.0
+SETTLE_SECONDS = 60.0
+"""How long a response may take to show what happens in the background, such as a shipped order or a new certificate."""
+
+DOCKER = """#!/bin/sh
+case "$*" in
+  "build -t shop:1 shop") test -f shop/Dockerfile ;;
+  "save shop:1") cat ~/shop.tar ;;
+  *) echo "the test has no stand-in for docker $*" >&2; exit 1 ;;
+esac
+"""
+
+
+class Reader:
+    """A person who follows the tutorial on a host where stackd is installed."""
+
+    def __init__(self, node: ClusterNode, home: Path) -> None:
+        self.node = node
+        self.home = home
+        (home / "stackd").symlink_to(CHECKOUT)
+        (home / "bin").mkdir()
+        (home / "bin/docker").write_text(DOCKER)
+        (home / "bin/docker").chmod(0o755)
+        code = layer(entry("app/shop.py", (CHECKOUT / "examples/stacks/shop/shop.py").read_bytes(), mode=0o644))
+        (home / "shop.tar").write_bytes(applications.gunicorn_image("shop:1", code))
+        path = os.pathsep.join([str(home / "bin"), str(Path(STACKD[0]).parent), os.environ["PATH"]])
+        self.shell = Shell(home, node.where, {"PATH": path, "LANG": "C.UTF-8", "STACKD_DATA_DIR": str(node.data)})
+
+    def follow(self, step: Step) -> str:
+        """Run a step, check its result and return its output. A step that only reads pages is repeated until it matches."""
+        only_reads = all(command.startswith("curl") and "POST" not in command for command in step.commands)
+        deadline = time.monotonic() + (SETTLE_SECONDS if only_reads else 0)
+        while not step.matches(done := self.shell.run(step, SECONDS)):
+            assert time.monotonic() < deadline, f"{step}\nexit code {done.returncode}\n{done.stdout}\n{self.node.report()}"
+            time.sleep(0.5)
+        if "stackd cluster init" in step.commands:
+            self._push_public_images()
+        return done.stdout
+
+    def _push_public_images(self) -> None:
+        for image in (applications.postgres_image, applications.redis_image, applications.nginx_image):
+            (self.home / "image.tar").write_bytes(image())
+            done = self.node.cli("image", "push", "--file", self.home / "image.tar", seconds=SECONDS)
+            assert done.code == 0, done.err
+
+
+@pytest.fixture
+def reader(tmp_path: Path) -> Iterator[Reader]:
+    """Provide a reader whose host runs Docker Engine and an idle daemon, as it does after the installation."""
+    with (
+        network_of_hosts(1) as network,
+        private_dockerd(namespace=network.hosts[0].namespace, hostname="node1", firewall=True) as engine,
+        cluster_of(1, engines=[engine], network=network) as cluster,
+    ):
+        yield Reader(cluster[0], tmp_path)
+
+
+def test_tutorial_commands_work_as_printed(reader: Reader) -> None:
+    printed = [step for step in steps(PAGE) if step.section != INSTALLATION]
+    assert len(printed) > 25
+    for step in printed:
+        print(f"--- {step.section}", *step.commands, reader.follow(step), sep="\n")
+    reader.node.eventually(lambda: reader.node.status().health == "healthy", "the tutorial leaves a healthy cluster")
