@@ -1,7 +1,7 @@
 """Runs the commands of a documentation page as they are printed.
 
-A code block without a language holds commands that must succeed. A `console` block holds commands after `$ ` and their output, in
-which `...` matches any text. Other blocks are not commands.
+A code block without a language holds commands that must succeed. A `console` block has commands after `$ ` and their output,
+in which `...` matches any text. Other blocks are not commands.
 """
 
 from __future__ import annotations

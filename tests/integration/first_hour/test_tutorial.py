@@ -4,7 +4,7 @@ The host is a network namespace without systemd or access to a registry, which m
 
 - The test starts the daemon instead of running the section that installs it. `tests/vm` covers the package.
 - The images of Docker Hub are built from Debian's packages, and pushed to the new cluster.
-- The reader's `docker` command is a script that hands out such an image with the shop's code. Tasks run on a real Docker Engine.
+- The `docker` command is a script that hands out such an image with the shop's code. Tasks run on a real Docker Engine.
 """
 
 from __future__ import annotations
