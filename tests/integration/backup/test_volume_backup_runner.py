@@ -44,7 +44,9 @@ class FakeNode:
         self.is_paused = False
         self.exit_code = 0
         worker: Any = SimpleNamespace(
-            controller=self, status=SimpleNamespace(state=TaskState.RUNNING), assignment=SimpleNamespace(id=TaskId("t1"))
+            controller=self,
+            status=SimpleNamespace(state=TaskState.RUNNING),
+            assignment=SimpleNamespace(desired=TaskState.RUNNING, id=TaskId("t1")),
         )
         self._workers = [worker]
         self.keeper = VolumeBackupRunner(self, self, PausedTasks(MemoryTaskStates(), lambda _: worker), lambda: "east")  # type: ignore[arg-type]
