@@ -6,7 +6,7 @@ from tests.vm.guest import eventually
 from tests.vm.lab import commands_in, run_in_task, service_on
 
 GUIDE = "getting-started/install.md"
-PROCESSES = "pgrep -af '[/]usr/lib/stackd|[h]ttpd|[/]var/lib/stackd'"
+PROCESSES = "pgrep --ignore-ancestors -af '/usr/lib/stackd|httpd|/var/lib/stackd'"
 LEFTOVERS = f"""
     {PROCESSES}
     ip -brief link | grep -E '^(stackd|sdwg)'
@@ -38,7 +38,6 @@ def test_remove_guide_on_a_worker_leaves_only_its_volumes(lab, worker):
     worker.run(f"yes | {{\n{commands_in(GUIDE, 'Remove')}}}")
     assert_only_the_volume_is_left(worker, "/var/lib/docker/volumes")
     lab.remove(worker.name)
-    lab.manager.stackd("node", "rm", "--force", worker.name)
 
 
 def test_removing_the_package_stops_tasks_and_installing_it_again_resumes_them(lab, manager):
