@@ -30,9 +30,8 @@ services:
       migrate: {condition: service_completed_successfully}
     healthcheck:
       test: [CMD, python3, -c, "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8000/up')"]
-      interval: 10s
+      interval: 5s
       start_period: 2m
-      start_interval: 1s
     deploy:
       replicas: 2
       update_config: {order: start-first}
@@ -75,9 +74,8 @@ services:
     volumes: [pgdata:/var/lib/postgresql/data]
     healthcheck:
       test: [CMD, pg_isready, -h, 127.0.0.1, -U, shop]
-      interval: 10s
+      interval: 5s
       start_period: 2m
-      start_interval: 1s
     x-stackd:
       backup:
         schedule: "0 3 * * *"
