@@ -6,7 +6,9 @@ in which `...` matches any text. Other blocks are not commands.
 
 from __future__ import annotations
 
+import os
 import re
+import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -56,7 +58,7 @@ class Shell:
         """Run a step's commands. They stop at the first failure, unless the page's next command is `echo $?`."""
         strict = [] if "echo $?" in step.commands else ["set -e -o pipefail"]
         save = """trap '{ export -p; echo "cd ${PWD@Q}"; } > ~/.session' EXIT"""
-        return subprocess.run(
+        with subprocess.Popen(
             [*self._enter, "bash", "-c", "\n".join([". ~/.session", save, *strict, *step.commands])],
             cwd=self._home,
             env=self._variables,
@@ -64,6 +66,11 @@ class Shell:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=seconds,
-            check=False,
-        )
+            start_new_session=True,
+        ) as shell:
+            try:
+                output, _ = shell.communicate(timeout=seconds)
+            except BaseException:
+                os.killpg(shell.pid, signal.SIGKILL)  # the command that is running, as well as the shell
+                raise
+        return subprocess.CompletedProcess(shell.args, shell.returncode, output)
