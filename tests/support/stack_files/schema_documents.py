@@ -21,6 +21,7 @@ OWN_KEY = "own"
 
 TEXTS = (
     "x", "", "yes", "3", "-1", "0440", "1.5", "10s", "64M", "/srv/a", "a=b", "8080:80", "3.8", "tcp", "DNSRR", "${TAG}", "é",
+    "every_12h",
 )  # fmt: skip
 """Sample strings for generated stack files, each valid for some keys and invalid for others."""
 
