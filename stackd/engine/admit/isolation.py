@@ -141,7 +141,7 @@ def _check_duplicates(view: View, new: list[RouteClaim]) -> None:
                 raise Refusal(
                     "deploy.route.conflict",
                     f"{claim.service} requests the route {claim.route}{how}, which is already used by {holder.service}",
-                    "use another host name or path, or remove the other service first",
+                    "use another host name or path (in an overlay, with `route: !override`), or remove the other service first",
                 )
 
 
