@@ -177,6 +177,7 @@ class ServiceView(View, frozen=True, kw_only=True):
     - `has_previous`: the service can be rolled back.
     - `runs`: set for a job that runs on a schedule or by hand, and for a one-off command.
     - `removing`: the service was removed, and its tasks have yet to stop. A new service may already have its name.
+    - `waits_for`: the dependencies that keep the service from starting, or its new version from rolling out.
     """
 
     id: str
@@ -208,6 +209,7 @@ class ServiceView(View, frozen=True, kw_only=True):
     has_previous: bool = True
     removing: bool = False
     runs: RunsView | None = None
+    waits_for: tuple[str, ...] = ()
 
 
 class WarningView(View, frozen=True, kw_only=True):

@@ -156,7 +156,7 @@ def _raise_unless_converged(results: tuple[Verdict, ...]) -> None:
         (RolloutResult.FAILED, RolloutFailed, "rollout.failed"),
         (RolloutResult.ROLLED_BACK, RolledBack, "rollout.rolled_back"),
     ):
-        ended = [verdict for verdict in results if verdict.result is standing]
+        ended = sorted((one for one in results if one.result is standing), key=lambda one: one.problem is None)
         if ended:
             sentences = "; ".join(f"{_format_reason(one)}{_last_log_line(one)}" for one in ended)
             raise kind(code, sentences, hint=_next_step(ended[0]))

@@ -76,7 +76,23 @@ def verdicts(services: Iterable[ServiceView], expectation: RolloutExpectation) -
         for name in expectation.services
     ]
     leaving = [_evaluate_removal(name, present.get(name)) for name in expectation.gone]
-    return (*waited, *leaving)
+    return (*_with_failed_dependents(waited, present), *leaving)
+
+
+def _with_failed_dependents(evaluated: list[Verdict], services: Mapping[str, ServiceView]) -> list[Verdict]:
+    """Count a service as failed if it waits for a failed one, directly or through others. It would wait until the timeout."""
+    by_name = {verdict.name: verdict for verdict in evaluated}
+    dependents: dict[str, list[str]] = {}
+    for service in services.values():
+        for name in service.waits_for:
+            dependents.setdefault(name, []).append(service.name)
+    failed = [verdict.name for verdict in evaluated if verdict.result is RolloutResult.FAILED]
+    for name in failed:  # the list grows
+        for dependent in filter(None, map(by_name.get, dependents.get(name, ()))):
+            if dependent.result is RolloutResult.WAITING:
+                by_name[dependent.name] = Verdict(dependent.name, RolloutResult.FAILED, f"waits for {name}, which has failed")
+                failed.append(dependent.name)
+    return list(by_name.values())
 
 
 def outcome(evaluated: Iterable[Verdict]) -> RolloutResult:

@@ -36,6 +36,14 @@ def startup_wait_reason(view: View, service: Service) -> str:
     return next(unmet_dependencies(view, service), "")
 
 
+def startup_blockers(view: View, service: Service) -> list[str]:
+    """Return the names of the dependencies that keep a service from getting its first tasks."""
+    wanted = service.settings.depends_on
+    if not wanted or has_started(view, service):
+        return []
+    return [_full_name(service, one) for one in wanted if _unmet_condition(view, service, one)]
+
+
 def unmet_dependencies(view: View, service: Service) -> Iterator[str]:
     """Yield a message for each unmet `depends_on` condition of the service."""
     return (why for one in service.settings.depends_on if (why := _unmet_condition(view, service, one)))

@@ -9,9 +9,11 @@ from stackd.api.views import CanaryView, PortView, RefusalView, RolloutView, Ser
 from stackd.base.ids import SpecDigest
 from stackd.base.time import Instant
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
+from stackd.engine.slots.dependencies import startup_blockers
 from stackd.engine.slots.health import PROGRESSING, service_condition
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
@@ -74,9 +76,14 @@ def service_view(
         refused=_refusal_view(view, service) if trouble else None,
         failures=sum(task.failures for task in live) if trouble else 0,
         problem=service_problem(view, service, trouble, now),
+        waits_for=_awaited_dependencies(view, service) if trouble else (),
         has_previous=service.previous is not None,
         runs=runs_view(view, service),
     )
+
+
+def _awaited_dependencies(view: View, service: Service) -> tuple[str, ...]:
+    return tuple(sorted({*startup_blockers(view, service), *(one.service.name for one in update_blockers(view, service))}))
 
 
 def _refusal_view(view: View, service: Service) -> RefusalView | None:

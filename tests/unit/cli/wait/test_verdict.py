@@ -164,3 +164,19 @@ def test_progress_of_a_job_counts_completed_runs() -> None:
     job = a_service(converged=False, replicas=4, completed=1, running=2, iteration=1, message="1 of 4 runs have completed")
     (line,) = progress_lines(verdicts([job], WEB), [job]).values()
     assert line == "shop_web  [##--------] 1/4 completed, 2 running  1 of 4 runs have completed"
+
+
+def test_wait_ends_when_only_the_dependents_of_a_rejected_service_are_left() -> None:
+    refused = RefusalView(reason="no such image", at="2026-05-01T11:59:00.000Z")
+    services = [
+        a_service(name="shop_web", converged=False, waits_for=("shop_migrate",)),
+        a_service(name="shop_migrate", converged=False, waits_for=("shop_db",)),
+        a_service(name="shop_db", converged=False, refused=refused),
+        a_service(name="shop_worker", converged=False, waits_for=("shop_cache",)),
+    ]
+    found = verdicts(services, RolloutExpectation(services=tuple(one.name for one in services)))
+    assert [(one.result, one.reason) for one in found[:2]] == [
+        (RolloutResult.FAILED, "waits for shop_migrate, which has failed"),
+        (RolloutResult.FAILED, "waits for shop_db, which has failed"),
+    ]
+    assert found[3].result is RolloutResult.WAITING
