@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from stackd import __version__
 from stackd.api.control.service import (
     APPLY,
     EVENTS,
@@ -165,7 +166,7 @@ def test_events_follow_exits_promptly_with_130_on_sigint(host: str) -> None:
 @pytest.mark.parametrize(
     ("arguments", "code", "stdout", "stderr"),
     [
-        (("version",), 0, "stackd 0.", ""),
+        (("version",), 0, f"stackd {__version__}", ""),
         (("service", "ls", "--host", "unix:///nowhere/stackd.sock"), 1, "", "error[api.no_daemon]"),
         (("service", "ls", "--nothing"), 64, "", "No such option"),
     ],
