@@ -32,12 +32,17 @@ def is_same_spec(stored: TaskSpec, wanted: TaskSpec) -> bool:
     """Return True if a service's stored task spec is the one that a deployment of `wanted` results in, whatever digest
     its image tag is resolved to.
     """
+    defined = as_defined(stored, wanted)
+    container = msgspec.structs.replace(defined.container, digest=wanted.container.digest)
+    return msgspec.structs.replace(defined, container=container) == wanted
+
+
+def as_defined(stored: TaskSpec, wanted: TaskSpec) -> TaskSpec:
+    """Return a service's stored task spec without the differences from `wanted` that are no change of its definition."""
     here, there = stored.container, wanted.container
-    container = msgspec.structs.replace(
-        here, digest=there.digest, configs=_unfilled(here.configs, there), secrets=_unfilled(here.secrets, there)
-    )
+    container = msgspec.structs.replace(here, configs=_unfilled(here.configs, there), secrets=_unfilled(here.secrets, there))
     socket = stored.docker_socket if wanted.docker_socket else ""
-    return msgspec.structs.replace(stored, force=wanted.force, docker_socket=socket, container=container) == wanted
+    return msgspec.structs.replace(stored, force=wanted.force, docker_socket=socket, container=container)
 
 
 def _unfilled(refs: tuple[FileRef, ...], wanted: ContainerSpec) -> tuple[FileRef, ...]:

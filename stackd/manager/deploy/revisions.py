@@ -25,7 +25,7 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.admit.revisions import can_restore, has_converged, inherited_failure, last_good_revision, latest_revision
-from stackd.engine.state.definitions import has_definition
+from stackd.engine.state.definitions import as_defined, has_definition
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision
@@ -208,7 +208,7 @@ def _rollback_changes(view: View, manifests: dict[str, StackManifest], gone: Seq
             elif not service.iteration or (service.is_triggered and one.settings.run):
                 running = msgspec.structs.replace(service, next=None)
                 now = ServiceManifest(name=one.name, spec=service.spec, settings=service.settings)
-                yield from () if has_definition(view, running, one) else _updates(view, name, now, one)
+                yield from () if has_definition(view, running, one) else _updates(view, name, now, one, is_stored=True)
 
 
 def _rollback_warnings(view: View, rollback: _Rollback) -> Iterator[str]:
@@ -334,10 +334,14 @@ def _changes(view: View, old: StackManifest | None, new: StackManifest | None) -
                 yield RevisionChangeView(service=stack.name, action="update", field=f"{kind}.{name}")
 
 
-def _updates(view: View, service: str, before: ServiceManifest, after: ServiceManifest) -> Iterator[RevisionChangeView]:
-    """Yield the stack file keys that differ between two versions of a service."""
+def _updates(
+    view: View, service: str, before: ServiceManifest, after: ServiceManifest, *, is_stored: bool = False
+) -> Iterator[RevisionChangeView]:
+    """Yield the stack file keys that differ between two versions of a service. With `is_stored`, `before` has the spec of a
+    stored service, in which the engine has filled in values.
+    """
     old, new = view.specs.get(before.spec), view.specs.get(after.spec)
-    specs = changed_fields(old.spec, new.spec) if old is not None and new is not None else []
+    specs = changed_fields(as_defined(old.spec, new.spec) if is_stored else old.spec, new.spec) if old and new else []
     for change in (*changed_fields(before.settings, after.settings), *specs):
         key, was, will = summarize_change(*change)
         yield RevisionChangeView(service=service, action="update", field=key, before=was, after=will)

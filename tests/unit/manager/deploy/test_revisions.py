@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.api.control.revisions import DIFF, PREVIEW_ROLLBACK, ROLLBACK_REVISION, DiffRequest, RollbackRevisionRequest
-from stackd.api.control.service import HISTORY, STATUS, HistoryRequest
+from stackd.api.control.service import CREATE_SECRET, HISTORY, STATUS, FileRequest, HistoryRequest
 from stackd.api.control.sources import (
     APPROVE_SOURCE,
     PUT_SOURCE,
@@ -21,6 +21,7 @@ from stackd.engine.admit.inputs import PutSource, PutUser, ScaleService, UpdateC
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.manager.deploy.revisions import RevisionHandlers
+from stackd.spec.stack import ContainerSpec, External, ExternalKind, FileRef, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play
 
@@ -218,5 +219,23 @@ def test_rollback_preview_compares_with_what_runs_and_is_refused_once_it_is_outd
         await repository.push("dddd4444", shop="v4", blog="v1")
         unproven = await manager.calls.call(PREVIEW_ROLLBACK, RollbackRevisionRequest(revision="cccc"), ANN)
         assert unproven.warnings == ("cccc3333 has never run as a whole (superseded: superseded by dddd4444)",)
+
+    play(story)
+
+
+def test_rollback_preview_omits_an_unchanged_external_secret() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await manager.calls.call(CREATE_SECRET, FileRequest(name="key", data=b"1"), ANN)
+        externals = (External(kind=ExternalKind.SECRET, name="key"),)
+        for image in ("v1", "v2"):
+            container = ContainerSpec(image=image, secrets=(FileRef(source="key", target="key"),))
+            web = ServiceSpec(name="web", task=TaskSpec(container=container))
+            await manager.deploy_from_source(StackSpec(name="shop", services=(web,), externals=externals))
+            await manager.until(repository.converged)
+        first = min(manager.view.revisions.values(), key=lambda row: row.created_at)
+        preview = await manager.calls.call(PREVIEW_ROLLBACK, RollbackRevisionRequest(revision=first.id), ANN)
+        assert [one.field for one in preview.changes] == ["image"]
 
     play(story)
