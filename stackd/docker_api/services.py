@@ -59,7 +59,9 @@ def matching_services(view: View, request: DockerApiRequest) -> list[Service]:
 
 
 def _has_label(filters: Filters, service: Service) -> bool:
-    return "label" not in filters or filters.matches_swarm_labels(with_stack(service.submitted.settings.labels, service.stack))
+    # `docker stack deploy --prune` removes every service that it finds by the stack's label and that isn't in the file.
+    stack = service.stack if service.one_off is None else ""
+    return "label" not in filters or filters.matches_swarm_labels(with_stack(service.submitted.settings.labels, stack))
 
 
 def service_body(view: View, service: Service, request: DockerApiRequest) -> Body:

@@ -12,6 +12,7 @@ from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.docker_api.errors import http_error
 from stackd.engine.admit.inputs import RaiseLevel, UpdateCluster
+from stackd.engine.admit.run_inputs import StartOneOff
 from stackd.engine.check import check_state
 from stackd.spec.stack import ContainerSpec, LogDriver, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
@@ -215,5 +216,19 @@ def test_internal_error_in_one_object_gives_a_placeholder_in_a_docker_list(monke
         await live.submit(UpdateCluster(principal=ANN.principal, history_limit=3))
         await docker_request(live, "GET", path)
         assert not live.writer.faults.current(live.view)
+
+    play(story)
+
+
+def test_filter_by_stack_omits_one_off_commands_so_that_prune_leaves_them() -> None:
+    async def story(live: LiveManager) -> None:
+        await live.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await live.apply(SHOP)
+        await live.submit(StartOneOff(name="shop_web-run-1", service="shop_web", command=("sh",), principal=ANN.principal))
+        by_stack = json.dumps({"label": ["com.docker.stack.namespace=shop"]})
+        _, of_stack = await docker_request(live, "GET", "services", filters=by_stack)
+        _, every = await docker_request(live, "GET", "services")
+        assert [one["Spec"]["Name"] for one in of_stack] == ["shop_web"]
+        assert {one["Spec"]["Name"] for one in every} == {"shop_web", "shop_web-run-1"}
 
     play(story)
