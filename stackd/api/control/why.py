@@ -41,7 +41,8 @@ class WaitingView(View, frozen=True, kw_only=True):
 
 
 class StepView(View, frozen=True, kw_only=True):
-    """One event in the history of a replica slot. `step` is started | restarted | moved | replaced | rolled back | stopped.
+    """One event in the history of a replica slot. `step` is started | restarted | moved | replaced | rolled back | stopped,
+    or created for a first task that has not run.
 
     `before` is the node of the previous task, `ended` is how that task ended, and `last_lines` is the end of its log.
     `revision`, `file` and `line` identify the change that caused the step. `times` counts consecutive repeats, the last of

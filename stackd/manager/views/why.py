@@ -158,7 +158,7 @@ def _creation_step(view: View, service: Service, task: Task, before: Task | None
     return StepView(
         at=rfc3339(task.created_at),
         task=task_name(view, service.name, task),
-        step=_step(task, before),
+        step=_step(view, task, before),
         why=task.why_made,
         node=node_name(view, task.node_id),
         before=node_name(view, before.node_id) if before is not None else "",
@@ -170,11 +170,13 @@ def _creation_step(view: View, service: Service, task: Task, before: Task | None
     )
 
 
-def _step(task: Task, before: Task | None) -> str:
+def _step(view: View, task: Task, before: Task | None) -> str:
     if task.is_canary:
         return "started as a canary"
     if before is None:
-        return "restarted" if task.failures else "started"
+        status = view.status_of(task.id)
+        has_run = status.running_at or status.exit_code is not None or status.state in (TaskState.RUNNING, TaskState.COMPLETE)
+        return "restarted" if task.failures else "started" if has_run else "created"
     if before.spec != task.spec:
         return "replaced"
     return "moved" if task.node_id and before.node_id and task.node_id != before.node_id else "restarted"

@@ -182,3 +182,13 @@ def test_why_finds_a_task_by_name_or_id_prefix() -> None:
         assert raised.value.hint == 'did you mean "shop_web"?'
 
     play(story)
+
+
+def test_task_that_has_never_run_is_listed_as_created() -> None:
+    async def story(live: LiveManager) -> None:
+        await live.apply(a_stack("shop", a_service("web", placement=GPU)))
+        await live.until(lambda: bool(live.view.tasks))
+        found = await live.calls.call(WHY, WhyRequest(name="shop_web"), ANN)
+        assert {one.step for one in found.steps} == {"created"}
+
+    play(story)
