@@ -22,7 +22,8 @@ from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.discovery import (
     drop_used_override_warnings,
 )
-from stackd.gitops.environments import OTHER_ENVIRONMENT
+from stackd.gitops.environments import OTHER_ENVIRONMENT, as_overlay
+from stackd.gitops.layout import NEEDS_INCLUDE
 from stackd.gitops.settings import load_settings, warn_unknown_names
 from stackd.gitops.shared_objects import share_networks
 from stackd.spec.load import LoadedDocument, load_document
@@ -50,7 +51,14 @@ class StackLoadResult:
         return tuple(problem for problem in self.problems if problem.severity != "error")
 
     def skipped_lines(self) -> list[str]:
-        return [f"skipped {path}: {reason}" for path, reason in self.skipped.items()]
+        return [f"skipped {path}: {self._explain(path, reason)}" for path, reason in self.skipped.items()]
+
+    def _explain(self, path: str, reason: str) -> str:
+        """Return why a file is skipped. For what is named like an overlay of a loaded stack, say how to apply it."""
+        overlay = as_overlay(path) if reason == NEEDS_INCLUDE else None
+        if overlay is None or all(os.path.splitext(file.path)[0] != overlay.base for file in self.stacks):
+            return reason
+        return f"is an overlay, which applies only with --environment {overlay.environment}"
 
 
 def read_merged_document(selection: StackSelection, environment: Mapping[str, str]) -> LoadedDocument:

@@ -73,6 +73,9 @@ class NonManagerHandlers:
     @handles(DOWN)
     async def down(self, request: DownRequest, _caller: Caller) -> AsyncIterator[DownProgress]:
         """Stop the daemon. A request to remove tasks is rejected, because only a manager can do that."""
+        if request.remove and self._why is NO_CLUSTER:
+            hint = "there are no stacks to remove; if the daemon is running, stop it with `stackd down --keep-tasks`"
+            raise Refused(NO_CLUSTER.code, NO_CLUSTER.message, hint=hint)
         if request.remove:
             raise self._why
         yield DownProgress(remaining=0, done=True)

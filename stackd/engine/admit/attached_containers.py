@@ -85,7 +85,7 @@ def _attachable_network(view: View, name: str, node_id: NodeId) -> tuple[Network
         text = f'network "{name}" uses the driver {network.spec.driver} and is local to each node'
         raise Refusal("network.attach.refused", text, "use `docker network connect` for node-local networks")
     if not network.spec.attachable:
-        hint = "set `attachable: true` in its stack file, or create a network with `stackd network create --attachable`"
+        hint = "set `attachable: true` in its stack file, or create a network with `stackd network create --attachable NAME`"
         raise Refusal("network.attach.refused", f'network "{name}" is not attachable', hint)
     if status.reason:
         text = f'network "{name}" has no subnet: {status.error or "it is still being created"}'

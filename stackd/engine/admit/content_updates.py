@@ -28,7 +28,9 @@ def update_file(draft: Draft, dirty: Dirty, given: UpdateFile) -> Applied:
     present = find_object(draft, given.kind, given.file.name)
     if present is None or isinstance(present, Network):
         raise Refusal(
-            "object.unknown", f'no {given.kind} named "{given.file.name}"', f"run `stackd {given.kind} create` to create it"
+            "object.unknown",
+            f'no {given.kind} named "{given.file.name}"',
+            f"run `stackd {given.kind} create {given.file.name} FILE` to create it",
         )
     if present.stack:
         raise Refusal(

@@ -188,10 +188,11 @@ def check_externals(view: View, stack: StackManifest) -> None:
             continue
         present = find_object(view, external.kind, external.name)
         if present is None or present.removing:
+            arguments = external.name if external.kind is ExternalKind.NETWORK else f"{external.name} FILE"
             raise Refusal(
                 "deploy.external.missing",
                 f'stack "{stack.name}" needs the {external.kind} "{external.name}", which is not in the cluster',
-                f"create it with `stackd {external.kind} create {external.name}`, or deploy the stack that defines it",
+                f"create it with `stackd {external.kind} create {arguments}`, or deploy the stack that defines it",
             )
 
 
@@ -226,6 +227,6 @@ def _resolved(view: View, kind: ExternalKind, service: str, ref: FileRef) -> Fil
         raise Refusal(
             "deploy.external.missing",
             f'{service} needs the {kind} "{ref.source}", which is not in the cluster',
-            f"create it with `stackd {kind} create {ref.source}`",
+            f"create it with `stackd {kind} create {ref.source} FILE`",
         )
     return msgspec.structs.replace(ref, digest=found.digest, template=ref.template or found.template)

@@ -271,7 +271,7 @@ class DockerWrites:
         if body.name != row.name or labels.pop(NAMESPACE_LABEL, "") != row.stack:
             raise invalid_argument(f"only updates to Labels are allowed: the name and stack of a {kind} cannot be changed")
         if body.data and self._objects.digest_of(kind, body.data) != row.digest:
-            hint = f"run `stackd {kind} update` to replace the content and update the services that use it"
+            hint = f"run `stackd {kind} update NAME FILE` to replace the content and update the services that use it"
             raise invalid_argument(f"only updates to Labels are allowed: {hint}")
         relabel = RelabelFile(
             kind=kind,

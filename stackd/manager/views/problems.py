@@ -62,7 +62,7 @@ _NEXT_FOR_NO_NODE = {
     "schedule.max_per_node": "raise `max_replicas_per_node`, or add a node",
     "schedule.port_in_use": "publish another port, or add a node",
     "schedule.volume_elsewhere": "bring that node back, or give up the data with `stackd volume release NAME`",
-    "schedule.network_owner": "get that service running, or move it with `stackd service update --force`",
+    "schedule.network_owner": "get that service running, or move it with `stackd service update --force SERVICE`",
     "schedule.volume_stale": "choose the data to keep: run `stackd volume ls`, then `stackd volume release --to NODE NAME`",
 }
 """Generic fix for an unschedulable task, by reason code. Used when nodes are not compared individually."""

@@ -51,7 +51,7 @@ def _secrets_of_others(view: View, stack: str) -> tuple[WarningView, ...]:
     """
     if view.cluster is None or HOST not in view.cluster.allowed:
         return ()
-    hint = "create the secret with `stackd secret create`; new clusters don't let sources share secrets"
+    hint = "create the secret with `stackd secret create NAME FILE`; new clusters don't let sources share secrets"
     specs = ((service.name, view.specs.get(service.spec)) for service in view.services_of_stack(stack) if not service.removing)
     uses = [(name, access.what) for name, row in specs if row is not None for access in foreign_secrets(view, stack, row.spec)]
     return tuple(WarningView(message=f"{name} {what}", hint=hint) for name, what in sorted(uses))

@@ -61,7 +61,7 @@ def check_move(view: View, copies: list[Volume], services: list[Service], to: No
         raise Refused(
             "volume.unsuitable",
             f"{where} does not accept tasks",
-            hint="run `stackd node update --availability active` for that node",
+            hint="run `stackd node update --availability active NODE` for that node",
         )
     for service in services:
         row = view.specs.get(service.spec)

@@ -230,7 +230,8 @@ def test_deploy_with_a_missing_external_object_is_rejected_with_its_name() -> No
         objects = {"externals": (External(kind=kind, name="common"),)}
         reply = refused(cluster.deploy(("web", a_spec(), settings()), objects=objects), "deploy.external.missing")
         assert '"common"' in reply.message
-        assert f"stackd {kind} create common" in reply.hint
+        arguments = "common" if kind is ExternalKind.NETWORK else "common FILE"
+        assert f"`stackd {kind} create {arguments}`" in reply.hint
 
 
 def test_predefined_networks_need_not_be_created() -> None:

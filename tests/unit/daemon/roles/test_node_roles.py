@@ -20,7 +20,7 @@ from stackd.daemon.listeners.dashboard import DashboardListener
 from stackd.daemon.local_api.host_shutdown import HostShutdownHandlers
 from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.main import local_caller
-from stackd.daemon.roles.base import NOT_A_MANAGER, NonManagerHandlers
+from stackd.daemon.roles.base import NO_CLUSTER, NOT_A_MANAGER, NonManagerHandlers
 from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.images.push import ImagePushHandlers
@@ -61,6 +61,18 @@ def test_stackd_down_command_stops_a_worker_but_cannot_remove_its_tasks() -> Non
     assert not daemon.stopped
     assert asyncio.run(daemon.down(remove=False)) == [True]
     assert daemon.stopped
+
+
+def test_stackd_down_command_on_a_node_in_no_cluster_says_how_to_stop_the_daemon() -> None:
+    handlers = NonManagerHandlers(NO_CLUSTER, VersionResponse(version="1", data_dir="/d", pid=7), Daemon().stop)
+
+    async def down() -> None:
+        await anext(handlers.down(DownRequest(remove=True), CALLER))
+
+    with pytest.raises(StackdError) as caught:
+        asyncio.run(down())
+    assert caught.value.code == "daemon.no_cluster"
+    assert "`stackd down --keep-tasks`" in caught.value.hint
 
 
 def test_every_rpc_method_has_exactly_one_handler() -> None:

@@ -77,3 +77,11 @@ def test_leaving_out_the_environment_gets_a_warning(stackd):
 def test_a_manager_that_would_ignore_the_options_deploys_nothing(stackd, options):
     done = stackd("apply", "-f", "shop", *options)
     assert (done.code, "the manager runs an older stackd" in done.err) == (3, True)
+
+
+def test_an_unused_overlay_is_reported_with_the_option_that_applies_it(stackd, tmp_path):
+    (tmp_path / ".stackd.yaml").unlink()
+    write(tmp_path, {"shop/stack.yaml": app(), "shop/compose.other.yaml": app()})
+    out = stackd("validate", "-f", "shop").out
+    assert "shop/stack.staging.yaml: is an overlay, which applies only with --environment staging" in out
+    assert "shop/compose.other.yaml: counts as a stack only if" in out
