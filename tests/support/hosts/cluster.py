@@ -20,7 +20,7 @@ from typing import Any
 
 from stackd.agent.executor.network.proxy_namespace import remove_proxy_dir
 from stackd.api.cluster import JOIN_TOKEN, JoinTokenRequest
-from stackd.api.control.service import NODES, TASKS, ListRequest
+from stackd.api.control.service import NODES
 from stackd.api.node import INIT_CLUSTER, JOIN_CLUSTER, LOCAL_NODE, InitRequest, JoinClusterRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import NodeView, TaskView
@@ -148,9 +148,7 @@ class ClusterNode(RunningNode):
             return {node.hostname: node for node in client.call(NODES, Empty()).items}
 
     def running_tasks(self, service: str = "") -> list[TaskView]:
-        with self.client() as client:
-            tasks = client.call(TASKS, ListRequest(service=service, history=False)).items
-        return [task for task in tasks if task.state == "running"]
+        return [task for task in self.tasks(service) if task.state == "running"]
 
     def clear(self) -> None:
         """Kill the daemon, then every task, and remove their resources. A running daemon would start new tasks."""

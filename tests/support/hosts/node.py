@@ -44,6 +44,7 @@ disable_tag_resolution()
 STACKD = (str(Path(sys.executable).with_name("stackd")),)
 """The `stackd` console script of the environment that runs the tests."""
 
+ELECTION_SECONDS = 5.0
 WAIT_SECONDS = 60.0
 """Default timeout for waits: several hundred times the usual duration on an idle machine."""
 POLL_INTERVAL_SECONDS = 0.03
@@ -207,8 +208,7 @@ class RunningNode:
             return client.call(STATUS, Empty())
 
     def services(self) -> Services:
-        with self.client() as client:
-            return by_name(client.call(SERVICES, ListRequest()).items)
+        return by_name(self._read(SERVICES, ListRequest()).items)
 
     def tasks(self, service: str) -> list[TaskView]:
         """Return the service's current tasks, ordered by slot."""
@@ -219,8 +219,19 @@ class RunningNode:
         return self._tasks(ListRequest(service=service))
 
     def _tasks(self, request: ListRequest) -> list[TaskView]:
-        with self.client() as client:
-            return list(client.call(TASKS, request).items)
+        return list(self._read(TASKS, request).items)
+
+    def _read(self, method: Any, request: Any) -> Any:
+        """Make a read-only call, waiting for an election to end. On a busy machine, a stalled leader can lose its role."""
+        deadline = time.monotonic() + ELECTION_SECONDS
+        while True:
+            try:
+                with self.client() as client:
+                    return client.call(method, request)
+            except StackdError as error:
+                if error.code != "manager.no_leader" or time.monotonic() > deadline:
+                    raise
+            time.sleep(POLL_INTERVAL_SECONDS)
 
     def events(self) -> list[EventView]:
         with self.client() as client:
