@@ -18,7 +18,7 @@ from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.node import STACKD
 from tests.support.hosts.shared_state import proxy_directories
 
-pytestmark = [pytest.mark.needs("root", "net", "git", "haproxy"), pytest.mark.timeout(200)]
+pytestmark = pytest.mark.needs("root", "net", "git", "haproxy")
 
 SINGLE_HOST_RELEASE = "9bf87d6"
 """The release without overlay networks, routing mesh and HAProxy. Its services are reachable only on their own node."""

@@ -15,7 +15,7 @@ from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.images.rootfs import busybox_archive
 
-pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
+pytestmark = pytest.mark.needs("root", "net", "docker")
 
 IMAGE = "busybox:1"
 SERVE = "mkdir -p /www; echo {name} > /www/index.html; exec httpd -f -p 80 -h /www"

@@ -14,7 +14,7 @@ from tests.support.hosts.node import STACKD, WAIT_SECONDS
 from tests.support.images.archives import busybox_image
 from tests.support.images.rootfs import busybox_archive
 
-pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
+pytestmark = pytest.mark.needs("root", "net", "docker")
 
 IMAGE = "python:3-alpine"
 

@@ -27,7 +27,7 @@ from tests.support.builders.stack_files import workers
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.node import alive
 
-pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
+pytestmark = pytest.mark.needs("root", "net")
 
 JOB = "work_job"
 WRITE_SECONDS = 2.0

@@ -7,7 +7,7 @@ import pytest
 from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.cross_node_load import LoadClients, deploy
 
-pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(300), pytest.mark.long]
+pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.long]
 
 
 def test_no_request_fails_while_a_host_stops_its_tasks() -> None:

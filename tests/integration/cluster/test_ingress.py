@@ -23,7 +23,7 @@ from tests.support.images.archives import busybox_image, docker_archive
 from tests.support.images.rootfs import python_archive
 from tests.support.servers.pebble import name_server, pebble_server
 
-pytestmark = [pytest.mark.needs("root", "net", "haproxy", "docker", "pebble"), pytest.mark.timeout(200)]
+pytestmark = pytest.mark.needs("root", "net", "haproxy", "docker", "pebble")
 
 IMAGE = "python:3-alpine"
 

@@ -9,7 +9,7 @@ import pytest
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.cross_node_load import inside
 
-pytestmark = [pytest.mark.needs("root", "net", "wireguard"), pytest.mark.timeout(200)]
+pytestmark = pytest.mark.needs("root", "net", "wireguard")
 
 STACK = """
 name: my

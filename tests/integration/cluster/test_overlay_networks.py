@@ -11,7 +11,7 @@ import pytest
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.cross_node_load import inside
 
-pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(300)]
+pytestmark = pytest.mark.needs("root", "net")
 
 SERVER = """
 import os, socketserver

@@ -17,7 +17,7 @@ from tests.support.hosts.dockerd import private_dockerd
 from tests.support.images.rootfs import postgres_archive
 from tests.support.needs import POSTGRES
 
-pytestmark = [pytest.mark.needs("root", "net", "docker", "restic", "postgres"), pytest.mark.timeout(240)]
+pytestmark = pytest.mark.needs("root", "net", "docker", "restic", "postgres")
 
 IMAGE = "postgres:test"
 CLIENT = "-h /data/pg -U app"

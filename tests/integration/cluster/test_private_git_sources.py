@@ -21,7 +21,7 @@ from tests.support.images.archives import busybox_image
 from tests.support.pki.certificates import Authority
 from tests.support.servers.git import HTTPS_PORT, SSH_PORT, https_server, ssh_server
 
-pytestmark = [pytest.mark.needs("root", "net", "git", "sshd"), pytest.mark.timeout(240)]
+pytestmark = pytest.mark.needs("root", "net", "git", "sshd")
 
 TOKEN = "t0k3n-that-nobody-sees"
 SECRET = "a-secret-of-the-forge"

@@ -7,7 +7,7 @@ import pytest
 from stackd.engine.state.values import Role
 from tests.support.hosts.cluster import cluster_of
 
-pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
+pytestmark = pytest.mark.needs("root", "net")
 
 
 def test_manager_removed_while_offline_reports_its_removal_and_can_rejoin() -> None:

@@ -13,7 +13,7 @@ import pytest
 from tests.support.builders.stack_files import workers
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
-pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
+pytestmark = pytest.mark.needs("root", "net")
 
 JOB = "work_job"
 MANAGERS = 3

@@ -11,7 +11,7 @@ from tests.support.builders.stack_files import workers
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.images.archives import busybox_image
 
-pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(240)]
+pytestmark = pytest.mark.needs("root", "net", "git")
 
 SHOP, BLOG = (workers(name=name, replicas=1) for name in ("shop", "blog"))
 

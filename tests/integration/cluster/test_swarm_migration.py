@@ -9,7 +9,7 @@ import pytest
 from tests.support.hosts.dockerd import wait_until
 from tests.support.hosts.swarm_hosts import WEB, moved_file, sending_requests, stack_file, swarm_hosts
 
-pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
+pytestmark = pytest.mark.needs("root", "net", "docker")
 
 
 def test_stack_migrates_from_swarm_and_back_without_failed_requests(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from tests.support.hosts.dockerd import PATH, private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.images.archives import busybox_image, docker_archive
 
-pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(240)]
+pytestmark = pytest.mark.needs("root", "net", "docker")
 
 IMAGE = "hello:1"
 

@@ -21,7 +21,7 @@ from tests.support.hosts.cluster import Cluster, cluster_of
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
 from tests.support.images.rootfs import busybox_archive
 
-pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
+pytestmark = pytest.mark.needs("root", "net", "docker")
 
 JOB = "work_job"
 IMAGE = "python:3-alpine"

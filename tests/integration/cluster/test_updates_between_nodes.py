@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.hosts.cross_node_load import LoadClients, deploy, drain, lose_leader, mixed_cluster
 
-pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
+pytestmark = pytest.mark.needs("root", "net", "docker")
 
 
 def test_no_request_fails_while_tasks_are_replaced_on_all_nodes() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
-pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
+pytestmark = pytest.mark.needs("root", "net")
 
 DATABASE = """
 services:

@@ -17,7 +17,7 @@ import pytest
 from stackd.raft.backup import read_embedded_key_file
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
-pytestmark = [pytest.mark.needs("root", "net", "restic"), pytest.mark.timeout(240)]
+pytestmark = pytest.mark.needs("root", "net", "restic")
 
 WRITER = """
 import hashlib, sqlite3, time

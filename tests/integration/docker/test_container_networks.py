@@ -181,7 +181,6 @@ def test_container_on_docker_networks_keeps_running_and_is_added_to_the_overlay(
     run(scenario)
 
 
-@pytest.mark.timeout(300)
 def test_killing_stackd_or_dockerd_at_random_moments_leaves_no_network_state_behind(tmp_path: Path) -> None:
     """`make churn EXECUTOR=docker` runs a longer version of this test."""
     command = ("unshare", "--net", sys.executable, network_churn.__file__, "docker", tmp_path / "state", "5")

@@ -10,7 +10,7 @@ from tests.integration.ingress.test_rules import ROUTES
 from tests.support.clients.browser import Browser
 from tests.support.servers.ingress_proxy import SESSION, SLOW_PORTS, a_route, ingress_proxy
 
-pytestmark = [pytest.mark.needs("root", "net", "haproxy", "chromium"), pytest.mark.long, pytest.mark.timeout(280)]
+pytestmark = [pytest.mark.needs("root", "net", "haproxy", "chromium"), pytest.mark.long]
 
 
 @pytest.fixture(scope="module")

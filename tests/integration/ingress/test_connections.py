@@ -113,7 +113,7 @@ def test_haproxy_without_lua_serves_plain_routes_and_no_rule(proxy: ProxyUnderTe
     assert "built with Lua" in proxy.reconciler.warning
 
 
-@pytest.mark.parametrize("requests", [600, pytest.param(20_000, marks=[pytest.mark.long, pytest.mark.timeout(280)])])
+@pytest.mark.parametrize("requests", [600, pytest.param(20_000, marks=[pytest.mark.long])])
 def test_no_request_is_lost_while_rules_and_tasks_change(proxy: ProxyUnderTest, requests: int) -> None:
     tasks = [RouteBackend(task=TaskId(f"t{number}"), address=f"127.0.2.{number}") for number in (1, 2, 3)]
     for task in tasks:

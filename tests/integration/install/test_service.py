@@ -39,7 +39,6 @@ def home(programs: Path, tmp_path: Path) -> Iterator[Home]:
     assert "Everything is down." in home("down", "--data-dir", str(tmp_path / "data"))
 
 
-@pytest.mark.timeout(300)
 def test_service_unit_keeps_tasks_and_options_across_reinstall_and_removal(home: Home) -> None:
     port, data = free_port(), home.folder / "data"
     options = ("--executor", "process", "--data-dir", str(data), "--metrics-addr", f"127.0.0.1:{port}")

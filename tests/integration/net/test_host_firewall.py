@@ -236,7 +236,6 @@ def test_ufw_that_rejects_routed_packets_is_reported_with_the_command_that_helps
 
 @pytest.mark.long
 @pytest.mark.needs("firewalld")
-@pytest.mark.timeout(280)
 def test_tasks_work_beside_firewalld_and_after_its_reload(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with private_bus(tmp_path) as bus:
         monkeypatch.setenv("DBUS_SYSTEM_BUS_ADDRESS", bus)

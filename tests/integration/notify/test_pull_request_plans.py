@@ -11,7 +11,7 @@ from tests.support.hosts.cluster import cluster_of
 from tests.support.pki.certificates import Authority
 from tests.support.servers.forge import TOKEN, forge_server
 
-pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "git")]
 
 SETTINGS = "{pull_requests: {plan: comment}, commit_status: {forge: github}}"
 

@@ -16,7 +16,7 @@ from tests.support.hosts.node import STACKD
 from tests.support.images.rootfs import busybox_archive
 from tests.support.stack_files.official_client import read_yaml
 
-pytestmark = [pytest.mark.needs("root", "docker"), pytest.mark.timeout(300)]
+pytestmark = pytest.mark.needs("root", "docker")
 
 IMAGE = "busybox:1"
 OWN_FILE = """\

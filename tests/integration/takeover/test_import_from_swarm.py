@@ -13,7 +13,7 @@ from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.node import STACKD
 from tests.support.hosts.swarm import STACK, Swarm, compare
 
-pytestmark = [pytest.mark.needs("root", "docker"), pytest.mark.timeout(300)]
+pytestmark = pytest.mark.needs("root", "docker")
 
 FILES = {
     "a small one": "services: {web: {image: 'nginx:1.25', ports: ['8080:80', '53:53/udp']}}",

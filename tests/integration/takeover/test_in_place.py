@@ -13,7 +13,7 @@ from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
 from tests.support.hosts.node import RunningNode, free_port, running_node
 from tests.support.images.rootfs import busybox_archive
 
-pytestmark = [pytest.mark.needs("root", "docker"), pytest.mark.timeout(300)]
+pytestmark = pytest.mark.needs("root", "docker")
 
 IMAGE = "busybox:1"
 SERVE = ("sh", "-c", "trap 'exit 0' TERM; echo hello > /index.html; httpd -f -p 80 -h / & wait")

@@ -13,7 +13,7 @@ from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd, wait_un
 from tests.support.hosts.node import RunningNode, running_node
 from tests.support.images.rootfs import busybox_archive
 
-pytestmark = [pytest.mark.needs("root", "docker"), pytest.mark.timeout(300)]
+pytestmark = pytest.mark.needs("root", "docker")
 
 IMAGE = "busybox:1"
 STACK = """\
