@@ -32,6 +32,7 @@ SECONDS = 40.0
 
 
 @pytest.mark.needs("root", "net", "docker")
+@pytest.mark.long  # CI has a longer run, `make chaos`
 @pytest.mark.timeout(400)
 def test_cluster_keeps_its_invariants_during_a_chaos_run(tmp_path: Path) -> None:
     figures = asyncio.run(run(3, SECONDS, tmp_path))
