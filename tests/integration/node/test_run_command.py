@@ -102,13 +102,13 @@ def test_ctrl_c_stops_a_job_and_shows_its_last_output(shop: RunningNode) -> None
 
 
 def test_command_has_the_services_settings_and_passes_bytes_unchanged(shop: RunningNode) -> None:
-    script = 'printf "%s %s %s " $THROUGH $COLOR $SIZE >&2; cat /run/secrets/key >&2; ls /data >&2; cat; exit 7'
+    script = 'printf "%s %s %s " $THROUGH $COLOR $SIZE >&2; cat /run/secrets/key >&2; cat /data/file >&2; cat; exit 7'
     given = bytes(range(256)) * 4096
     with running(shop, "-i", "-e", "SIZE=9", "shop_web", "sh", "-c", script) as process:
         out, err = process.communicate(given, timeout=WAIT_SECONDS)
     assert err.decode().splitlines() == [
         "warning: shop_web is running, and writes to the same volume as this command: shop_data",
-        "entrypoint red 9 open sesamefile",
+        "entrypoint red 9 open sesamestored",
     ]
     assert (process.returncode, out == given) == (7, True)
     assert any(event.kind == "job.started" and "one-off run of sh" in event.message for event in shop.events())
