@@ -9,10 +9,8 @@ from __future__ import annotations
 import _socket
 import socket
 import struct
-import sys
 from collections.abc import Iterator, Mapping
 from functools import cache
-from importlib.util import find_spec, module_from_spec
 from typing import Any
 
 from stackd.util.imports import IMPORT_LOCK
@@ -81,17 +79,10 @@ def split_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
         offset += (length + 3) & ~3
 
 
-def _skip_package_module() -> None:
-    """Make pyroute2's modules importable without running its `__init__.py`, which imports the whole library and takes 5 MiB."""
-    if "pyroute2" not in sys.modules and (spec := find_spec("pyroute2")):
-        sys.modules["pyroute2"] = module_from_spec(spec)
-
-
 @cache
 def _message_types() -> dict[str, tuple[int, Any]]:
     """Return the number and class of each message type. pyroute2 is imported on first use, because it is slow to load."""
     with IMPORT_LOCK:
-        _skip_package_module()
         socket.inet_ntop = _socket.inet_ntop  # pysyncobj installs a Windows-only version, which pyroute2 would bind
         from pyroute2.netlink import rtnl
         from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_CTNETLINK, NFNL_SUBSYS_NFTABLES, nfctsocket, nfgen_msg, nftsocket

@@ -15,7 +15,6 @@ print(*sys.modules)
 """
 
 MANAGER_ONLY = {
-    "pyroute2.ndb",
     "pysyncobj",
     "ruamel.yaml",
     "stackd.daemon.docker_api.router",
