@@ -130,7 +130,8 @@ class HostsFiles:
             with self._marking_shadowed(member.stack):
                 self._members[task_id] = member
             if member.file is not None:
-                self._readers[task_id], member.stale = member, True
+                self._readers[task_id] = member
+                self._write(member)  # not as a stale file: if this fails, the task's cleanup must not try it again
             self._write_stale()
 
     def announce(self, task_id: TaskId) -> None:
