@@ -152,7 +152,7 @@ def test_service_inspect_json_includes_all_fields(stackd: CliRunner) -> None:
     stackd.control.service_list = (a_service(),)
     document = json.loads(stackd("service", "inspect", "shop_web", "-o", "json").out)
     assert document["kind"] == "Service"
-    assert document["service"] == msgspec.to_builtins(a_service()) | {"ports": []}
+    assert document["service"] == json.loads(msgspec.json.encode(a_service()))
 
 
 def test_node_ls_output_name_prints_hostnames(stackd: CliRunner) -> None:
