@@ -19,7 +19,7 @@ from stackd.spec.problems import Problems
 from stackd.spec.read.stack import read_stack
 from stackd.spec.schema import schema_text
 from tests.support.builders.spec import ENVIRONMENT, EVERY_KEY, FILE, FURTHER_KEYS, as_yaml, plain
-from tests.support.stack_files.schema_documents import JUNK, Documents, corrupted
+from tests.support.stack_files.schema_documents import JUNK, TEXTS, Documents, corrupted
 
 SCHEMA: dict[str, Any] = json.loads(schema_text())
 ORACLE = Draft7Validator(SCHEMA)
@@ -54,7 +54,7 @@ def disagreement(document: Any) -> str:
 def test_stack_parser_and_json_schema_agree_on_every_value_type_at_every_key() -> None:
     found = {}
     for location in DOCUMENTS.locations():
-        for value in JUNK:
+        for value in (*JUNK, *(text for text in TEXTS if text not in JUNK)):  # all that the tests below draw from
             if difference := disagreement(location.wrap(value)):
                 found[f"{location.path}: {value!r}"] = difference
     assert found == {}
