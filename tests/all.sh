@@ -6,7 +6,7 @@
 set -uo pipefail -m # job control: Ctrl-C reaches only the foreground group, and the background groups don't ignore SIGINT
 pytest=$1
 first=(tests/integration/{ci,cluster,docker,docker_api,gitops,install,web})
-second=(tests/released tests/integration/{api,cli,daemon,first_hour,ingress,manager,parity,raft,takeover})
+second=(tests/released tests/integration/{api,cli,daemon,first_hour,ingress,manager,parity,process,raft,takeover})
 others=(tests/unit tests/property tests/simulation "${first[@]}" "${second[@]}")
 reports=$(mktemp -d)
 background=()
