@@ -163,15 +163,16 @@ def as_json(value: Any) -> Any:
     to read.
     """
     if isinstance(value, msgspec.Struct):
-        mappings = _mappings(type(value))
-        return {
-            name: dict(field) if name in mappings else as_json(field)
-            for name in value.__struct_fields__
-            for field in (getattr(value, name),)
-        }
+        return {name: as_json(field) for name, field in _fields(value).items()}
     if isinstance(value, tuple):
         return [as_json(one) for one in value]
     return value
+
+
+def _fields(record: msgspec.Struct) -> dict[str, Any]:
+    """Return a record's fields by name, with its mapping fields converted to dictionaries."""
+    fields = msgspec.structs.asdict(record)
+    return fields | {name: dict(fields[name]) for name in _mappings(type(record))}
 
 
 @functools.cache
@@ -188,7 +189,7 @@ def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) 
 
     A changed image digest is reported as a change of the image, unless the image name changed too.
     """
-    found = _differences("", as_json(before) if before else {}, as_json(after) if after else {})
+    found = _differences("", before or {}, after or {})
     if any(field == "container.image" for field, _, _ in found):
         return [one for one in found if one[0] != _IMAGE_DIGEST_FIELD]
     return [
@@ -200,14 +201,16 @@ def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) 
 def _differences(path: str, before: Any, after: Any) -> list[tuple[str, str, str]]:
     if before == after:
         return []
-    if isinstance(before, dict) and isinstance(after, dict):
+    if isinstance(before, dict | msgspec.Struct) and isinstance(after, dict | msgspec.Struct):
+        before, after = (one if isinstance(one, dict) else _fields(one) for one in (before, after))
         keys = [*before, *(key for key in after if key not in before)]
         return [
             difference
             for key in keys
             for difference in _differences(f"{path}.{key}" if path else key, before.get(key), after.get(key))
         ]
-    return [(path, _text(before), _text(after))]
+    before, after = as_json(before), as_json(after)
+    return [] if before == after else [(path, _text(before), _text(after))]
 
 
 def _text(value: Any) -> str:
