@@ -124,7 +124,7 @@ def measure_conntrack() -> None:
     request = encode("IPCTNL_MSG_CT_GET", DUMP, {"nfgen_family": socket.AF_INET})
     names = ("CTA_TUPLE_ORIG.CTA_TUPLE_IP.CTA_IP_V4_DST", "CTA_TUPLE_ORIG.CTA_TUPLE_PROTO.CTA_PROTO_DST_PORT")
     with NetlinkSocket(NETLINK_NETFILTER) as netlink:
-        theirs = cpu_ms(lambda: decode_dump(netlink, "IPCTNL_MSG_CT_GET", request, *names))
+        theirs = cpu_ms(lambda: decode_dump(netlink, "IPCTNL_MSG_CT_NEW", request, *names))
     figure("conntrack_ms", cpu_ms(lambda: delete_flows(lambda _flow: False)), "ms", pyroute2=theirs)
     nft.close()
 

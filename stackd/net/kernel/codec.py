@@ -7,8 +7,11 @@ themselves in each calling thread, in that thread's network namespace.
 from __future__ import annotations
 
 import _socket
+import importlib.util
+import pkgutil
 import socket
 import struct
+import sys
 from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any
@@ -23,13 +26,38 @@ HEADER_BYTES = 16
 NESTED = 0x8000
 _TYPE_MASK = 0x3FFF
 
+_RTNETLINK_OBJECTS = (
+    ("LINK", 16, "ifinfmsg"),
+    ("ADDR", 20, "ifaddrmsg"),
+    ("ROUTE", 24, "rtmsg"),
+    ("NEIGH", 28, "ndmsg"),
+    ("RULE", 32, "fibmsg"),
+)
+_MESSAGE_TYPES = {
+    **{
+        f"RTM_{action}{name}": (first + offset, f"rtnl.{message}:{message}")
+        for name, first, message in _RTNETLINK_OBJECTS
+        for offset, action in enumerate(("NEW", "DEL", "GET"))
+    },
+    "NFNL_MSG_BATCH_BEGIN": (0x10, "nfnetlink:nfgen_msg"),
+    "NFNL_MSG_BATCH_END": (0x11, "nfnetlink:nfgen_msg"),
+    "IPCTNL_MSG_CT_GET": (0x101, "nfnetlink:nfgen_msg"),
+    "IPCTNL_MSG_CT_NEW": (0x100, "nfnetlink.nfctsocket:nfct_msg"),
+    "NFT_MSG_NEWTABLE": (0xA00, "nfnetlink.nftsocket:nft_table_msg"),
+    "NFT_MSG_DELTABLE": (0xA02, "nfnetlink.nftsocket:nft_table_msg"),
+    "NFT_MSG_NEWCHAIN": (0xA03, "nfnetlink.nftsocket:nft_chain_msg"),
+    "NFT_MSG_NEWRULE": (0xA06, "nfnetlink.nftsocket:nft_rule_msg"),
+    "NFT_MSG_GETGEN": (0xA10, "nfnetlink:nfgen_msg"),
+}
+"""The kernel's number of each message type, and its class below `pyroute2.netlink`."""
+
 
 def encode(kind: str, flags: int, fields: Mapping[str, object], **attributes: object) -> bytes:
     """Encode a netlink message of a type such as "RTM_NEWLINK". Fields and attributes have pyroute2's names; attributes that
     are None are omitted.
     """
-    number, message_class = _message_types()[kind]
-    message = message_class()
+    number, class_path = _MESSAGE_TYPES[kind]
+    message = _message_class(class_path)()
     message["header"].update(type=number, flags=flags, sequence_number=1)
     message.update(fields, **nested(**attributes))
     message.encode()
@@ -43,7 +71,7 @@ def nested(**attributes: object) -> dict[str, object]:
 
 def decode(kind: str, data: bytes) -> Any:
     """Decode one message, including its header, into pyroute2's class for the type `kind`."""
-    message = _message_types()[kind][1](data)
+    message = _message_class(_MESSAGE_TYPES[kind][1])(data)
     message.decode()
     return message
 
@@ -80,25 +108,14 @@ def split_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 @cache
-def _message_types() -> dict[str, tuple[int, Any]]:
-    """Return the number and class of each message type. pyroute2 is imported on first use, because it is slow to load."""
+def _message_class(path: str) -> Any:
+    """Import one of pyroute2's message classes, without the rest of the library.
+
+    The package's `__init__.py` imports every protocol, a database and mock objects, which take 6 MiB and 0.2 s. So the package
+    is registered without running that file.
+    """
     with IMPORT_LOCK:
         socket.inet_ntop = _socket.inet_ntop  # pysyncobj installs a Windows-only version, which pyroute2 would bind
-        from pyroute2.netlink import rtnl
-        from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_CTNETLINK, NFNL_SUBSYS_NFTABLES, nfctsocket, nfgen_msg, nftsocket
-        from pyroute2.netlink.rtnl.marshal import MarshalRtnl
-
-    routing = {name: number for name, number in vars(rtnl).items() if name.startswith(("RTM_NEW", "RTM_DEL", "RTM_GET"))}
-    conntrack, nftables = NFNL_SUBSYS_CTNETLINK << 8, NFNL_SUBSYS_NFTABLES << 8
-    return {
-        # The kernel numbers rtnetlink types in groups of four that share one format; the first of each is RTM_NEW*.
-        **{name: (number, MarshalRtnl.msg_map.get(number & ~3)) for name, number in routing.items()},
-        "IPCTNL_MSG_CT_GET": (conntrack | nfctsocket.IPCTNL_MSG_CT_GET, nfctsocket.nfct_msg),
-        "NFNL_MSG_BATCH_BEGIN": (0x10, nfgen_msg),
-        "NFNL_MSG_BATCH_END": (0x11, nfgen_msg),
-        "NFT_MSG_NEWTABLE": (nftables | nftsocket.NFT_MSG_NEWTABLE, nftsocket.nft_table_msg),
-        "NFT_MSG_DELTABLE": (nftables | nftsocket.NFT_MSG_DELTABLE, nftsocket.nft_table_msg),
-        "NFT_MSG_NEWCHAIN": (nftables | nftsocket.NFT_MSG_NEWCHAIN, nftsocket.nft_chain_msg),
-        "NFT_MSG_NEWRULE": (nftables | nftsocket.NFT_MSG_NEWRULE, nftsocket.nft_rule_msg),
-        "NFT_MSG_GETGEN": (nftables | nftsocket.NFT_MSG_GETGEN, nftsocket.nft_gen_msg),
-    }
+        if "pyroute2" not in sys.modules and (package := importlib.util.find_spec("pyroute2")):
+            sys.modules["pyroute2"] = importlib.util.module_from_spec(package)
+        return pkgutil.resolve_name(f"pyroute2.netlink.{path}")

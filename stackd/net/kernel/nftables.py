@@ -215,7 +215,15 @@ class _Library:
         error: bytes = self._library.nft_ctx_get_error_buffer(self._context)
         if code != 0:
             raise NftFailed(error.decode(errors="replace"))
+        self._drop_cache()
         return output.decode(errors="replace")
+
+    def _drop_cache(self) -> None:
+        """Make libnftables free its copy of the ruleset, which takes at least 0.5 MiB for each table of the namespace, and
+        which the next change makes obsolete. The library has no function for this, but does it whenever a command fails.
+        """
+        self._library.nft_run_cmd_from_buffer(self._context, b"not a command")
+        self._library.nft_ctx_get_error_buffer(self._context)  # empties the buffer
 
     def list_objects(self, what: str) -> list[dict[str, Any]]:
         self._library.nft_ctx_output_set_flags(self._context, _OUTPUT_JSON | _OUTPUT_TERSE)
@@ -228,7 +236,7 @@ class _Library:
         """Free the libnftables context in a background thread, because closing its socket takes the kernel 10 ms after a rule
         change.
 
-        If many contexts are already being freed, block instead: each one caches a whole table in memory.
+        If many contexts are already being freed, block instead.
         """
         if _closers.acquire(blocking=False):
             threading.Thread(target=self._close, name="nftables", daemon=True).start()

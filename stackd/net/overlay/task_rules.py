@@ -133,7 +133,7 @@ class TaskRules:
 
     def _run(self, text: str) -> str:
         """Run nft commands in the task's network namespace, using a temporary libnftables context. A long-lived context would
-        cache the table, which takes megabytes with many services.
+        hold one of the few file descriptors that libnftables can use.
         """
         nft = open_nft(self._namespace)
         if nft is None:
