@@ -8,7 +8,6 @@ error ends the process, but tasks keep running.
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import gc
 import logging
 import os
@@ -34,8 +33,9 @@ from stackd.api.transport.paths import socket_path
 from stackd.api.transport.server import serve_unix
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
+from stackd.daemon.allocator import trim_heap_when_idle, use_one_arena
 from stackd.daemon.executors import PROCESS
-from stackd.daemon.listeners.dashboard import build_dashboard_listener
+from stackd.daemon.listeners.no_dashboard import NoDashboard
 from stackd.daemon.local_api.host_shutdown import HostShutdownHandlers
 from stackd.daemon.local_api.images import ImageHandlers
 from stackd.daemon.local_api.node import NodeHandlers
@@ -49,6 +49,7 @@ from stackd.raft.directory import DirectoryLock
 from stackd.util.imports import import_in_thread
 
 if TYPE_CHECKING:
+    from stackd.daemon.listeners.dashboard import DashboardListener
     from stackd.daemon.metrics import Metrics
 
 log = logging.getLogger(__name__)
@@ -123,7 +124,7 @@ class Node:
                 return supervisor.role.manager.login_for(image)
             return supervisor.executor.images.logins.find(image) if supervisor.executor is not None else None
 
-        dashboard = build_dashboard_listener(supervisor, self._options.page_address, self._options.page_url)
+        dashboard = self._new_dashboard()
         images = ImageHandlers(
             supervisor.data_dir, login_for, lambda: supervisor.executor.images.collector if supervisor.executor else None
         )
@@ -143,8 +144,17 @@ class Node:
                 known = supervisor.data_dir.saved_identity
                 observer.ready(path, known.executor if known is not None else "")
             reporting = asyncio.create_task(self._report_host_problems(observer), name="complaints")
+            trimming = asyncio.create_task(trim_heap_when_idle(), name="heap")
             await self._stopping.wait()
             reporting.cancel()
+            trimming.cancel()
+
+    def _new_dashboard(self) -> DashboardListener | NoDashboard:
+        if not self._options.page_address:
+            return NoDashboard()
+        from stackd.daemon.listeners.dashboard import build_dashboard_listener
+
+        return build_dashboard_listener(self.supervisor, self._options.page_address, self._options.page_url)
 
     async def _report_host_problems(self, observer: Observer | None) -> None:
         """Report host problems at the node's first start. After that, `stackd doctor` reports them."""
@@ -279,15 +289,8 @@ a large state reach the oldest generation, and cause collections of the whole st
 """
 
 
-_M_ARENA_MAX = -8
-"""glibc's option for the number of malloc arenas. By default each thread gets its own, which costs 5 MiB and gains little
-under the GIL.
-"""
-
-
 def _set_up_process(options: UpOptions) -> None:
-    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):  # musl has none
-        mallopt(_M_ARENA_MAX, 1)
+    use_one_arena()
     sys.setswitchinterval(SWITCH_SECONDS)
     gc.set_threshold(GC_ALLOCATIONS)
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)

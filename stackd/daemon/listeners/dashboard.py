@@ -19,9 +19,10 @@ from stackd.api.node import INVITE, Invitation, InviteRequest
 from stackd.api.rpc.method import A, Caller, Q, Streaming, Unary
 from stackd.api.rpc.router import RpcRouter, handles
 from stackd.api.transport.addresses import ManagerAddress
-from stackd.base.errors import NotFound, Refused
+from stackd.base.errors import NotFound
 from stackd.base.ids import NodeId
 from stackd.base.time import Clock
+from stackd.daemon.listeners.no_dashboard import not_served
 from stackd.daemon.listeners.server_certificate import ServerCertificate
 from stackd.daemon.roles.base import NOT_A_MANAGER
 from stackd.daemon.roles.manager_code import is_manager
@@ -97,7 +98,7 @@ class UserClient:
 
 
 class DashboardListener:
-    """The dashboard's listener. `address` is HOST:PORT, or "" to disable it. `url` is its public URL, if that differs."""
+    """The dashboard's listener. `address` is HOST:PORT. `url` is its public URL, if that differs."""
 
     def __init__(self, node: DashboardDeps, address: str, url: str = "") -> None:
         self._node = node
@@ -112,8 +113,7 @@ class DashboardListener:
     async def invite(self, request: InviteRequest, caller: Caller) -> Invitation:
         """Create a sign-in link for a user. Raises Refused("daemon.ui.none") or NotFound("cluster.user.unknown")."""
         if not self._port:
-            hint = "start the daemon with `--ui-addr HOST:PORT`, or run `stackd ui` to open the dashboard locally"
-            raise Refused("daemon.ui.none", "this node does not serve the dashboard remotely", hint=hint)
+            raise not_served()
         user = self._node.view().users.get(request.user)
         if user is None:
             hint = f"create the user with `stackd cluster ca user {request.user}`"
@@ -140,12 +140,9 @@ class DashboardListener:
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[int]:
-        """Serve the dashboard, if enabled, for the duration of the block, and yield the port. On a loopback address it serves
-        plain HTTP, for a TLS-terminating proxy. Raises Refused("api.listen.failed").
+        """Serve the dashboard for the duration of the block, and yield the port. On a loopback address it serves plain HTTP,
+        for a TLS-terminating proxy. Raises Refused("api.listen.failed").
         """
-        if not self._address:
-            yield 0
-            return
         listen_address, node = ManagerAddress.parse(self._address), self._node
         own = ServerCertificate(
             node.issuer, node.node_id, self._names, node.clock, lambda material: server_context(lambda: material)

@@ -15,6 +15,7 @@ from stackd.api.node import Invitation, InviteRequest
 from stackd.base.errors import NotFound, Refused
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.listeners.dashboard import DashboardDeps, DashboardListener
+from stackd.daemon.listeners.no_dashboard import NoDashboard
 from stackd.engine.admit.inputs import CreateAuthority, PutUser, RemoveUser
 from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.manager.auth.issuer import Issuer, new_authority
@@ -94,7 +95,7 @@ def run_scenario(
     asyncio.run(main())
 
 
-async def invited(page: DashboardListener, user: str) -> Invitation:
+async def invited(page: DashboardListener | NoDashboard, user: str) -> Invitation:
     return await page.invite(InviteRequest(user=user, stay_seconds=60), ANN)
 
 
@@ -144,12 +145,9 @@ def test_dashboard_behind_a_proxy_accepts_only_its_public_host_name() -> None:
 
 def test_dashboard_invite_fails_for_an_unknown_user_or_without_ui_addr() -> None:
     async def scenario(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
-        if port:
-            with pytest.raises(NotFound, match='user "eve" not found'):
-                await invited(page, "eve")
-        else:
-            with pytest.raises(Refused, match="does not serve the dashboard"):
-                await invited(page, "ann")
+        with pytest.raises(NotFound, match='user "eve" not found'):
+            await invited(page, "eve")
+        with pytest.raises(Refused, match="does not serve the dashboard"):
+            await invited(NoDashboard(), "ann")
 
     run_scenario(f"{HERE}:{free_port()}", scenario)
-    run_scenario("", scenario)
