@@ -20,8 +20,8 @@ from stackd.api.agent.volumes import BACKUP_FEATURE, EXEMPT_FEATURE
 from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
-from stackd.engine.schedule.filters import FETCHES_FILES, LEVEL_6_SPECS
 from stackd.engine.state.disks import DiskUsage
+from stackd.engine.state.node_features import FETCHES_FILES, LEVEL_6_SPECS
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeCondition, NodeDescription
 
 log = logging.getLogger(__name__)

@@ -24,7 +24,7 @@ from stackd.api.agent.messages import (
     NetworkReport,
 )
 from stackd.api.rpc.stream import Stream
-from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
+from stackd.engine.state.node_features import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription, NodeWarning
 from stackd.net.routing_mesh.desired_state import NodeMeshPorts
 from stackd.net.routing_mesh.members import address_feature

@@ -27,7 +27,6 @@ from stackd.backup.snapshots import Snapshot, short_id
 from stackd.base.errors import StackdError
 from stackd.base.records import Record
 from stackd.base.time import SECOND, Instant
-from stackd.util.http import NETWORK_VARIABLES
 from stackd.util.syscalls import memfd_create
 
 RESTIC = "restic"
@@ -38,7 +37,8 @@ _LOW_PRIORITY = ("nice", "-n", "10")
 _LOW_MEMORY_ENV = {"GOMAXPROCS": "1", "GOGC": "20"}
 """Go runtime settings that halve restic's memory use at a small cost in time, to favour the node's workloads."""
 
-_INHERITED_VARIABLES = ("PATH", "HOME", "SSH_AUTH_SOCK", "TMPDIR", *NETWORK_VARIABLES)
+_PROXY_VARIABLES = ("http_proxy", "https_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
+_INHERITED_VARIABLES = ("PATH", "HOME", "SSH_AUTH_SOCK", "TMPDIR", "SSL_CERT_FILE", "SSL_CERT_DIR", *_PROXY_VARIABLES)
 
 _LINE_BYTES = 64 * 1024**2
 """Maximum length of a line of restic output. restic lists all snapshots on one line."""

@@ -10,7 +10,7 @@ import hashlib
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
-from importlib.resources import files
+from pathlib import Path
 from typing import NamedTuple
 
 from stackd.engine.state.values import IngressSettings
@@ -55,7 +55,7 @@ MAPS = RULE_MAP, GUARD_MAP, BACKEND_MAP, CANARY_MAP, TRUSTED_MAP, ROUTE_MAP, HTT
 CERTIFICATES, CHALLENGE_CERTIFICATES = "certificates.list", "proofs.list"
 
 SCRIPT = "rules.lua"
-SCRIPT_TEXT = files("stackd.ingress").joinpath(SCRIPT).read_text("utf-8")
+SCRIPT_TEXT = Path(__file__).with_name(SCRIPT).read_text("utf-8")
 
 SOCKET = "proxy.sock"
 CHROOT = "empty"

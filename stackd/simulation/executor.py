@@ -20,7 +20,7 @@ from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
-from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins

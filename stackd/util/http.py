@@ -10,12 +10,6 @@ import urllib.parse
 import urllib.request
 from typing import Any
 
-NETWORK_VARIABLES = (
-    *("http_proxy", "https_proxy", "no_proxy", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"),
-    *("SSL_CERT_FILE", "SSL_CERT_DIR"),
-)
-"""The environment variables that select proxies and trusted CAs. A program that makes requests for the daemon needs them."""
-
 _CREDENTIAL_HEADERS = ("Authorization", "Cookie")
 """Request headers that are dropped on a redirect to another origin."""
 

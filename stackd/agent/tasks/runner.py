@@ -28,7 +28,7 @@ from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.time import Clock, Instant
-from stackd.engine.allocate.networks import PREDEFINED
+from stackd.engine.state.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import Step, TaskState, fault_state, is_terminal, is_valid_transition, next_step
 from stackd.spec.stack import TaskSpec

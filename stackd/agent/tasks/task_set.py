@@ -26,7 +26,7 @@ from stackd.api.agent.messages import Assignment, Assignments
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Clock, Instant
-from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage

@@ -7,7 +7,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from stackd.agent.executor.process.stats import read_kernel_file
+from stackd.agent.executor.proc_stats import read_kernel_file
 from stackd.api.agent.usage import TaskCounters
 from stackd.base.ids import TaskId
 

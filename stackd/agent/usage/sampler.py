@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from stackd.agent.executor.process.stats import PROC, ProcessTable, proportional_memory, read_kernel_file
+from stackd.agent.executor.proc_stats import PROC, ProcessTable, proportional_memory, read_kernel_file
 from stackd.agent.usage.cgroups import container_cgroups, read_counters
 from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.agent.usage import TaskCounters, UsageReport, UsageRequest

@@ -10,11 +10,11 @@ from stackd.base.ids import NetworkId, NodeId
 from stackd.engine.admit.inputs import Applied, AttachContainer, DetachContainer
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.allocate.ipam import AddressAllocator, AllocationError
-from stackd.engine.allocate.networks import has_managed_addresses
 from stackd.engine.schedule.scheduler import ENCRYPTED, any_node_encrypts
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import AttachedContainer, Network
+from stackd.engine.state.networks import has_managed_addresses
 from stackd.engine.state.status import NetworkStatus, TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PrincipalKind

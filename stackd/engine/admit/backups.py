@@ -20,11 +20,11 @@ from stackd.engine.admit.runs import end_run
 from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.backup_pauses import backup_pause, end_pause, pause_backups
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import PauseReason

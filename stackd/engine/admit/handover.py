@@ -17,10 +17,10 @@ from stackd.base.ids import TaskId
 from stackd.engine.schedule.stuck_tasks import PERSISTENT_FAILURE_CODES
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_down, spec_of
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import HANDOVER_LEVEL, Service
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.routes import has_ingress_node, routes_of
 from stackd.engine.state.view import View
 

@@ -21,11 +21,12 @@ from stackd.engine.admit.references import (
 )
 from stackd.engine.admit.refusal import Refusal, check_not_owned
 from stackd.engine.allocate.ip_ranges import AddressRange, address_space, subnet_range
-from stackd.engine.allocate.networks import PREDEFINED, initial_status
+from stackd.engine.allocate.networks import initial_status
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Config, Network, Secret
+from stackd.engine.state.networks import PREDEFINED
 from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind, NetworkSpec

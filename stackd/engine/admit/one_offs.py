@@ -20,12 +20,12 @@ from stackd.engine.admit.validation import check_service
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.triggered_jobs import current_run
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.ownership import expand_volume_name
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.runs import OneOff, Run, Runs
 from stackd.engine.state.view import View
 from stackd.spec.digest import spec_digest

@@ -16,13 +16,13 @@ from stackd.engine.admit.held_access import HOST_INTERFACE_DRIVERS
 from stackd.engine.admit.inputs import DeployRevision, Violation
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.environments import DeployEnvironment, Preview
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Stack
 from stackd.engine.state.ownership import Claims, is_preview
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.routes import label_routing
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from stackd.base.errors import StackdError
 from stackd.engine.admit.references import names_in
-from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.model import Service
+from stackd.engine.state.networks import PREDEFINED
 from stackd.engine.state.ownership import route_claims, volume_claims
 from stackd.engine.state.routes import label_routing, routers_of
 from stackd.engine.state.view import View

@@ -18,11 +18,11 @@ from stackd.engine.slots.canary import begin_canary
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.rollout import next_iteration, present_as_previous, roll_back
 from stackd.engine.slots.triggered_jobs import is_mid_run
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.ownership import source_of
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, NextVersion, Principal
 from stackd.engine.state.view import View

@@ -15,11 +15,11 @@ from stackd.engine.admit.isolation import may_share
 from stackd.engine.admit.objects import check_file, check_name, find_object, format_names, put_file, put_network
 from stackd.engine.admit.references import NamedObject, delete_object, services_using, tasks_using
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Network, Secret
+from stackd.engine.state.networks import PREDEFINED
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind, FileRef, NetworkSpec, TaskSpec

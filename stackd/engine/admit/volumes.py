@@ -11,11 +11,12 @@ import msgspec
 from stackd.engine.admit.inputs import Applied, ReleaseVolume, RemoveVolume, ReportVolumes
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.slots import is_lost
-from stackd.engine.slots.volumes import persistent_volumes, release_copy
+from stackd.engine.slots.volumes import release_copy
 from stackd.engine.state.backup_pauses import pause_after_release
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import VolumeLocation

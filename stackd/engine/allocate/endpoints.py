@@ -13,13 +13,10 @@ import msgspec
 from stackd.engine.allocate.ipam import AddressAllocator, AllocationError, networks_without_address
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
+from stackd.engine.state.networks import DYNAMIC_FIRST, DYNAMIC_LAST
 from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.view import View
 from stackd.spec.stack import EndpointMode, Port, PublishMode, TaskSpec
-
-DYNAMIC_FIRST = 30_000
-DYNAMIC_LAST = 32_767
-"""Range of dynamic ports, used when a service publishes a port without a number (semantics 15.3)."""
 
 NO_PORT = "allocate.port.exhausted"
 

@@ -19,15 +19,13 @@ from stackd.engine.allocate.ip_ranges import AddressRange, UsedRanges, address_n
 from stackd.engine.state.addresses import addresses_of, proxy_attachments
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.faults import allocate_contained
-from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Cluster, Network
+from stackd.engine.state.model import OVERLAY, Cluster, Network
+from stackd.engine.state.networks import has_managed_addresses
 from stackd.engine.state.node_routes import reported_routes
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.view import View
 from stackd.spec.stack import NetworkSpec, Pool
 from stackd.spec.validation import VXLAN_LAST, invalid_in_network, requested_vxlan_id
-
-PREDEFINED = frozenset({"bridge", "host", "none"})
-"""Names of the predefined networks that exist on every node."""
 
 VXLAN_FIRST = 4096
 
@@ -48,11 +46,6 @@ class _Unavailable(Exception):
         super().__init__(message)
         self.code = code
         self.message = message
-
-
-def has_managed_addresses(spec: NetworkSpec) -> bool:
-    """Return True if stackd manages the IP addresses of a network with this spec."""
-    return spec.driver not in NODE_LOCAL and spec.ipam_driver in ("", "default")
 
 
 def initial_status(network: Network) -> NetworkStatus:

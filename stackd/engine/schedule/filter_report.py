@@ -11,8 +11,9 @@ from stackd.engine.schedule.filters import Filter, applicable_filters
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
 from stackd.engine.schedule.scheduler import network_drivers
-from stackd.engine.slots.volumes import VolumeAffinity, nodes_with_stale_copies, persistent_volumes, volume_affinity_of
+from stackd.engine.slots.volumes import VolumeAffinity, nodes_with_stale_copies, volume_affinity_of
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.view import View
 
 

@@ -19,10 +19,10 @@ from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
 from stackd.engine.slots.task_moves import is_move_replacement, last_move_attempt, move_task
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ServiceMode
 

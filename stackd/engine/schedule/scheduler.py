@@ -26,10 +26,11 @@ from stackd.engine.schedule.volume_affinity import (
 from stackd.engine.slots.fill import UNPLACED_MAX
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.slots.volumes import hold_volumes, nodes_with_stale_copies, persistent_volumes
+from stackd.engine.slots.volumes import hold_volumes, nodes_with_stale_copies
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.resources import Generic
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState

@@ -15,8 +15,9 @@ from stackd.base.ids import NodeId, TaskId
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slots import DesiredSpec, node_matches, spec_of
-from stackd.engine.slots.volumes import persistent_volumes, volume_affinity_of
+from stackd.engine.slots.volumes import volume_affinity_of
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View

@@ -9,16 +9,11 @@ import msgspec
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.slots import is_down, is_live, spec_of
-from stackd.engine.slots.volumes import (
-    VolumeAffinity,
-    persistent_volumes,
-    release_lost_copies,
-    unavailable_reason,
-    volume_affinity_of,
-)
+from stackd.engine.slots.volumes import VolumeAffinity, release_lost_copies, unavailable_reason, volume_affinity_of
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View

@@ -11,8 +11,8 @@ from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost, spec_of
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.model import Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View

@@ -14,10 +14,10 @@ from stackd.base.time import Instant
 from stackd.engine.slots.dependencies import desired_task_count, has_started, unmet_dependencies
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.slots import DesiredSpec, is_down, slots_of, spec_of
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View

@@ -38,11 +38,11 @@ from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live
 from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.slots.update_slots import END_OF_SLOTS, UpdateSlot, needs_update, upcoming_slots, update_slot_of
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState

@@ -20,29 +20,11 @@ from stackd.engine.state.backup_pauses import pause_after_release
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.spec.mounts import is_node_local
-from stackd.spec.stack import Mount, MountType, TaskSpec
-
-_PER_TASK_FIELDS = (".Task.ID", ".Task.Name")
-"""Template fields that make a volume name unique to one task, so that the volume holds no persistent data."""
-
-
-def persistent_volumes(spec: TaskSpec) -> tuple[str, ...]:
-    """Return the names of the volumes in which a task spec keeps data on its node across restarts, with name templates
-    unexpanded. Anonymous, per-task and network volumes are left out.
-    """
-    return tuple(dict.fromkeys(mount.source for mount in spec.container.mounts if _is_persistent(mount)))
-
-
-def _is_persistent(mount: Mount) -> bool:
-    if mount.type is not MountType.VOLUME or not mount.source or any(word in mount.source for word in _PER_TASK_FIELDS):
-        return False
-    return is_node_local(mount.driver, dict(mount.driver_options))
-
 
 # Queries.
 

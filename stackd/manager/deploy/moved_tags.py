@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from stackd.api.views import WarningView
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.staging import PreparedStacks

@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from stackd.api.views import WarningView
 from stackd.engine.admit.inputs import Rejected
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Service, SpecRow
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.stack import TaskSpec

@@ -19,10 +19,10 @@ from stackd.api.agent.messages import Assignment, Assignments, FileContent, Spec
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Instant
-from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
+from stackd.engine.state.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage, SealedLogin

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping, Set
 import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.engine.allocate.networks import has_managed_addresses
 from stackd.engine.state.model import AttachedContainer, Network, Service
+from stackd.engine.state.networks import has_managed_addresses
 from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View

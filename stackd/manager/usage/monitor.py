@@ -11,8 +11,8 @@ from stackd.api.agent.usage import TaskCounters, UsageReport
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.time import HOUR, SECOND, Instant
-from stackd.engine.schedule.filters import LEVEL_6_SPECS
 from stackd.engine.state.model import Event, Task
+from stackd.engine.state.node_features import LEVEL_6_SPECS
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View

@@ -13,9 +13,9 @@ from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.api.views import WarningView
 from stackd.base.time import HOUR, MINUTE, Instant, after
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.backup_pauses import backup_pause
 from stackd.engine.state.model import Service
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import BackupPause
 from stackd.engine.state.view import View

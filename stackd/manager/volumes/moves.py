@@ -15,8 +15,8 @@ from stackd.base.errors import Refused, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, RestartVolumeUsers
 from stackd.engine.slots.slots import node_matches
-from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.model import Service
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import Availability, BackupTarget, Principal
 from stackd.engine.state.view import View

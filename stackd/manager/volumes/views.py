@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.api.views import BackupView, VolumeView, rfc3339
 from stackd.base.time import SECOND
-from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.view import View
 

@@ -11,8 +11,8 @@ from stackd.api.control.plans import PlanSourceRequest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
-from stackd.engine.schedule.filters import FETCHES_FILES
 from stackd.engine.state.model import Source
+from stackd.engine.state.node_features import FETCHES_FILES
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.git import TreeEntry
 from stackd.gitops.git_tree import GitTree

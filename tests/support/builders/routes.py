@@ -10,8 +10,8 @@ from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE,
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import encode, pairs
 from stackd.engine.admit.inputs import RegisterNode, UpdateNode
-from stackd.engine.schedule.filters import LEVEL_6_SPECS
 from stackd.engine.state.model import ENTRY_LABEL, Blob, Row, Secret
+from stackd.engine.state.node_features import LEVEL_6_SPECS
 from stackd.engine.state.store import Transaction
 from stackd.ingress.desired_state import NO_INGRESS, IngressRoute, merge_ingress_update
 from stackd.manager.core.faults import FaultLog

@@ -1,18 +1,23 @@
-"""A worker loads none of the code that only managers run."""
+"""A worker loads none of the code that only managers run, and none for features that it doesn't use."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 
+import pytest
+
 WORKER = """
 import sys
-import stackd.agent.executor.docker, stackd.agent.executor.process, stackd.cli.commands.host.daemon
-import stackd.daemon.doctor.checks, stackd.daemon.doctor.probes, stackd.daemon.listeners.docker, stackd.daemon.main
-from stackd.net.kernel.netlink import dump_request
-dump_request("RTM_GETLINK")
+import stackd.cli.commands.host.daemon, stackd.cli.commands.host.up_output, stackd.daemon.listeners.docker, stackd.daemon.main
+import stackd.agent.executor.{executor}
+from stackd.net.kernel.codec import DUMP, encode
+for kind in "RTM_GETLINK RTM_GETADDR RTM_GETROUTE RTM_GETNEIGH RTM_GETRULE IPCTNL_MSG_CT_GET NFT_MSG_GETGEN".split():
+    encode(kind, DUMP, dict())
+{more}
 print(*sys.modules)
 """
+FIRST_START = "import stackd.daemon.doctor.checks, stackd.daemon.doctor.probes"
 
 MANAGER_ONLY = {
     "pysyncobj",
@@ -20,17 +25,40 @@ MANAGER_ONLY = {
     "stackd.daemon.docker_api.router",
     "stackd.daemon.roles.manager",
     "stackd.engine.admit",
+    "stackd.engine.allocate",
+    "stackd.engine.schedule",
+    "stackd.engine.slots",
+    "stackd.engine.state.store",
     "stackd.engine.step",
     "stackd.gitops.git_source",
     "stackd.manager.manager",
     "stackd.manager.views",
     "stackd.raft.consensus",
     "stackd.spec.load",
+    "stackd.spec.validation",
+    "stackd.web",
+}
+UNUSED_LIBRARIES = {
+    "jsonschema",
+    "jwt",
+    "prometheus_client",
+    "pyroute2.iproute",
+    "pyroute2.netlink.nlsocket",
+    "rich",
+    "sqlite3",
 }
 
 
-def test_modules_of_a_worker_import_no_manager_code() -> None:
-    """If this fails, `python -X importtime` shows the chain of imports. Import the module for type checking only, or on use."""
-    loaded = subprocess.run([sys.executable, "-c", WORKER], capture_output=True, text=True, check=True).stdout.split()
+@pytest.mark.parametrize(
+    ("executor", "more", "other_executor"),
+    [("process", FIRST_START, {"docker", "urllib.request"}), ("docker", "", {"stackd.agent.executor.process"})],
+    ids=["process", "docker"],
+)
+def test_worker_imports_only_the_code_that_it_runs(executor: str, more: str, other_executor: set[str]) -> None:
+    """If this fails, `python -X importtime` shows the chain of imports. Move what the worker needs to a module of its own, or
+    import the module for type checking only.
+    """
+    program = WORKER.format(executor=executor, more=more)
+    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     assert "stackd.agent.agent" in loaded
-    assert MANAGER_ONLY.intersection(loaded) == set()
+    assert (MANAGER_ONLY | UNUSED_LIBRARIES | other_executor).intersection(loaded) == set()

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, Wake
-from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeCondition, VolumeLocation
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, ServiceMode, UpdateOrder, WhenLost

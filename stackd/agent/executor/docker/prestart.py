@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from stackd.agent.executor.docker.engine.container_config import Body
-from stackd.engine.allocate.networks import PREDEFINED
+from stackd.engine.state.networks import PREDEFINED
 from stackd.spec.stack import Healthcheck, Mount, MountType, Port, TaskSpec
 
 

@@ -13,7 +13,6 @@ health          health check state machine
 logs            reading and following a task's log
 exec            exec sessions
 container_api   Docker container API endpoints
-stats           resource usage from /proc
 freezer         pause and resume
 orphans         cleanup after a deleted data directory
 

@@ -19,7 +19,7 @@ import msgspec
 
 from stackd.agent.executor import monitor
 from stackd.agent.executor.exec import ExecSession
-from stackd.agent.executor.process.stats import ResourceUsage, memory_of_host, processes_of, usage_of
+from stackd.agent.executor.proc_stats import ResourceUsage, memory_of_host, processes_of, usage_of
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead
 from stackd.base.errors import TaskFault

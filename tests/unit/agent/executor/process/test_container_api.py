@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from stackd.agent.executor.proc_stats import processes_of, usage_of
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
-from stackd.agent.executor.process.stats import processes_of, usage_of
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskResponseHead, read_request
 from stackd.base.time import Instant

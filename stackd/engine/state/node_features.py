@@ -1,0 +1,18 @@
+"""Feature flags that a node reports in its description, and that the scheduler and the managers act on."""
+
+SHARES_PORTS = "ports-shared"
+"""Feature flag of nodes that can load-balance a published port across several tasks."""
+
+SHARES_ASSIGNED_PORTS = "ports-told"
+"""Feature flag of nodes that run without root privileges. They can share and remap a published port only if the task listens on
+the port that the node assigns to it (the `.Task.Port` template).
+"""
+
+ON_ONE_ADDRESS = "ports-on-one-address"
+"""Feature flag of nodes with a default bind address for published ports. Other nodes must not forward traffic to them."""
+
+FETCHES_FILES = "side-files"
+"""Feature flag of nodes that can download files of a git repository from the managers, for tasks that mount those files."""
+
+LEVEL_6_SPECS = "specs-level-6"
+"""Feature flag of nodes that know the task spec fields of feature level 6. An older node would silently drop them."""
