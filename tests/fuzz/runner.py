@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import logging
 import signal
 import traceback
 from collections.abc import Callable
@@ -22,7 +23,7 @@ def main(module: str, play_round: Callable[[int], object], cases: int) -> int:
     options = parser.parse_args()
     seeds = range(options.seed, options.seed + -(-options.count // cases))
     failures = 0
-    with ProcessPoolExecutor(options.jobs) as pool:
+    with ProcessPoolExecutor(options.jobs, initializer=logging.disable, initargs=(logging.WARNING,)) as pool:  # refusals warn
         for seed, failure in zip(seeds, pool.map(partial(_failure, play_round), seeds), strict=True):
             if failure:
                 failures += 1
