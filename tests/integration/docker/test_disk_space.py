@@ -41,7 +41,7 @@ def test_pulled_image_is_removed_once_nothing_needs_it(
     bench: DockerHarness, registry: Registry, run: Run, is_pinned: bool
 ) -> None:
     name = f"{registry.address}/shop@{registry.digest}" if is_pinned else f"{registry.address}/shop:1"
-    before = bench.dockerd.docker("images", "--quiet")
+    before = set(bench.dockerd.docker("images", "--quiet").split())
 
     async def scenario() -> None:
         async with bench.executor() as executor:
@@ -55,7 +55,7 @@ def test_pulled_image_is_removed_once_nothing_needs_it(
             assert (await collector.collect(0)).names == (name,)
 
     run(scenario)
-    assert bench.dockerd.docker("images", "--quiet") == before
+    assert set(bench.dockerd.docker("images", "--quiet").split()) == before
 
 
 @pytest.mark.parametrize("case", ["pulled by a user", "tagged by a user", "gone from the registry"])

@@ -17,6 +17,7 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from stackd.agent.executor.docker.engine.client import DockerApiClient, DockerApiError, image_id_of
+from stackd.agent.executor.docker.engine.container_config import Body
 from stackd.agent.executor.docker.engine.engine import DockerEngine, Lane
 from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.docker.registry_logins import DockerLogins
@@ -152,12 +153,20 @@ def _read(file: Path) -> dict[str, _Owned]:
 
 
 def _list_images(client: DockerApiClient) -> dict[str, _Listed]:
-    return {
-        one["Id"]: _Listed(
-            one["Id"], _normalized(one.get("RepoTags") or ()), _normalized(one.get("RepoDigests") or ()), one["Size"]
-        )
-        for one in client.images()
-    }
+    return {one["Id"]: _parse_listed(one) for one in client.images()}
+
+
+def _parse_listed(entry: Body) -> _Listed:
+    """Convert an entry of Docker's image list.
+
+    The containerd image store lists names with a digest among the tags. It also lists a digest without its repository if the
+    pull skipped a layer, because another image had it already.
+    """
+    names = _normalized((*(entry.get("RepoTags") or ()), *(entry.get("RepoDigests") or ())))
+    bare = {name for name in names if name.startswith("sha256:")}
+    tags = frozenset(name for name in names - bare if "@" not in name)
+    completed = _normalized(f"{tag}@{digest}" for tag in tags for digest in bare)
+    return _Listed(entry["Id"], tags, (names - bare - tags) | completed, entry["Size"])
 
 
 def _used_images(client: DockerApiClient) -> Collection[str]:
