@@ -8,7 +8,7 @@ import asyncio
 import logging
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from urllib.parse import quote
 
@@ -19,6 +19,7 @@ from stackd.daemon.executors import DOCKER, PROCESS
 from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin, registry_of
+from stackd.images.reference import parse_reference
 from stackd.manager.images.registry_logins import login_for
 from stackd.util.threads import run_detached
 
@@ -49,79 +50,101 @@ class RegistryTagLookup:
         self._cache: dict[str, tuple[str, float]] = {}
         self._unreachable_until: dict[str, float] = {}
         self._missing: dict[str, float] = {}
+        self._local: frozenset[str] = frozenset()
 
     def is_missing(self, image: str) -> bool:
         """Return True if the registry has just answered that it doesn't have the image."""
         return time.monotonic() < self._missing.get(image, 0.0)
 
+    def is_local(self, image: str) -> bool:
+        """Return True if the last lookup found that this node's image with that name doesn't come from its registry."""
+        return image in self._local
+
     async def resolve(self, image: str) -> str:
-        """Return the image's digest, or "" if it can't be resolved."""
-        now, registry = time.monotonic(), registry_of(image)
-        digest, until = self._cache.get(image, ("", 0.0))
-        if now < until:
-            return digest
-        if os.environ.get(DISABLE_VARIABLE) == "never" or now < self._unreachable_until.get(registry, 0.0):
+        """Return the image's digest, or "" if it is a local image or can't be resolved."""
+        if os.environ.get(DISABLE_VARIABLE) == "never":
             return ""
+        now = time.monotonic()
         self._missing = {name: until for name, until in self._missing.items() if until > now and name != image}
+        is_local = False
         try:
-            login = login_for(self._view(), image, self._open_blob)
-            digest = "" if await self._is_local_image(image, login) else await _query_registry(image, login)
+            is_local = await self._is_local_image(image)  # never cached: a user may just have built the image
+            return "" if is_local else await self._registry_digest(image)
         except StackdError as error:
             log.info("failed to resolve image digest: image=%s code=%s reason=%s", image, error.code, error.message)
-            if error.code == "image.registry.unreachable":
-                self._unreachable_until[registry] = now + UNREACHABLE_SECONDS
-            elif error.code == "image.registry.missing":
+            if error.code == "image.registry.missing":
                 self._missing[image] = now + CACHE_SECONDS
             return ""
-        return self._remember(image, digest)
+        finally:
+            self._local = self._local | {image} if is_local else self._local - {image}
 
-    def _remember(self, image: str, digest: str) -> str:
-        now = time.monotonic()
+    async def _registry_digest(self, image: str) -> str:
+        """Return the digest that the registry has for an image name, from the cache if it is recent. Return "" while the
+        registry is skipped as unreachable. Raises StackdError.
+        """
+        now, registry = time.monotonic(), registry_of(image)
         self._cache = {name: known for name, known in self._cache.items() if known[1] > now}
-        self._cache[image] = digest, now + CACHE_SECONDS
+        if image in self._cache:
+            return self._cache[image][0]
+        if now < self._unreachable_until.get(registry, 0.0):
+            return ""
+        try:
+            digest = await _query_registry(image, login_for(self._view(), image, self._open_blob))
+        except StackdError as error:
+            if error.code == "image.registry.unreachable":
+                self._unreachable_until[registry] = now + UNREACHABLE_SECONDS
+            raise
+        self._cache[image] = digest, time.monotonic() + CACHE_SECONDS
         return digest
 
-    async def _is_local_image(self, image: str, login: RegistryLogin | None) -> bool:
-        """Return True if this node has an image with that name that was never in a registry. Raises StackdError."""
+    async def _is_local_image(self, image: str) -> bool:
+        """Return True if this node has an image with that name that was never in its registry. Raises StackdError."""
         identity = self._data_dir.saved_identity
         if identity is None:
             return False
         if identity.executor == DOCKER:
-            return await _is_local_in_docker(EngineProxy(identity.docker_host), image, login)
+            return await self._is_local_in_docker(EngineProxy(identity.docker_host), image)
         return await asyncio.to_thread(_is_loaded, self._data_dir.path / PROCESS, image)
 
+    async def _is_local_in_docker(self, engine: EngineProxy, image: str) -> bool:
+        """Return True if Docker Engine has an image with that name that was built, loaded or tagged there.
 
-async def _is_local_in_docker(engine: EngineProxy, image: str, login: RegistryLogin | None) -> bool:
-    """Return True if Docker Engine has an image with that name that was built or loaded there.
-
-    The classic image store gives only pulled and pushed images a digest. The containerd store gives every image one, and only
-    recent versions record where an image came from, so the registry is asked whether it knows that digest.
-    """
-    try:
-        inspected = await engine.get(f"/images/{quote(image, safe='/:')}/json")
-        if not inspected.get("RepoDigests"):
-            return True
-        if _CONTAINERD_STORE not in ((await engine.get("/info")).get("DriverStatus") or ()):
+        The classic image store gives an image a digest only for the repositories that it was pulled from or pushed to. The
+        containerd store gives it one for each name, and only recent versions record pulls, so the registry is asked whether it
+        knows that digest.
+        """
+        try:
+            inspected = await engine.get(f"/images/{quote(image, safe='/:')}/json")
+            if not _has_repository_of(image, inspected.get("RepoDigests") or ()):
+                return True
+            if _CONTAINERD_STORE not in ((await engine.get("/info")).get("DriverStatus") or ()):
+                return False
+        except Unavailable:
             return False
-    except Unavailable:
+        pulls = (inspected.get("Identity") or {}).get("Pull") or ()
+        if _has_repository_of(image, (pull.get("Repository", "") for pull in pulls)):
+            return False
+        try:
+            await self._registry_digest(f"{image}@{inspected['Id']}")  # in this store, the ID is the digest
+        except StackdError as error:
+            if error.code != "image.registry.missing":
+                raise
+            log.info("using the node's own image, whose digest the registry doesn't know: image=%s", image)
+            return True
         return False
-    if (inspected.get("Identity") or {}).get("Pull"):
-        return False
-    try:
-        await _query_registry(f"{image}@{inspected['Id']}", login)  # in this store, the ID is the digest
-    except StackdError as error:
-        if error.code != "image.registry.missing":
-            raise
-        log.info("using the node's own image, whose digest the registry doesn't know: image=%s", image)
-        return True
-    return False
+
+
+def _has_repository_of(image: str, names: Iterable[str]) -> bool:
+    """Return True if one of `names` is in the same registry and repository as `image`. Raises StackdError."""
+    wanted = parse_reference(image)[:2]
+    return any(parse_reference(name)[:2] == wanted for name in names if name)
 
 
 def _is_loaded(directory: Path, image: str) -> bool:
     from stackd.agent.executor.process.images import open_image_store
 
     found = open_image_store(directory).find(image) if directory.is_dir() else None
-    return found is not None and not found.digest
+    return found is not None and (found.is_loaded or not found.digest)  # an OCI archive has a digest too
 
 
 async def _query_registry(image: str, login: RegistryLogin | None) -> str:

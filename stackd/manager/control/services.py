@@ -32,7 +32,7 @@ from stackd.manager.control.service_update import changed_settings, changed_spec
 from stackd.manager.core.lookup import find_node, find_service, known_service
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.image_tags import TagResolver, with_digest
+from stackd.manager.deploy.image_tags import TagResolver
 from stackd.spec.digest import spec_digest
 
 CANARY_REFRESH_SECONDS = 1.0
@@ -141,8 +141,8 @@ class ServiceHandlers:
         if row is None:
             raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")
         spec = changed_spec(row.spec, request)
-        if request.image is not None and not request.as_written and (digest := await self._tags.digest_for_spec(spec)):
-            spec = with_digest(spec, digest)
+        if request.image is not None and not request.as_written:
+            spec = await self._tags.pin_again(spec)
         settings = changed_settings(service.settings, request)
         if spec == row.spec and settings == service.settings:
             return self._show.service(service)

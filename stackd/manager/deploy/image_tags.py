@@ -58,7 +58,8 @@ async def resolve_nothing(image: str) -> str:
 
 class TagResolver:
     """Pins the image tags of services to digests. `view` returns the cluster state. `ask` looks up a tag's digest in its
-    registry; it applies its own timeouts and never raises. `is_missing` tells whether the last lookup found no such tag.
+    registry; it applies its own timeouts and never raises. `is_missing` tells whether the last lookup found no such tag,
+    and `is_local` whether it found an image that was built or loaded on this node.
     """
 
     def __init__(
@@ -66,8 +67,10 @@ class TagResolver:
         view: Callable[[], View],
         ask: ResolveDigest = resolve_nothing,
         is_missing: Callable[[str], bool] = lambda _image: False,
+        is_local: Callable[[str], bool] = lambda _image: False,
     ) -> None:
         self.is_missing = is_missing
+        self._is_local = is_local
         self._get_view = view
         self._resolve = ask
         self._latest: dict[str, str] = {}
@@ -111,7 +114,17 @@ class TagResolver:
             if (stack.name, one.name) not in kept and _has_tag(view, specs[one.spec])
         }
         found = await self._resolve_all(image for image, known in unresolved.values() if known or not only_deployed)
-        return _with_digests(prepared, kept | {key: found.get(image) or known for key, (image, known) in unresolved.items()})
+        return _with_digests(prepared, kept | {key: self._next_digest(found, *one) for key, one in unresolved.items()})
+
+    def _next_digest(self, found: Mapping[str, str], image: str, known: str) -> str:
+        """Return the digest to pin after the lookups `found`: none for a local image, and `known` if the lookup failed."""
+        return "" if image in found and self._is_local(image) else found.get(image) or known
+
+    async def pin_again(self, spec: TaskSpec) -> TaskSpec:
+        """Return a task spec with its image tag resolved again. If the lookup fails, the spec keeps its digest."""
+        image = spec.container.image
+        found = await self._resolve_all([image]) if _has_tag(self._get_view(), spec) else {}
+        return with_digest(spec, self._next_digest(found, image, spec.container.digest))
 
     async def digest_for_spec(self, spec: TaskSpec) -> str:
         """Look up the digest to pin for a task spec's image tag. Return "" if the lookup fails or the image is not one that

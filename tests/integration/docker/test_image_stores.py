@@ -35,18 +35,21 @@ def test_locally_built_image_wins_over_the_registrys_but_a_pulled_one_does_not(
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     data_dir = SimpleNamespace(saved_identity=SimpleNamespace(executor="docker", docker_host=dockerd.url))
     registry = FakeRegistry()
+    lookup = RegistryTagLookup(data_dir, lambda: Store().view, lambda sealed, _: sealed)
 
-    def resolve(image: str) -> str:
-        return asyncio.run(RegistryTagLookup(data_dir, lambda: Store().view, lambda sealed, _: sealed).resolve(image))
+    def resolve(image: str) -> tuple[str, bool]:
+        return asyncio.run(lookup.resolve(image)), lookup.is_local(image)
 
     with registry.serving() as address:
         image = f"{address}/shop/web:dev"
         registry.tag("dev", registry.blobs.put_image([tar_of({"version": b"1"})], {}))
         dockerd.docker("pull", image)
         newer = registry.tag("dev", registry.blobs.put_image([tar_of({"version": b"2"})], {}))
-        assert resolve(image) == newer
+        assert resolve(image) == (newer, False)
         dockerd.import_image(image, tar_of({"version": b"local"}))
-        assert resolve(image) == ""
+        assert resolve(image) == ("", True), "the cached digest must not hide a new build"
+        dockerd.docker("pull", image)
+        assert resolve(image) == (newer, False)
     assert ("io.containerd.snapshotter" in dockerd.docker("info")) == USES_CONTAINERD_STORE
 
 

@@ -183,6 +183,8 @@ class LiveManager:
         self.stops = 0
         self.registry: dict[str, str] = {}
         """Fake registry: the digest of each image tag."""
+        self.local_images: set[str] = set()
+        """The image tags that were built on the manager's node."""
         self._threads = threads
         self.writer: Writer
         self.calls: RpcRouter
@@ -203,7 +205,7 @@ class LiveManager:
             node_idle=self._idle,
             stop=self._stop,
             off_loop=asyncio.to_thread if self._threads else at_once,
-            tags=TagResolver(lambda: self.view, self._ask),
+            tags=TagResolver(lambda: self.view, self._ask, is_local=self.local_images.__contains__),
         )
         self.handlers = control.handlers
         self.calls = RpcRouter(self.handlers, access=Authorizer(lambda: self.view))
@@ -230,7 +232,7 @@ class LiveManager:
         return RegisterNode(id=NODE, description=description, node=a_node(1))
 
     async def _ask(self, image: str) -> str:
-        return self.registry.get(image, "")
+        return "" if image in self.local_images else self.registry.get(image, "")
 
     async def _idle(self) -> None:
         """Return at once, because the fake node has nothing to clean up."""

@@ -63,6 +63,24 @@ def test_unresolvable_image_runs_by_its_tag() -> None:
     play(story)
 
 
+def test_image_that_was_built_locally_replaces_the_pinned_one_but_a_failed_lookup_does_not() -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        await manager.apply(shop(a_service(), a_service("other")))
+        update = UpdateRequest(name="shop_other", image="nginx:1")
+        manager.registry.clear()
+        await manager.calls.call(UPDATE, update, ANN)
+        await manager.apply(shop(a_service(env=("A=1",)), a_service("other")))
+        assert (digest(manager), digest(manager, "shop_other")) == (OLD, OLD)
+        manager.local_images.add("nginx:1")
+        await manager.apply(shop(a_service(env=("A=2",)), a_service("other")))
+        assert (digest(manager), digest(manager, "shop_other")) == ("", OLD)
+        await manager.calls.call(UPDATE, update, ANN)
+        assert digest(manager, "shop_other") == ""
+
+    play(story)
+
+
 def test_newer_image_is_reported_and_pinned_by_an_update() -> None:
     async def story(manager: LiveManager) -> None:
         await ready(manager)
