@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from stackd.base.errors import Retry, StackdError
+from stackd.notify.apprise_tls import configure_apprise_tls
 from stackd.notify.http_post import PostRequest, send
 from stackd.notify.message import Notification, body, document, title
 
@@ -26,6 +27,7 @@ def deliver(address: str, source: str, notifications: Sequence[Notification]) ->
         return
     import apprise
 
+    configure_apprise_tls()
     heading = title(source, notifications)
     # Only `Apprise.notify` converts the text to the service's format, such as HTML for Telegram and mail.
     if not apprise.Apprise(service).notify(body(notifications) or heading, heading, body_format=apprise.NotifyFormat.TEXT):

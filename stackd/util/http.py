@@ -37,16 +37,21 @@ def opener(*, tls: ssl.SSLContext, use_proxy: bool, redirects: Redirects) -> url
 
 
 def tls_context(ca_pem: str = "") -> ssl.SSLContext:
-    """Return a client TLS context that trusts the system CAs and those in `ca_pem`. Raises ssl.SSLError for invalid PEM.
-
-    Certificates are verified as curl and Docker verify them, on every Python version. Python 3.13 by default rejects many
-    private CAs, such as those made by `openssl req -x509`, and earlier versions can't trust an intermediate CA alone.
-    """
+    """Return a client TLS context that trusts the system CAs and those in `ca_pem`. Raises ssl.SSLError for invalid PEM."""
     context = ssl.create_default_context()
-    context.verify_flags = (context.verify_flags & ~ssl.VERIFY_X509_STRICT) | ssl.VERIFY_X509_PARTIAL_CHAIN
+    set_certificate_checks(context)
     if ca_pem:
         context.load_verify_locations(cadata=ca_pem)
     return context
+
+
+def set_certificate_checks(context: ssl.SSLContext) -> None:
+    """Make a TLS context verify certificates as curl and Docker do, on every Python version.
+
+    Python 3.13 by default rejects many private CAs, such as those made by `openssl req -x509`, and earlier versions can't trust
+    an intermediate CA alone.
+    """
+    context.verify_flags = (context.verify_flags & ~ssl.VERIFY_X509_STRICT) | ssl.VERIFY_X509_PARTIAL_CHAIN
 
 
 def origin_of(url: str) -> tuple[str, str]:
