@@ -18,6 +18,9 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 ENCRYPTED_PREFIX = "ENC[AES256_GCM,data:"
 
+INT64 = range(-(2**63), 2**63)
+"""The integers that SOPS can store."""
+
 DATA_KEY_BYTES = 32
 _NONCE_BYTES = 32
 _TAG_BYTES = 16

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
+from typing import NamedTuple
 
 from stackd.base.errors import Position, StackdError
 from stackd.security.sops.cipher import Value
@@ -17,6 +18,9 @@ PREFIX = "sops"
 """Name of the SOPS metadata section, and the prefix of its keys in formats without sections."""
 
 MAP, LIST = "__map_", "__list_"
+
+DUPLICATE_KEY = "the key occurs twice, and programs disagree about which value counts", "remove one of them"
+"""The reason and hint of an `Obstacle`."""
 
 MAX_DEPTH = 64
 """Maximum nesting depth of a SOPS file. It bounds memory use, because anyone who can push to the git repository controls these
@@ -54,12 +58,20 @@ class Comment:
     is_list_item: bool = False
 
 
+class Obstacle(NamedTuple):
+    """A reason not to encrypt a file, with the value or key that it concerns and a hint."""
+
+    leaf: Leaf
+    reason: str
+    hint: str
+
+
 @dataclass(frozen=True)
 class SopsDocument:
     """A SOPS file parsed into values and comments with their text offsets, so that they can be replaced in place.
 
     `section_spans` are the text ranges of the `sops` metadata section, `section_text` is its original text, and `section` has
-    its values under flattened keys.
+    its values under flattened keys. `obstacles` are the keys that SOPS could not read in an encrypted file.
     """
 
     source: SourceText
@@ -68,6 +80,7 @@ class SopsDocument:
     section: Mapping[str, str] = field(default_factory=dict)
     section_spans: tuple[tuple[int, int], ...] = ()
     section_text: str = ""
+    obstacles: tuple[Obstacle, ...] = ()
 
     @cached_property
     def parts(self) -> list[Leaf | Comment]:

@@ -12,6 +12,7 @@ from stackd.spec.nodes import SourceText
 _METADATA_PREFIX = f"{PREFIX}_"
 _LINE = re.compile(r"[^\r\n]*(?:\r*\n|\r|)")
 """Matches one line. `str.splitlines` would also split a value at characters such as U+2028."""
+_BLANK_LINE = re.compile(r"^[ \t\r]+$", re.MULTILINE)
 
 
 def _read(source: SourceText) -> SopsDocument:
@@ -55,6 +56,8 @@ def _format_section(values: Mapping[str, object]) -> str:
 
 
 def _append_section(text: str, section: str) -> str:
+    """Append the metadata, and empty the lines that have only spaces, which SOPS rejects."""
+    text = _BLANK_LINE.sub("", text)
     return f"{text}{'' if not text or text.endswith(chr(10)) else chr(10)}{section}"
 
 

@@ -7,11 +7,12 @@ values afterwards, so such a value is refused. Messages never include a value.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Container, Iterator
 
 from stackd.base.errors import Position, Problem, SpecErrors
-from stackd.security.sops.cipher import Timestamp, secret_bytes
-from stackd.security.sops.document import FileFormat, Leaf, SopsDocument
+from stackd.security.sops.cipher import INT64, Timestamp, secret_bytes
+from stackd.security.sops.document import DUPLICATE_KEY, FileFormat, Leaf, SopsDocument
 from stackd.security.sops.dotenv_format import DOTENV
 from stackd.security.sops.ini_format import INI
 from stackd.security.sops.json_format import JSON
@@ -23,12 +24,12 @@ WrittenValue = tuple[tuple[str, ...], str]
 
 _QUOTE_HINT = "put the value in quotes to keep it as it is written"
 _SPELLING_HINT = f"{_QUOTE_HINT}, or use the plain spelling, such as 1.5, 420 or true"
-_INT64 = range(-(2**63), 2**63)
+_RFC_3339 = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[-+]\d\d:\d\d)")
 
 
 def written_values(document: SopsDocument) -> set[WrittenValue]:
-    """Return the key path and the text of every value in a plaintext document."""
-    return {_written(document, leaf) for leaf in document.leaves}
+    """Return the key path and the text of every value and obstacle in a plaintext document."""
+    return {_written(document, leaf) for leaf in (*document.leaves, *(obstacle.leaf for obstacle in document.obstacles))}
 
 
 def check_values_survive(
@@ -48,14 +49,17 @@ def check_values_survive(
 
 def _lossy_values(document: SopsDocument, file_format: FileFormat, rules: EncryptionRules) -> Iterator[tuple[Leaf, str, str]]:
     """Yield each value that can't be encrypted faithfully, with the reason and a hint."""
+    yield from document.obstacles
     seen: set[tuple[str, ...]] = set()
     for leaf in document.leaves:
         if file_format in (DOTENV, INI) and leaf.path in seen:
-            yield leaf, "the key occurs twice, and programs disagree about which value counts", "remove one of them"
+            yield leaf, *DUPLICATE_KEY
         elif file_format is INI and leaf.value and document.source.text.startswith(("#", ";"), leaf.end):
             yield leaf, "its # or ; starts a comment", f"{_QUOTE_HINT}, or add a space before the comment"
         elif _is_unreadable_number(leaf, file_format, rules):
             yield leaf, "the number is too large for SOPS", _QUOTE_HINT
+        elif isinstance(leaf.value, Timestamp) and not _RFC_3339.fullmatch(leaf.value):
+            yield leaf, "it is read as a date, which SOPS would spell differently", _QUOTE_HINT
         elif rules.encrypts(leaf.path) and _is_normalized(document, leaf):
             kind = "date" if isinstance(leaf.value, Timestamp) else "boolean" if isinstance(leaf.value, bool) else "number"
             yield leaf, f"it is read as a {kind}, and would be spelled differently after decryption", _SPELLING_HINT
@@ -68,7 +72,7 @@ def _is_unreadable_number(leaf: Leaf, file_format: FileFormat, rules: Encryption
         return math.isinf(leaf.value)
     if not isinstance(leaf.value, int):
         return False
-    return leaf.value not in _INT64 or (
+    return leaf.value not in INT64 or (
         file_format is JSON and not rules.encrypts(leaf.path) and float(leaf.value) != leaf.value
     )
 

@@ -291,6 +291,8 @@ def _encrypt_document(
         is_sealed_here = metadata.rules.encrypts(part.parent_paths[0] if isinstance(part, Comment) else part.path)
         if value is None or (isinstance(part, Comment) and not (is_sealed_here and part.text.strip())):
             continue
+        if isinstance(part, Comment) and is_encrypted_comment(part.text):
+            continue  # it wasn't decrypted, and only SOPS can read it
         if isinstance(part, Leaf) and (is_sealed_here or not metadata.rules.mac_only_encrypted):
             checksum.update(canonical_bytes(value))
         if is_sealed_here:

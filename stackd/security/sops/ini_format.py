@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stackd.security.sops.cipher import Value
-from stackd.security.sops.document import PREFIX, Comment, FileFormat, Leaf, SopsDocument, damaged_error, flatten
+from stackd.security.sops.document import PREFIX, Comment, FileFormat, Leaf, Obstacle, SopsDocument, damaged_error, flatten
 from stackd.spec.nodes import SourceText
 
 _DEFAULT_SECTION = "DEFAULT"
@@ -52,7 +52,12 @@ def _read(source: SourceText) -> SopsDocument:
         section_spans.append((section_start, len(text)))
     comments = [one for one in comments if not any(start <= one.start < stop for start, stop in section_spans)]
     section_text = "".join(text[start:stop].lstrip("\n") for start, stop in section_spans)
-    return SopsDocument(source, tuple(leaves), tuple(comments), section, tuple(section_spans), section_text)
+    obstacles = tuple(
+        Obstacle(leaf, "SOPS reads this key differently", "use a key that has no quotes and is not -")
+        for leaf in leaves
+        if leaf.path[-1] == "-" or leaf.path[-1].startswith(('"', "`"))
+    )
+    return SopsDocument(source, tuple(leaves), tuple(comments), section, tuple(section_spans), section_text, obstacles)
 
 
 def _attach_to_section(comments: list[Comment], since: int, heading: str) -> None:

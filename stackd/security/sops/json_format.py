@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 from json.decoder import py_scanstring  # type: ignore[attr-defined]  # not in typeshed; returns the string's end offset
 
-from stackd.security.sops.cipher import Value, format_float
+from stackd.security.sops.cipher import INT64, Value, format_float
 from stackd.security.sops.document import LIST, MAP, MAX_DEPTH, PREFIX, FileFormat, Leaf, SopsDocument, damaged_error
 from stackd.spec.nodes import SourceText
 
@@ -132,9 +132,13 @@ class _Reader:
 
 
 def _number(text: str) -> int | float:
-    """Parse a JSON number as a float, as SOPS does. An integer that a float cannot represent exactly stays an integer."""
+    """Parse a JSON number as a float, as SOPS does. An integer that a float cannot represent exactly stays an integer,
+    unless it is too large for one and is how SOPS spells that float.
+    """
     number = float(text)
     if any(sign in text for sign in ".eE") or len(text) > _LONGEST_NUMBER:
+        return number
+    if int(text) not in INT64 and format_float(number) == text:
         return number
     return number if math.isfinite(number) and int(number) == int(text) else int(text)
 

@@ -5,10 +5,22 @@ from __future__ import annotations
 import re
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from stackd.security.sops.cipher import Timestamp, Value, is_encrypted_comment
-from stackd.security.sops.document import LIST, MAP, MAX_DEPTH, PREFIX, Comment, FileFormat, Leaf, SopsDocument, damaged_error
+from stackd.security.sops.document import (
+    DUPLICATE_KEY,
+    LIST,
+    MAP,
+    MAX_DEPTH,
+    PREFIX,
+    Comment,
+    FileFormat,
+    Leaf,
+    Obstacle,
+    SopsDocument,
+    damaged_error,
+)
 from stackd.spec import lookalikes
 from stackd.spec.load import scan
 from stackd.spec.nodes import SourceText
@@ -32,7 +44,7 @@ class _OpenCollection:
     """A YAML mapping or list whose end the parser has not reached yet.
 
     `name` is its flattened key, such as `age__list_0`, which is used only inside the `sops` metadata section. `key` is the
-    mapping key whose value comes next.
+    mapping key whose value comes next, and `keys` are all keys so far.
     """
 
     is_mapping: bool
@@ -41,6 +53,7 @@ class _OpenCollection:
     column: int
     in_flow_style: bool
     key: str | None = None
+    keys: set[str] = field(default_factory=set)
     items: int = 0
 
 
@@ -65,6 +78,7 @@ class _Reader:
         self._tokens: list[_Token] = []
         self._leaves: list[Leaf] = []
         self._list_comments: list[Comment] = []
+        self._obstacles: list[Obstacle] = []
         self.document_ends: list[int] = []
         """The offset at which each YAML document's top-level mapping ends."""
         self._section: dict[str, str] = {}
@@ -86,6 +100,7 @@ class _Reader:
             self._section,
             tuple(self._section_spans),
             section_text,
+            tuple(self._obstacles),
         )
 
     def _handle_event(self, event: Event) -> None:
@@ -155,7 +170,14 @@ class _Reader:
             self._close_section(line)
             if event.text == PREFIX:
                 self._section_start = line
+        key = Leaf((*parent.path, event.text), None, start, self._tokens[-1].end)
+        if event.text in parent.keys:
+            self._obstacles.append(Obstacle(key, *DUPLICATE_KEY))
+        elif len(self._open) == 1 and not parent.keys and (parent.in_flow_style or event.column):
+            reason = "the SOPS metadata can't be added to a document that is indented or in braces"
+            self._obstacles.append(Obstacle(key, reason, "start each top-level key at the beginning of a line"))
         parent.key = event.text
+        parent.keys.add(event.text)
 
     def _next_node_path(self, start: int) -> tuple[tuple[str, ...], str, bool]:
         """Advance to the next value of the current YAML mapping or list. Return its key path, the same path in SOPS's flattened

@@ -47,6 +47,24 @@ def test_sops_reads_a_quoted_ini_value(tmp_path: Path) -> None:
     assert sops("decrypt", "--extract", '["db"]["password"]', tmp_path / "a.ini") == "a b"
 
 
+def test_sops_reads_an_env_file_that_had_a_line_of_spaces(tmp_path: Path) -> None:
+    (tmp_path / "a.env").write_bytes(encrypt(b"A=1\n  \nB=2\n", "a.env", [RECIPIENT], NOW))
+    assert sops("decrypt", tmp_path / "a.env") == "A=1\nB=2\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "content"), [("a.json", f'{{"big": {2**63}}}'), ("a.ini", "; one\n; two\n[db]\n# three\n# four\nuser = a\n")]
+)
+def test_edit_keeps_what_sops_reads(tmp_path: Path, name: str, content: str) -> None:
+    path = tmp_path / name
+    path.write_text(content)
+    sops("encrypt", "--age", RECIPIENT, "--in-place", path)
+    before, file = sops("decrypt", path), EncryptedFile(path.read_bytes(), name)
+    key = file.data_key([IDENTITY]) or b""
+    path.write_bytes(file.with_content(key, file.open(key).content, NOW))
+    assert sops("decrypt", path) == before
+
+
 def words(text: str) -> tuple[list[str], list[str]]:
     """Return the words of a file and its comments, without their layout, which SOPS regenerates."""
     return re.sub("#.*", "", text).split(), sorted(comment.strip() for comment in re.findall("#(.*)", text))
