@@ -58,7 +58,7 @@ class StackLoadResult:
         overlay = as_overlay(path) if reason == NEEDS_INCLUDE else None
         if overlay is None or all(os.path.splitext(file.path)[0] != overlay.base for file in self.stacks):
             return reason
-        return f"is an overlay, which applies only with --environment {overlay.environment}"
+        return f"is an environment's override file, which applies only with --environment {overlay.environment}"
 
 
 def read_merged_document(selection: StackSelection, environment: Mapping[str, str]) -> LoadedDocument:
@@ -99,7 +99,7 @@ def read_stacks(selection: StackSelection, environment: Mapping[str, str], *, bu
 def _check_environment_has_stacks(has_stacks: bool, skipped: Mapping[str, str]) -> None:
     for path, reason in () if has_stacks else skipped.items():
         if reason.startswith(OTHER_ENVIRONMENT):
-            hint = "select one of its environments with --environment"
+            hint = "use --environment to select an environment that has this stack"
             raise StackdError("cli.files.none", f"no stack is selected: {path} {reason}", hint=hint)
 
 

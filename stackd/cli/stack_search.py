@@ -83,7 +83,7 @@ def _in_environment(found: FoundStacks, selection: StackSelection, environment: 
             if reason:
                 found.excluded[name], found.skipped[one.display_path] = one.display_path, reason
     if not selection.environment and (listed := next((one.settings.environments for one in found.candidates), None)):
-        message = "no environment is selected, so no overlay is used"
+        message = "no environment is selected, so no environment's override files are applied"
         hint = f"add --environment with one of {', '.join(listed)}"
         found.problems.append(Problem("environment.none", message, hint=hint, severity="warning"))
     is_known = any(all(one.position for one in problems) for problems in checked)  # one directory with an overlay is enough

@@ -144,7 +144,7 @@ def _rule_set(tables: Tables, site: IngressRoute, *, has_lua: bool) -> str:
     elif len(text) > MAX_RULES_BYTES:
         failure = f"the rules of one route are limited to {MAX_RULES_BYTES} bytes"
     else:
-        failure = "rules need an HAProxy that was built with Lua" if text and not has_lua else ""
+        failure = "route rules need an HAProxy that was built with Lua" if text and not has_lua else ""
     if _destination(site).compress and _backend(tables, site).startswith("b"):
         tables.failures[f"served without compression, which is limited to {config.COMPRESSING_BACKENDS} services"].append(site)
     if failure:

@@ -80,8 +80,8 @@ def detect_forge(location: str, configured: str) -> Forge:
         return Forge(configured)
     if (known := _KNOWN_HOSTS.get(_split_git_url(location)[1])) is not None:
         return known
-    hint = "set the forge in the source's settings: commit_status: {forge: gitlab}"
-    raise StackdError("news.forge", "cannot detect the forge type of the repository's host", hint=hint)
+    hint = "name the git hosting service in .stackd.yaml, for example commit_status: {forge: gitlab}"
+    raise StackdError("news.forge", "cannot detect which git hosting service (forge) the repository is on", hint=hint)
 
 
 def build_status_request(
@@ -163,7 +163,7 @@ def _split_git_url(location: str) -> tuple[str, str, str]:
         place, _, path = location.partition(":")
         host = "" if place.startswith("/") else place.rpartition("@")[2]
     if not host:
-        raise StackdError("news.forge", "a local repository has no forge for commit statuses")
+        raise StackdError("news.forge", "cannot post commit statuses for a local repository, which has no git hosting service")
     host = _SSH_HOSTS.get(host, host)
     base = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}" if _is_http(location) else f"https://{host}"
     return base, host, path.strip("/").removesuffix(".git")

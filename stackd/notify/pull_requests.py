@@ -131,7 +131,9 @@ class ForgeClient:
             yield from _decode(reply, kind)
             if 'rel="next"' not in reply.headers.get("link", "") and not reply.headers.get("x-next-page"):
                 return
-        raise StackdError("news.refused", f"the forge lists more than {MAX_PAGES * PAGE_SIZE} pull requests or comments")
+        raise StackdError(
+            "news.refused", f"the git hosting service lists more than {MAX_PAGES * PAGE_SIZE} pull requests or comments"
+        )
 
     def _request(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Reply:
         return exchange(
@@ -150,5 +152,7 @@ def _decode(reply: Reply, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(reply.body, type=kind)
     except msgspec.MsgspecError as error:
-        message = f"cannot read the forge's response: {error}"
-        raise StackdError("news.refused", message, hint="check `forge` and `api` under commit_status") from None
+        message = f"cannot read the response of the git hosting service: {error}"
+        raise StackdError(
+            "news.refused", message, hint="check commit_status.forge and commit_status.api in .stackd.yaml"
+        ) from None

@@ -48,7 +48,7 @@ def _with_compose_env_files(text: str, loaded: LoadedDocument) -> str:
     if loaded.document.extension.env_file or not any(service.env_file for service in loaded.document.services.values()):
         return text
     if loaded.document.extension != Extension() or not re.search(r"^services:", text, re.MULTILINE):
-        raise RelocationError("cannot add x-stackd.env_file to it")
+        raise RelocationError("x-stackd.env_file cannot be added to the file")
     return re.sub(r"^services:", f"{EXTENSION}: {{env_file: {COMPOSE_FORMAT}}}\nservices:", text, count=1, flags=re.MULTILINE)
 
 

@@ -147,7 +147,9 @@ class StackObjects:
                 continue
             if keys.explicit_name(name) is None:
                 self._write_config(config)
-                self.notes.append(Note(f"config {name}", "no service uses it", "remove it from the file if it is obsolete"))
+                self.notes.append(
+                    Note(f"config {name}", "no service uses it", "remove the config from the stack file if it is obsolete")
+                )
             else:
                 self.notes.append(Note(f"config {name}", "skipped because no service uses it"))
 

@@ -108,7 +108,9 @@ def _image(spec: ServiceSpec, container: Container, objects: StackObjects) -> st
     declared = spec.labels.get(IMAGE_LABEL, "")
     if declared and tagged(declared) != tagged(written):
         message = f"runs {written}, but its stack file specified {declared}; the running image was imported"
-        objects.notes.append(Note(f"service {spec.name}", message, "change the image in the new file if this is wrong"))
+        objects.notes.append(
+            Note(f"service {spec.name}", message, "change the image in the generated stack file if the running one is wrong")
+        )
     elif declared:
         written = declared
     if digest and "@" not in written:
@@ -121,7 +123,11 @@ def _credentials(name: str, container: Container, objects: StackObjects) -> Body
     privileges = container.privileges
     credentials = privileges.credential_spec
     if privileges.selinux is not None or (credentials is not None and credentials.config):
-        objects.notes.append(Note(f"service {name}", "SELinux options and credential specs from a config were not imported"))
+        objects.notes.append(
+            Note(
+                f"service {name}", "SELinux options, and credential specs that are stored in a Swarm config, were not imported"
+            )
+        )
     return None if credentials is None else non_empty(file=credentials.file, registry=credentials.registry)
 
 

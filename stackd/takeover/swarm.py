@@ -59,8 +59,8 @@ def _stack(swarm: Swarm, stack: str, services: Iterable[Service]) -> ImportedSta
 
 def _renamed(stack: str, folder: str) -> Note:
     if not stack:
-        message = "services without a stack were put in this stack, whose name now prefixes theirs"
-        return Note(f"stack {folder}", message, "move them to the stacks that they belong to")
+        message = "services without a stack were put in this stack, and their names now start with the stack's name"
+        return Note(f"stack {folder}", message, "move the services to the stacks that they belong to")
     return Note(
         f"stack {stack}",
         f"this is not a valid stack name in stackd; renamed to {folder}",
@@ -74,6 +74,6 @@ def _local_data_notes(mounts: Iterable[Mount], hosts: Iterable[str]) -> Iterator
     for mount in mounts:
         if mount.type == "bind":
             message = f"this host path{f' ({where})' if where else ''} was not copied"
-            yield Note(f"bind {mount.source}", message, "make sure that it exists on every node that may run the service")
+            yield Note(f"bind {mount.source}", message, "make sure that the path exists on every node that may run the service")
         elif mount.type == "volume" and mount.source and where and not mount.volume_options.driver_config.options:
             yield Note(f"volume {mount.source}", f"its data is on {where}", "run the service on that host")

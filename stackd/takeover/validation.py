@@ -35,5 +35,5 @@ def _plaintext_notes(warnings: tuple[Problem, ...]) -> Iterator[Note]:
     lines = sorted({one.position.line for one in warnings if one.code == _PLAINTEXT_SECRET_CODE and one.position is not None})
     if lines:
         where = f"{'line' if len(lines) == 1 else 'lines'} {', '.join(map(str, lines))}"
-        hint = "before committing the file, replace them with secrets or variables: ${NAME:?}"
+        hint = "before committing the file, replace the passwords with secrets, or with variables such as ${NAME:?}"
         yield Note(f"passwords at {where}", "stored in plain text", hint)

@@ -22,7 +22,9 @@ def _sync(request: Any) -> Targets:
     if not request.source:
         return Targets(refused="sync all sources at once")
     approves = request.approve_prune or request.adopt or request.abandon_volumes
-    return Targets(sources=(request.source,), refused="approve removals or adoptions of a source" if approves else "")
+    return Targets(
+        sources=(request.source,), refused="approve a git source's removal or takeover of stacks" if approves else ""
+    )
 
 
 def _object(request: Any) -> Targets:

@@ -80,7 +80,7 @@ def _connection(hosts: tuple[str, ...], material: TlsMaterial | None) -> tuple[A
         return (
             grpc.insecure_channel(f"unix:{path}", options=OPTIONS),
             path,
-            "start one with `stackd up DIR` or `stackd daemon`",
+            "start a daemon with `stackd up DIR` or `stackd daemon`",
         )
     if bad := [host for host in hosts if not host.startswith(TCP)]:
         hint = "use unix:///path/to/stackd.sock or tcp://HOST:PORT"
@@ -88,7 +88,9 @@ def _connection(hosts: tuple[str, ...], material: TlsMaterial | None) -> tuple[A
     if material is None:
         message = f"connecting to {hosts[0]} requires a client certificate"
         raise StackdError(
-            "api.host.no_certificate", message, hint="issue one with `stackd cluster ca user`, and pass it with --context"
+            "api.host.no_certificate",
+            message,
+            hint="issue a client certificate with `stackd cluster ca user`, and pass its file with --context",
         )
     from stackd.api.transport.remote_channel import open_channel
 

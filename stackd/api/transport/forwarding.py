@@ -72,7 +72,7 @@ def forwarded_caller(context: Any, peer: Peer) -> Caller | None:
     try:
         caller: Caller = _decode_caller(named[-1].removeprefix(_LIMITED))
     except msgspec.DecodeError as exc:
-        raise Refused("api.caller.forged", f"{name} forwarded a call with a malformed caller") from exc
+        raise Refused("api.caller.forged", f"{name} forwarded a call with a malformed caller identity") from exc
     return caller
 
 

@@ -21,8 +21,8 @@ from stackd.base.errors import Unavailable
 TRY_SECONDS = 5.0
 """Connection timeout for one manager before the next one is tried."""
 
-_ANOTHER_CLUSTER = "its root certificate does not match the one in this context"
-_NOT_ACCEPTED = "it does not accept the certificate of this context"
+_ANOTHER_CLUSTER = "its root certificate does not match the one in the client's context file"
+_NOT_ACCEPTED = "it does not accept the client certificate in the context file"
 
 
 def open_channel(addresses: Sequence[str], material: TlsMaterial) -> tuple[Any, str]:

@@ -8,7 +8,7 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused
 from stackd.cli.core.invocation import Invocation
 
-yes_option = click.option("--yes", "-y", is_flag=True, help="Don't ask for confirmation. Only a terminal is asked, never CI.")
+yes_option = click.option("--yes", "-y", is_flag=True, help="Don't ask for confirmation. Scripts and CI jobs are never asked.")
 
 
 def will_ask(invocation: Invocation, *, yes: bool) -> bool:

@@ -62,7 +62,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         """
         certificate = self.certificate.encode()
         if read_certificate(certificate).expired(now):
-            hint = "ask a cluster admin to issue a new one with `stackd cluster ca user`"
+            hint = "ask a cluster admin to issue a new certificate with `stackd cluster ca user`"
             raise StackdError("cli.context.expired", f"the certificate of {self.name} has expired", hint=hint)
         return TlsMaterial(certificate, self.key.encode(), self.roots.encode())
 
@@ -144,7 +144,9 @@ def store_context(path: Path, context: Context) -> None:
         write_atomic(path, encode_context(context).encode(), mode=0o600)
     except OSError as error:
         message = f"cannot write {path}: {error.strerror or error}"
-        raise StackdError("cli.context.not_written", message, hint="the file still contains the previous context") from error
+        raise StackdError(
+            "cli.context.not_written", message, hint="the context file still contains the previous credentials"
+        ) from error
 
 
 def lifetime(certificate: bytes) -> Duration:

@@ -39,7 +39,9 @@ _HINTS = {
     ),
     "start": DockerHint(_TASKS_ARE_MANAGED, "run `stackd service scale {name}=1` to start a service that was scaled to 0"),
     "restart": DockerHint(_TASKS_ARE_MANAGED, "run `stackd service update --force {name}` for a rolling restart of a service"),
-    "attach": DockerHint("tasks run without a terminal", "run `stackd service logs --follow {name}` to see their output"),
+    "attach": DockerHint(
+        "tasks run without a terminal", "run `stackd service logs --follow {name}` to see the output of a service's tasks"
+    ),
     "pull": DockerHint(_NODES_PULL, "add the image to a stack file and run `stackd apply -f FILE`"),
     "images": DockerHint(
         _NODES_PULL, "run `stackd image ls` on the node, or `docker image ls` for the images in its Docker Engine"

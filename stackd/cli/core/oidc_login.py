@@ -146,7 +146,9 @@ def job_token(environment: Mapping[str, str], audience: str) -> str:
             "(GitHub: `permissions: id-token: write`; Forgejo: `enable-openid-connect: true`)"
         )
         raise StackdError(
-            "login.token.missing", "cannot log in: the context has no key, and the job has no OIDC token", hint=hint
+            "login.token.missing",
+            "cannot log in: the context file has no private key, and the CI job has no OIDC token",
+            hint=hint,
         )
     if len(token) > _MAX_TOKEN_BYTES or not token.isascii():
         raise StackdError("login.token.missing", "cannot log in: the job's OIDC token is not a JSON Web Token")
@@ -162,4 +164,4 @@ def _request_token(url: str, secret: str, audience: str) -> str:
             return msgspec.json.decode(response.read(2 * _MAX_TOKEN_BYTES), type=_IssuedToken).value
     except (OSError, ValueError, http.client.HTTPException, msgspec.DecodeError) as error:
         message = f"cannot request an OIDC token from ${REQUEST_VARIABLES[0]}: {str(error).replace(secret, '...')}"
-        raise StackdError("login.token.unavailable", message, hint="run the job again") from error
+        raise StackdError("login.token.unavailable", message, hint="run the CI job again") from error

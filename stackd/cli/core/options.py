@@ -232,7 +232,7 @@ _FILE_OPTIONS = (
         default="",
         metavar="NAME",
         callback=reject_empty,
-        help="Environment whose overlays, stack.NAME.yaml and .env.NAME, are merged into each stack.",
+        help="Environment, such as staging. Its files stack.NAME.yaml and .env.NAME are merged into each stack.",
     ),
     click.option(
         "--suffix", default="", metavar="TEXT", callback=reject_empty, help="Text to append to stack names, such as -staging."
@@ -260,7 +260,7 @@ def override_option(command: Decorated) -> Decorated:
     return click.option(
         "--override",
         is_flag=True,
-        help="Allow changing an object that a source manages; shown as drift until the next sync.",
+        help="Allow changing an object that a git source manages; shown as drift until the next sync.",
     )(command)
 
 

@@ -62,7 +62,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         **_ingress(settings.ingress),
         "Backups": f"{settings.backup_schedule} to {settings.backup_to}" if settings.backup_to else "",
         "Notify": ", ".join(settings.notify),
-        "Images": f"pushed ones are kept for {human_duration(retention).lower()}, and while needed" if retention else "",
+        "Images": f"pushed images are kept for {human_duration(retention).lower()}, or longer if needed" if retention else "",
         "Secrets": "shared by all stacks" if HOST in settings.allowed else "isolated per source",
     }
 

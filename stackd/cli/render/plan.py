@@ -178,8 +178,8 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
         lines.append(f"canary     {service.canary}")
     if service.on_node_files:
         lines.append(
-            f"files      uses the host files of {' and '.join(service.on_node_files)}, because the service doesn't request "
-            "its image"
+            f"files      runs directly on {' and '.join(service.on_node_files)} with the host's files, because the service "
+            "isn't set to run from its image"
         )
     lines += _step_lines(service.steps, every_step)
     lines.append(_rollout_summary(service))

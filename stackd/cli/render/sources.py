@@ -91,7 +91,7 @@ def _waits(one: SourceView, now: Instant) -> Iterator[str]:
         if wait.reason == "approval":
             yield f"{what} for `stackd approve {one.name}`{since}"
         else:
-            yield f"{what} for its window{f' at {wait.until}' if wait.until else ''}{since}"
+            yield f"{what} for its deployment window{f' at {wait.until}' if wait.until else ''}{since}"
 
 
 def _held(one: SourceView, now: Instant) -> str:

@@ -123,7 +123,7 @@ def test_client_tries_the_next_manager_if_one_does_not_respond(
 
 def test_client_fails_fast_if_the_context_has_a_different_root_ca(root: Root, manager: str) -> None:
     began = time.monotonic()
-    with pytest.raises(Unavailable, match="root certificate does not match the one in this context") as refused:
+    with pytest.raises(Unavailable, match="root certificate does not match the one in the client's context file") as refused:
         Client(manager, manager, manager, material=Root().user("ann"))
     assert refused.value.code == "api.manager.unreachable"
     assert manager.removeprefix("tcp://") in refused.value.message
@@ -132,5 +132,5 @@ def test_client_fails_fast_if_the_context_has_a_different_root_ca(root: Root, ma
 
 def test_client_fails_fast_if_the_manager_rejects_its_certificate(root: Root, manager: str) -> None:
     other = Root().user("ann")
-    with pytest.raises(Unavailable, match="does not accept the certificate of this context"):
+    with pytest.raises(Unavailable, match="does not accept the client certificate in the context file"):
         Client(manager, material=TlsMaterial(other.certificate, other.key, root.user("ann").roots))

@@ -60,7 +60,7 @@ def test_plan_says_when_a_service_runs_on_the_host_files_instead_of_its_image(pr
     file = process_node.home / "hello.yaml"
     file.write_text(web(free_port(), "hello"))
     plan = process_node.cli("plan", "-f", file).out
-    assert "because the service doesn't request its image" in plan
+    assert "because the service isn't set to run from its image" in plan
     assert "set `x-stackd: {executor: process}` to keep this" in plan
 
 

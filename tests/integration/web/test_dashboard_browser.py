@@ -237,8 +237,8 @@ def test_dashboard_approves_the_plan_that_it_shows_and_predicts_a_node_loss(brow
         browser.wait_for("the plan is stale")
         assert [(one.commit, one.plan) for one in server.approvals] == [("6" * 40, "abc")]
         browser.run("document.getElementById('dialog').close(); location.hash = '#/nodes'")
-        browser.wait_for("If it is lost…")
-        browser.run(click % ("If it is lost…", int(cluster.view.copies_of("shop_data")[0].hostname[-1]) - 1))
+        browser.wait_for("Simulate its loss…")
+        browser.run(click % ("Simulate its loss…", int(cluster.view.copies_of("shop_data")[0].hostname[-1]) - 1))
         assert "shop_db: 0 of 1 tasks" in browser.wait_for("volume shop_data: no backup")
 
 

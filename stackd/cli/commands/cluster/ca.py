@@ -100,7 +100,9 @@ def rotate(invocation: Invocation, ca_cert: str | None, ca_key: str | None, deta
     token = _replace_context(invocation, own) if own is not None else ""
     if others:
         click.echo(
-            f"contexts stop working when the rotation ends; reissue them for {', '.join(others)}: {_ISSUE_COMMAND}", err=True
+            f"client credentials (contexts) stop working when the CA rotation ends; reissue them for {', '.join(others)}: "
+            f"{_ISSUE_COMMAND}",
+            err=True,
         )
     try:
         if not detach:
@@ -190,7 +192,11 @@ def _poll_rotation(daemon: Daemon) -> PollResult:
     "--role", type=click.Choice([one.value for one in UserRole]), help="Role of the user: read-only, deploy, or full access."
 )
 @click.option("--expiry", type=DURATION, help="Validity period of the certificate (default: one year).")
-@click.option("--out", type=click.Path(path_type=Path, dir_okay=False), help="Write the context to this file, with mode 0600.")
+@click.option(
+    "--out",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Write the context (manager addresses and credentials) to this file, with mode 0600.",
+)
 @click.option(
     "--docker-certs",
     type=click.Path(path_type=Path, file_okay=False),
@@ -244,7 +250,11 @@ def user(
         issued = _issue_restricted(daemon, request, restrictions) if restrictions else daemon.call(ISSUE_USER, request)
     context = _build_context(name, role, key, issued)
     if context.audience:
-        click.echo(f"The context has no key and may be committed. OIDC tokens need the audience {context.audience}.", err=True)
+        click.echo(
+            "The context file contains no private key, so you can commit it to git. "
+            f"OIDC tokens need the audience {context.audience}.",
+            err=True,
+        )
     if docker_certs is not None:
         for path, text in zip(docker_files, (context.roots, context.certificate, context.key), strict=True):
             _print_or_write(text, path)

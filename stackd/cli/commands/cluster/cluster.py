@@ -114,7 +114,10 @@ def info(invocation: Invocation) -> None:
     "allow",
     multiple=True,
     metavar="PATH",
-    help="Allow stacks from deployers and git sources to use a host path; `host` allows all host access (repeatable).",
+    help=(
+        "Allow stacks from git or from users with the deployer role to use a host path; "
+        "`host` allows all host access (repeatable)."
+    ),
 )
 @click.option(
     "--backup-to", metavar="TARGET", help="Backup target for scheduled backups of the cluster state (`off` to disable)."
@@ -124,12 +127,15 @@ def info(invocation: Invocation) -> None:
     "--notify",
     multiple=True,
     metavar="SECRET",
-    help="Send all problems to the URL in this secret (repeatable; replaces the current targets; `off` to disable).",
+    help=(
+        "Send notifications of all cluster problems to the URL in this secret "
+        "(repeatable; replaces the current targets; `off` to disable)."
+    ),
 )
 @click.option(
     "--pushed-image-retention",
     type=DURATION,
-    help="Remove pushed images of this age, such as 720h, that no service or rollback needs (default: 0, keep all).",
+    help="Remove pushed images after this time, such as 720h, unless a service or rollback needs them (default: 0, keep all).",
 )
 @click.option("--log-retention", type=DURATION, help="Time to keep the logs of removed tasks (default: 7d; 0 keeps none).")
 @click.option("--log-max-size", type=SIZE, help="Disk space for the logs of removed tasks on each node (default: 1g).")

@@ -23,17 +23,21 @@ _OPTIONS = (
         "--trusted-proxy-add",
         multiple=True,
         metavar="CIDR",
-        help="Believe the X-Forwarded-* headers from a CDN or load balancer in this network (repeatable).",
+        help="Trust the X-Forwarded-* headers from a CDN or load balancer in this network (repeatable).",
     ),
     click.option("--trusted-proxy-rm", multiple=True, metavar="CIDR", help="Remove a trusted proxy network (repeatable)."),
     click.option(
         "--middlewares",
         multiple=True,
         metavar="FILE",
-        help="Traefik dynamic configuration (YAML or TOML) whose middlewares all routes may name (repeatable; replaces the "
-        "current ones; `off` to remove them).",
+        help=(
+            "Traefik dynamic configuration (YAML or TOML) with middlewares that any HTTP route may use "
+            "(repeatable; replaces the current ones; `off` to remove them)."
+        ),
     ),
-    click.option("--access-log/--no-access-log", default=None, help="Log each request to access.log on the entry nodes."),
+    click.option(
+        "--access-log/--no-access-log", default=None, help="Log each HTTP request to access.log on the entry (ingress) nodes."
+    ),
     click.option("--header-limit", metavar="SIZE", help="Largest size of a request's or response's headers (default: 56k)."),
 )
 
@@ -67,7 +71,9 @@ def _read_middlewares(files: tuple[str, ...]) -> dict[str, str]:
             raise StackdError("cluster.setting", f"{file} defines the middleware {min(repeated)} again", hint="remove one")
         labels |= found
     if not labels and files != ("off",):
-        raise StackdError("cluster.setting", f"no middlewares in {', '.join(files)}", hint="define them under http.middlewares")
+        raise StackdError(
+            "cluster.setting", f"no middlewares in {', '.join(files)}", hint="define the middlewares under http.middlewares"
+        )
     for middleware in middlewares_in(labels).values():
         if middleware.problem is not None:
             click.echo(f"warning: {middleware.problem.message}, so routes that use it answer 503", err=True)

@@ -61,7 +61,7 @@ _ADVERTISE = click.option(
 @_ADVERTISE
 @click.option("--ca-cert", metavar="FILE", help="Root certificate (PEM) to use instead of generating one.")
 @click.option("--ca-key", metavar="FILE", help="Private key (PEM) for --ca-cert.")
-@click.option("--git", metavar="URL", help="Git repository to deploy from, added as the source main.")
+@click.option("--git", metavar="URL", help="Git repository to deploy from, registered as a git source named main.")
 @repository_options
 @output_option("table", "json")
 @local_host_option

@@ -114,7 +114,10 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 @click.option(
     "--entry",
     metavar="on|off|HTTP:HTTPS",
-    help="Make this an entry node, which serves host names on ports 80 and 443 or on the given ports.",
+    help=(
+        "Make this an entry (ingress) node, which proxies HTTP and HTTPS to services on ports 80 and 443, "
+        "or on the given ports."
+    ),
 )
 @click.option("--yes", is_flag=True, help="Don't ask for confirmation if draining stops services with data on the node.")
 @wait_options

@@ -28,11 +28,16 @@ _OPTIONS = (
         "--stacks", multiple=True, metavar="PATTERNS", help="Limit the user to these stacks, such as 'shop,shop-pr-*'."
     ),
     click.option(
-        "--hosts", multiple=True, metavar="PATTERNS", help="Host names that these stacks may take, such as '*.pr.example.com'."
+        "--hosts",
+        multiple=True,
+        metavar="PATTERNS",
+        help="Host names that the user's stacks may serve, such as '*.pr.example.com'.",
     ),
-    click.option("--allow", multiple=True, metavar="PATH", help="Host directory that these stacks may mount. Repeatable."),
+    click.option("--allow", multiple=True, metavar="PATH", help="Host directory that the user's stacks may mount. Repeatable."),
     click.option(
-        "--decrypt", is_flag=True, help="Let these stacks use files that are encrypted for the cluster, of any stack."
+        "--decrypt",
+        is_flag=True,
+        help="Let the user's stacks use SOPS-encrypted files. All stacks share one key, so this includes other stacks' files.",
     ),
     click.option(
         "--issuer", metavar="URL", help="Let CI jobs log in with an OIDC token of this issuer, instead of a stored key."
@@ -76,7 +81,9 @@ def _binding(issuer: str | None, claims: tuple[str, ...]) -> OidcBinding | None:
             raise click.UsageError("--claim needs --issuer")
         return None
     if not claims:
-        raise click.UsageError("--issuer needs a --claim, such as repository_id=4711: otherwise all its users could log in")
+        raise click.UsageError(
+            "--issuer needs a --claim, such as repository_id=4711: otherwise any user of that OIDC issuer could log in"
+        )
     if bad := [claim for claim in claims if "=" not in claim]:
         raise click.BadParameter(f"{bad[0]!r} is not of the form NAME=VALUE", param_hint="--claim")
     return OidcBinding(issuer=issuer, claims=tuple((name, value) for name, _, value in (one.partition("=") for one in claims)))

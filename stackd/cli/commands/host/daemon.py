@@ -67,7 +67,10 @@ _LOG_LEVEL = click.option(
     multiple=True,
     metavar="PATH",
     callback=normalize_host_paths,
-    help="Host path that the source's stacks may use; `host` allows all (repeatable; default: the cluster setting).",
+    help=(
+        "Host path that stacks from this repository may use; `host` allows all host access "
+        "(repeatable; default: the cluster setting)."
+    ),
 )
 @DATA_DIR
 @EXECUTOR

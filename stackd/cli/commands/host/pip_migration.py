@@ -57,14 +57,15 @@ def _migrate_unit_file(path: Path, *, is_drop_in: bool) -> Iterator[str]:
     generated = _settings(unit_text([PACKAGED_PROGRAM]) + shutdown_unit_text([PACKAGED_PROGRAM])) | set(_EARLIER_SETTINGS)
     if not is_drop_in and _settings(new) <= generated:
         path.unlink()
-        yield f"the package's unit replaces {path}, which is now {backup}."
+        yield f"the Debian package's systemd unit replaces {path}, which was saved as {backup}."
         return
     write_atomic(path, new.encode("utf-8", "surrogateescape"), mode=path.stat().st_mode & 0o777)
-    yield f"{path} has your own settings, so it stays, and now runs {PACKAGED_PROGRAM}."
+    yield f"{path} has your own settings, so it was kept, and changed to run {PACKAGED_PROGRAM}."
     if not is_drop_in:
         yield (
-            f"{path.name} gets no updates from the package, such as the orderly shutdown. Move daemon options to "
-            f"/etc/default/stackd and other settings to `systemctl edit {path.name}`, then delete {path}."
+            f"{path.name} gets no updates from the Debian package, such as stopping tasks cleanly at shutdown. "
+            f"Move daemon options to /etc/default/stackd and other settings to `systemctl edit {path.name}`, "
+            f"then delete {path}."
         )
 
 
@@ -79,7 +80,7 @@ def _migrate_command(command: Path) -> Iterator[str]:
     if command.is_symlink() or command.exists():
         backup = command.replace(f"{command}.dpkg-old")
         command.symlink_to(PACKAGED_PROGRAM)
-        yield f"{command} now runs the package's command. The old one is {backup}."
+        yield f"{command} now runs the Debian package's stackd. The previous file was saved as {backup}."
 
 
 if __name__ == "__main__":

@@ -111,7 +111,7 @@ def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool
     _wait_for_daemon(invocation, data_dir, manager)
     click.echo(f"The service starts at {'login' if user else 'boot'}.")
     if user:
-        click.echo("To keep it running while you are logged out, run: loginctl enable-linger", err=True)
+        click.echo("To keep the daemon running while you are logged out, run: loginctl enable-linger", err=True)
 
 
 @click.command(epilog=example("stackd service-unit remove", "stackd service-unit remove --user"))
@@ -210,7 +210,7 @@ def _check_no_manual_daemon(invocation: Invocation, data_dir: Path, manager: Ser
     """
     if manager.is_active() or (running := _running_daemon(invocation, data_dir)) is None:
         return
-    hint = f"stop it first (tasks keep running): stackd down --keep-tasks --data-dir {data_dir}"
+    hint = f"stop that daemon first (tasks keep running): stackd down --keep-tasks --data-dir {data_dir}"
     raise Refused(
         "cli.unit.second", f"a daemon is already running on {data_dir} outside systemd (pid {running.pid})", hint=hint
     )

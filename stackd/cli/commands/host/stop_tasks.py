@@ -26,8 +26,8 @@ BUSY_SECONDS = 120.0
     epilog=example("stackd service-unit stop-tasks", "stackd service-unit stop-tasks --data-dir /srv/stackd"),
 )
 @DATA_DIR
-@click.option("--only-at-shutdown", is_flag=True, help="Do nothing if systemd reports that it is not shutting down.")
-@click.option("--user", is_flag=True, help="Ask the user's systemd instance for --only-at-shutdown.")
+@click.option("--only-at-shutdown", is_flag=True, help="Do nothing if systemd reports that no shutdown is in progress.")
+@click.option("--user", is_flag=True, help="With --only-at-shutdown, query the user's systemd instance, not the system's.")
 @click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[OPTIONS OF stackd daemon]")
 @pass_invocation
 def stop_tasks(

@@ -76,7 +76,10 @@ class ServiceManager:
         try:
             self.call("--version" if self.scope[:1] == ("--root",) else "show-environment")
         except StackdError as error:
-            hint = "with another init system, configure it to run `stackd daemon`; to install into an image, use --root"
+            hint = (
+                "if the host has another init system, configure that to run `stackd daemon`; to install into an image, "
+                "use --root"
+            )
             raise StackdError("cli.unit.no_systemd", f"systemd is not available: {error.message}", hint=hint) from error
 
     def is_active(self) -> bool:

@@ -119,7 +119,11 @@ def pull(invocation: Invocation, name: str) -> None:
     )
 )
 @click.argument("name", metavar="[IMAGE]", default="")
-@click.option("--file", type=click.File("rb"), help="Image archive to push (- for stdin). IMAGE names an unnamed image in it.")
+@click.option(
+    "--file",
+    type=click.File("rb"),
+    help="Image archive to push (- for stdin). If its image has no name, IMAGE is used as the name.",
+)
 @output_option("table", "json")
 @host_option
 @pass_invocation

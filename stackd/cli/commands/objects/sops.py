@@ -51,7 +51,9 @@ def keygen(invocation: Invocation, show: bool, new: bool, path: str | None) -> N
         click.echo(found.items[0].recipient)
     else:
         raise Refused(
-            "secret.file.no_key", "the cluster has no file encryption key", hint="run `stackd secret keygen` to create one"
+            "secret.file.no_key",
+            "the cluster has no file encryption key",
+            hint="run `stackd secret keygen` to create an encryption key",
         )
 
 

@@ -93,7 +93,9 @@ def cluster_key(invocation: Invocation) -> str:
         keys = daemon.call(FILE_KEYS, Empty()).items
     if not keys:
         raise Refused(
-            "secret.file.no_key", "the cluster has no file encryption key", hint="run `stackd secret keygen` to create one"
+            "secret.file.no_key",
+            "the cluster has no file encryption key",
+            hint="run `stackd secret keygen` to create an encryption key",
         )
     return keys[0].recipient
 

@@ -44,7 +44,7 @@ AUDIT_EVENTS_MAX = 50_000 + EVENTS_MAX
 @click.option(
     "--after", type=click.IntRange(min=0), default=0, metavar="SEQ", help="Only show events after this sequence number."
 )
-@click.option("--audit", is_flag=True, help="Show the audit log: actions of users and sources, with their names.")
+@click.option("--audit", is_flag=True, help="Show the audit log: who did what, for users and git sources.")
 @output_option("table", "json", "jsonl")
 @host_option
 @pass_invocation

@@ -34,7 +34,9 @@ _REVISION = 12
 @click.argument("source", default="")
 @click.argument("commit", default="")
 @click.option("--now", is_flag=True, help="Deploy immediately, even outside deployment windows or before --after-time is over.")
-@click.option("--plan", "digest", metavar="DIGEST", help="Exit with 3 unless the commit still has the effect of this plan.")
+@click.option(
+    "--plan", "digest", metavar="DIGEST", help="Approve only if the commit's plan still has this digest; otherwise exit with 3."
+)
 @yes_option
 @wait_options
 @output_option("table", "json")
@@ -100,7 +102,7 @@ def _review(daemon: Daemon, invocation: Invocation, source: SourceView, commit: 
         click.echo(plan_text(plan), err=True)
         if digest is not None and (not digest or digest != plan.digest):
             message = f'the commit would not have the effect of plan "{digest}"'
-            raise Refused("plan.stale", message, hint="review the plan above, and pass its digest")
+            raise Refused("plan.stale", message, hint="review the current plan above, and pass its digest with --plan")
     confirm(invocation, f"Deploy {commit[:_REVISION]}?", yes=yes)
     return digest or (plan.digest if plan is not None and asks else "")
 
@@ -132,7 +134,7 @@ def _find_pending_source(daemon: Daemon, name: str, now: bool) -> SourceView:
     waiting = [one for one in named if one.awaits or (now and (one.waits or (one.promotion and one.promotion.commit)))]
     if not waiting:
         hint = (
-            "use --now to deploy a commit that is waiting for its deployment window or for another source"
+            "use --now to deploy a commit that is waiting for its deployment window or for promotion from another git source"
             if not now and any(one.waits or one.promotion for one in named)
             else None
         )
@@ -140,6 +142,6 @@ def _find_pending_source(daemon: Daemon, name: str, now: bool) -> SourceView:
     if len(waiting) > 1:
         names = ", ".join(one.name for one in waiting)
         raise Refused(
-            "source.several_wait", f"several sources have pending commits: {names}", hint="specify the source to approve"
+            "source.several_wait", f"several git sources have pending commits: {names}", hint="specify the source to approve"
         )
     return waiting[0]

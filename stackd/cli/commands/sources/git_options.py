@@ -22,16 +22,23 @@ _OPTIONS = (
         "--environment",
         metavar="NAME",
         callback=reject_empty,
-        help="Environment whose overlays, stack.NAME.yaml and .env.NAME, are merged into each stack.",
+        help="Environment, such as staging. Its files stack.NAME.yaml and .env.NAME are merged into each stack.",
     ),
     click.option("--suffix", metavar="TEXT", callback=reject_empty, help="Text to append to stack names, such as -staging."),
     click.option(
         "--after",
         metavar="SOURCE",
         callback=reject_empty,
-        help="Deploy only commits that have converged on this source, with the image digests that it ran.",
+        help=(
+            "Deploy only commits that the git source SOURCE (such as staging) has deployed successfully, "
+            "with the same image digests."
+        ),
     ),
-    click.option("--after-time", type=DURATION, help="Time for which a commit must stay healthy on that source (default: 0)."),
+    click.option(
+        "--after-time",
+        type=DURATION,
+        help="Time for which a commit must first stay healthy on the git source given by --after (default: 0).",
+    ),
     click.option("--interval", type=DURATION, help="Interval between polls of the repository (default: 30s)."),
     click.option("--ssh-key", metavar="FILE", help="SSH private key without a passphrase. Requires --known-hosts."),
     click.option("--known-hosts", metavar="FILE", help="SSH host key of the server, as printed by `ssh-keyscan HOST`."),
@@ -45,7 +52,10 @@ _OPTIONS = (
         multiple=True,
         metavar="PATH",
         callback=normalize_host_paths,
-        help="Host path that the source's stacks may use; `host` allows all (repeatable; default: the cluster setting).",
+        help=(
+            "Host path that stacks from this repository may use; `host` allows all host access "
+            "(repeatable; default: the cluster setting)."
+        ),
     ),
     click.option(
         "--approval",
@@ -56,7 +66,7 @@ _OPTIONS = (
     click.option(
         "--on-failure",
         type=click.Choice(("keep", "revert")),
-        help="Keep a commit that fails to deploy (default), or revert to the last converged commit.",
+        help="Keep a commit that fails to deploy (default), or revert to the last successfully deployed commit.",
     ),
     click.option("--hook-secret-file", metavar="FILE", help="File with the webhook secret."),
     click.option("--ca", "authority", metavar="FILE", help="CA certificate (PEM) of a git server that uses a private CA."),

@@ -28,7 +28,7 @@ _SUBJECT = 60
 
 @click.command(epilog=example("stackd history", "stackd history 8c0d2e1f", "stackd history --source main -o json"))
 @click.argument("revision", default="")
-@click.option("--source", default="", metavar="NAME", help="Only list revisions of this source.")
+@click.option("--source", default="", metavar="NAME", help="Only list the deployed revisions of this git source.")
 @click.option(
     "--limit", type=click.IntRange(min=1), default=DEFAULT_LIMIT, show_default=True, help="Maximum number of revisions."
 )

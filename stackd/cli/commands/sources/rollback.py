@@ -82,7 +82,7 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
     )
 )
 @click.argument("revision", default="")
-@click.option("--source", default="", metavar="NAME", help="Source to roll back; required if there are several.")
+@click.option("--source", default="", metavar="NAME", help="Git source to roll back; required if there are several.")
 @click.option("--approve-prune", is_flag=True, help="Proceed even if the rollback removes most of the current stacks.")
 @click.option("--dry-run", is_flag=True, help="Only show what the rollback would change.")
 @yes_option
@@ -171,4 +171,7 @@ def _rollback_message(done: RollbackRevisionResponse) -> str:
     to, source = done.revision.commit[:_REVISION], done.revision.source
     if not source or done.left == done.revision.commit:
         return f"Rolled back to {to}."
-    return f"Rolled back to {to}. Source {source} is held there until it has a newer commit than {done.left[:_REVISION]}."
+    return (
+        f"Rolled back to {to}. Source {source} is held at that revision until it has a newer commit than "
+        f"{done.left[:_REVISION]}."
+    )

@@ -107,9 +107,11 @@ def add(invocation: Invocation, name: str, git: str, source_options: dict[str, A
 @click.option("--no-credentials", is_flag=True, help="Remove the stored key, token and CA certificate.")
 @click.option("--no-signers", is_flag=True, help="Stop requiring signed commits.")
 @click.option("--no-allow", is_flag=True, help="Reset the allowed host paths to the cluster setting.")
-@click.option("--no-environment", is_flag=True, help="Stop merging the overlays of an environment.")
+@click.option(
+    "--no-environment", is_flag=True, help="Stop merging an environment's files (stack.NAME.yaml, .env.NAME) into the stacks."
+)
 @click.option("--no-suffix", is_flag=True, help="Stop appending a suffix to stack names.")
-@click.option("--no-after", is_flag=True, help="Stop following another source, and deploy the newest commit.")
+@click.option("--no-after", is_flag=True, help="Undo --after: deploy the newest commit without waiting for another git source.")
 @_DETACH
 @output_option("table", "json")
 @host_option
@@ -153,7 +155,7 @@ def update(
 
 @source.command(epilog=example("stackd source rm infra", "stackd source rm infra --with-stacks"))
 @click.argument("names", nargs=-1, required=True)
-@click.option("--with-stacks", is_flag=True, help="Also remove the source's stacks (volumes are kept).")
+@click.option("--with-stacks", is_flag=True, help="Also remove the stacks that the git source deployed (volumes are kept).")
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], with_stacks: bool) -> None:
@@ -257,7 +259,9 @@ def _save_source(invocation: Invocation, request: PutSourceRequest, *, detach: b
     with invocation.daemon() as daemon:
         is_new_feature = request.environment or request.suffix or request.after or request.after_time_ns
         if is_new_feature and not daemon.call(SOURCES, Empty()).has_environments:
-            message = f"cannot save source {request.name}: the manager runs an older stackd, which has no environments"
+            message = (
+                f"cannot save source {request.name}: the manager runs an older stackd, which does not support environments"
+            )
             raise Refused("cluster.upgrading", message, hint="upgrade all managers")
         one = daemon.call(PUT_SOURCE, request)
         if not detach and one.suspended is None:

@@ -36,14 +36,14 @@ def status(invocation: Invocation) -> None:
 
 @click.command(epilog=example("stackd sync", "stackd sync main --wait", "stackd sync --approve-prune"))
 @click.argument("source", default="")
-@click.option("--approve-prune", is_flag=True, help="Approve stack removals that were held back.")
-@click.option("--adopt", is_flag=True, help="Take over stacks that belong to another source or to no source.")
+@click.option("--approve-prune", is_flag=True, help="Approve the stack removals that are waiting for confirmation.")
+@click.option("--adopt", is_flag=True, help="Take over stacks that were deployed manually or by another git source.")
 @click.option(
     "--abandon-volume",
     "abandoned",
     multiple=True,
     metavar="VOLUME",
-    help="Deploy a commit that was held back because it replaces this volume with an empty one. The volume is not deleted.",
+    help="Deploy a commit even though its services get an empty volume in place of this one. The volume is not deleted.",
 )
 @click.option("--wait", is_flag=True, help="Wait until the services converge, or fail with the reason.")
 @timeout_option
@@ -82,7 +82,11 @@ def sync(
             hint = f"run `stackd source inspect {one.name}` for the reason, or `stackd approve {one.name}` to deploy it"
             raise Refused("source.waits", f"source {one.name}: {what} is waiting to be deployed", hint=hint)
         if wait and one.promotion is not None and source in ("", one.name):
-            raise Refused("source.waits", f"source {one.name} {one.promotion.message}", hint="run `stackd status` later")
+            raise Refused(
+                "source.waits",
+                f"source {one.name} {one.promotion.message}",
+                hint="run `stackd status` later to see whether the commit has been deployed",
+            )
 
 
 def format_status(status: StatusView, now: Instant) -> str:

@@ -62,7 +62,9 @@ from stackd.spec.key_positions import key_positions
     )
 )
 @file_options
-@click.option("--adopt", is_flag=True, help="Take over stacks that belong to a source or to another environment.")
+@click.option(
+    "--adopt", is_flag=True, help="Take over stacks that a git source manages, or that belong to another environment."
+)
 @click.option(
     "--build", is_flag=True, help="Build the services that have a build section with the local Docker, and push the images."
 )
@@ -71,7 +73,7 @@ from stackd.spec.key_positions import key_positions
     "--on-failure",
     type=click.Choice(("keep", "revert")),
     default="keep",
-    help="Keep a failed deployment (default), or revert each stack to its last converged version.",
+    help="Keep a failed deployment (default), or revert each stack to its last successfully deployed version.",
 )
 @preview_option
 @resolve_option
@@ -131,7 +133,7 @@ def apply(
         ):
             click.echo(line, err=True)
         if plan.replaced_volumes:
-            confirm(invocation, f"Go on without the data in {', '.join(plan.replaced_volumes)}?", yes=yes)
+            confirm(invocation, f"Continue with empty volumes in place of {', '.join(plan.replaced_volumes)}?", yes=yes)
         confirmed = _confirm(daemon, invocation, files, plan, replaced_names(present), adopt=adopt, yes=yes)
         names = tuple(f"{file.spec.name}_{service.name}" for file in files for service in file.spec.services)
         earlier = daemon.call(SERVICES, ListRequest(names=names)).items

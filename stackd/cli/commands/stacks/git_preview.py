@@ -94,7 +94,7 @@ def _optional_files(stacks: Sequence[LoadedStack]) -> set[str]:
 
 def _ignored_file(path: str) -> Problem:
     message = f"{path} is ignored by git, so the stack is deployed without its values"
-    hint = "run `stackd import repo` on the checkout to see what to provide instead"
+    hint = "run `stackd import repo` on the checkout to see how to provide the values that git doesn't have"
     return Problem("spec.file.missing", message, Position(path), hint, severity="warning")
 
 
@@ -107,7 +107,7 @@ def _host_access(stack: LoadedStack) -> Iterator[Problem]:
         more = f" (and {len(denied) - 1} more)" if len(denied) > 1 else ""
         yield Problem(
             "policy.path" if access.path else "policy.host",
-            f"{service} {access.what}{more}, which a cluster made with `stackd cluster init` refuses by default",
+            f"{service} {access.what}{more}, which by default is not allowed in a cluster made with `stackd cluster init`",
             stack.sources.position(f"services.{service}.{access.key}"),
             f"run `{allow_command(allowlist_entries(denied))}`",
             severity="warning",

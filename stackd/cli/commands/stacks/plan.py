@@ -42,10 +42,16 @@ from stackd.cli.stack_files import StackFile, read_stacks
     )
 )
 @file_options
-@click.option("--source", default="", metavar="NAME", help="Plan the newest commit of this source, as the source deploys it.")
-@click.option("--ref", default="", metavar="REF", help="With --source, plan the merge of this branch, tag or commit.")
-@click.option("--without", default="", metavar="NODE", help="List what would not come back if this node were lost.")
-@click.option("--adopt", is_flag=True, help="Plan as if stacks of another owner were taken over.")
+@click.option(
+    "--source", default="", metavar="NAME", help="Show what deploying the newest commit of this git source would change."
+)
+@click.option(
+    "--ref", default="", metavar="REF", help="With --source, show what merging this branch, tag or commit would change."
+)
+@click.option(
+    "--without", default="", metavar="NODE", help="List the tasks and data that would not recover if this node failed."
+)
+@click.option("--adopt", is_flag=True, help="Plan as `apply --adopt` would deploy: take over stacks that a git source manages.")
 @click.option("--git", "from_git", is_flag=True, help="Plan new stacks as if they were deployed from git.")
 @in_place_option
 @preview_option
@@ -89,7 +95,9 @@ def plan(
         else checkout_folder(selection)
     )
     if source and has_files and checkout is None:
-        raise click.UsageError("with --source, -f must name one directory of a git checkout, without further file options")
+        raise click.UsageError(
+            "with --source, -f must name one directory of a git checkout, and other stack file options are not allowed"
+        )
     files: Sequence[StackFile] = ()
     containers: tuple[ContainerView, ...] = ()
     found = _plan_as_source(invocation, source, ref, checkout, selection) if source or checkout else None
@@ -133,7 +141,9 @@ def _plan_as_source(
         except StackdError as error:
             if error.code != "api.method.unknown" or name:
                 raise
-    click.echo("warning: the manager runs an older stackd, so the plan lacks the stacks that the source would remove", err=True)
+    click.echo(
+        "warning: the manager runs an older stackd, so the plan lacks the stacks that syncing from git would remove", err=True
+    )
     return None
 
 

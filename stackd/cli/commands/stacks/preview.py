@@ -20,7 +20,7 @@ from stackd.cli.core.options import DURATION
 
 def _positive(_ctx: click.Context, _param: click.Parameter, value: Duration | None) -> Duration:
     if value == 0:
-        raise click.BadParameter("the time must not be 0; `stackd stack rm` removes a preview at once")
+        raise click.BadParameter("the lifetime of a preview stack must not be 0; use `stackd stack rm` to remove one now")
     return value or Duration(0)
 
 
@@ -28,7 +28,10 @@ preview_option = click.option(
     "--preview",
     type=DURATION,
     callback=_positive,
-    help="Deploy an isolated copy, which is removed with its volumes after this time (such as 3d) unless it is applied again.",
+    help=(
+        "Deploy a temporary, isolated copy of the stack, "
+        "which is removed with its volumes after this time (such as 3d) unless it is applied again."
+    ),
 )
 
 

@@ -65,7 +65,11 @@ def source_of_checkout(daemon: Daemon, top: Path, folder: Path, selection: Stack
     found = found or [one for one in sources if one.label and _git(top, "cat-file", "-t", "--end-of-options", one.label)]
     if len(found) > 1:
         names = ", ".join(one.name for one in found)
-        click.echo(f"warning: the sources {names} deploy this directory; add --source to include their removals", err=True)
+        click.echo(
+            f"warning: several git sources ({names}) deploy this directory; "
+            "choose one with --source to see the stacks it would remove",
+            err=True,
+        )
     return found[0] if len(found) == 1 else None
 
 
@@ -97,7 +101,11 @@ def checkout_plan(daemon: Daemon, source: SourceView, folder: Path, environment:
     if found.problems:
         raise SpecErrors(relative_to_root(folder, one) for one in found.problems)
     if names := sorted({name for used in found.variables_used.values() for name in used}):
-        click.echo(f"warning: {', '.join(names)} came from this shell, but the source uses the leader's values", err=True)
+        click.echo(
+            f"warning: this plan takes {', '.join(names)} from your shell, "
+            "but a deployment from git uses the leader's environment",
+            err=True,
+        )
     for problem in found.warnings:
         click.echo(f"warning: {problem.position or folder}: {problem.message}", err=True)
     checkout = Checkout(

@@ -108,7 +108,7 @@ def rm(invocation: Invocation, names: tuple[str, ...], override: bool, yes: bool
     """Remove one or more stacks. Volumes are kept, except those of previews."""
     with invocation.daemon() as daemon:
         previews = ", ".join(one.stack for one in previews_of(daemon, names)) if will_ask(invocation, yes=yes) else ""
-        volumes = f"The volumes of the preview {previews} are deleted." if previews else "Volumes are kept."
+        volumes = f"The volumes of the preview stack {previews} are deleted." if previews else "Volumes are kept."
         confirm(invocation, f"Stop and remove all services of {', '.join(names)}? {volumes}", yes=yes)
         for name in names:
             daemon.call(REMOVE_STACK, NameRequest(name=name, override=override))

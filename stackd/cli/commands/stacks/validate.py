@@ -27,9 +27,12 @@ from stackd.spec.report import format_problems, format_summarized, problem_recor
 )
 @file_options
 @click.option(
-    "--git", "from_git", is_flag=True, help="Search like a new git source, and report what it would refuse as errors."
+    "--git",
+    "from_git",
+    is_flag=True,
+    help="Find stack files as a newly added git source would, and report anything that it would reject as an error.",
 )
-@click.option("--all", "show_all", is_flag=True, help="List each harmless warning instead of summing them up.")
+@click.option("--all", "show_all", is_flag=True, help="List each harmless warning instead of a one-line summary.")
 @output_option("table", "json", "github", "sarif")
 @pass_invocation
 @click.pass_context
@@ -42,7 +45,7 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
     """
     roots = [path for path in map(Path, selection.paths) if path.is_dir()]
     if from_git and len(roots) != len(selection.paths):
-        raise click.UsageError("--git needs the directory that the source deploys from, not a file")
+        raise click.UsageError("--git needs the directory that the git source deploys from, not a file")
     findings = _combined(
         {name: _check(invocation, replace(selection, environment=name), roots, from_git) for name in _environments(selection)}
     )

@@ -35,7 +35,9 @@ def with_original_compose_file(engine: Engine, stack: ImportedStack, environment
     except (RelocationError, StackdError) as error:
         why = error.problems[0].message if isinstance(error, SpecErrors) else str(getattr(error, "message", error))
         note = Note(
-            "original Compose file", f"not copied, because {why}", "this file was generated from the running containers"
+            "original Compose file",
+            f"not copied, because {why}",
+            "the stack file was generated from the running containers instead",
         )
         return replace(stack, notes=(note, *stack.notes))
 
@@ -43,7 +45,7 @@ def with_original_compose_file(engine: Engine, stack: ImportedStack, environment
 def _reuse_compose_file(labels: Mapping[str, str], stack: ImportedStack, environment: Mapping[str, str]) -> ImportedStack:
     files, folder = labels.get(FILES, "").split(","), Path(labels.get(FOLDER, ""))
     if len(files) != 1 or not files[0]:
-        raise RelocationError(f"the project has {len(files)} files" if files[0] else "its location is unknown")
+        raise RelocationError(f"the project has {len(files)} Compose files" if files[0] else "its location is unknown")
     if labels.get(_ENV_FILE_LABEL, str(folder / _DOTENV)) != str(folder / _DOTENV):
         raise RelocationError("its variables come from --env-file")
     file = folder / files[0]
@@ -71,5 +73,5 @@ def _copy(files: DirectoryFiles, path: str) -> bytes:
 def _notes(copies: Mapping[str, bytes]) -> tuple[Note, ...]:
     if not copies:
         return ()
-    hint = "check them for passwords before you commit them"
+    hint = "check the copied files for passwords before you commit them"
     return (Note(f"files {', '.join(sorted(copies))}", "copied, because the stack file uses them", hint),)

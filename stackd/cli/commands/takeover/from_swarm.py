@@ -226,7 +226,10 @@ class SwarmMigration:
                     f"{one.name} has no task on {', '.join(lost)}, where Swarm still serves requests; both services keep "
                     "running"
                 )
-                hint = "constrain it to these nodes, or publish its port in ingress mode, and apply again"
+                hint = (
+                    "constrain the service to the nodes where Swarm runs it, or publish its port in ingress mode, "
+                    "and apply again"
+                )
                 raise Refused("cli.in_place.doors", message, hint=hint)
 
     def _names(self, *, beside: bool | None = None) -> tuple[str, ...]:

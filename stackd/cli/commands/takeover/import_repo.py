@@ -54,7 +54,9 @@ def repo(invocation: Invocation, folder: Path, dry_run: bool) -> None:
     found = StackReader({}, settings=settings).read(tree, name)
     if not found.files:
         raise NotFound(
-            "cli.files.none", f"no Compose file in {folder}", hint="pass the root of a checkout; ignored files don't count"
+            "cli.files.none",
+            f"no Compose file in {folder}",
+            hint="pass the root of a git checkout; files that git ignores are not searched",
         )
     ignored = ignored_files(folder, tree, {posixpath.join(file.folder, ".env") for file in found.files})
     stacks = needs_of_stacks(found.files, tree, settings, {one: variables_in(one) for one in map(posixpath.dirname, ignored)})
@@ -147,10 +149,10 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
     secret_files = {path for one in stacks for path in one.secret_files}
     git = f"git -C {shlex.quote(str(folder))}"
     steps = {
-        "Allow this access to the hosts. The entry `host` allows everything, so check which stacks need it.": (
+        "Allow the stacks this access to the nodes. The value `host` allows everything, so check which stacks need it.": (
             [allow_command((entry,)) for entry in entries]
         ),
-        "Create the external objects that no stack defines.": [
+        "Create the external networks, configs and secrets that no stack defines.": [
             f"stackd {kind} create {shlex.quote(name)}{'' if kind is ExternalKind.NETWORK else ' FILE'}"
             for kind in ExternalKind
             for name in _undefined_externals(stacks, kind)
@@ -163,7 +165,7 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
             *(f"stackd secret encrypt {shown(path)}" for path in files if path in secret_files),
             *(f"{git} add --force {shlex.quote(path)}" for path in files),
         ],
-        "Build these images, and push them to the cluster. Repeat that when their files change.": [
+        "Build these images, and push them to the cluster. Repeat this whenever their source files change.": [
             command
             for one in stacks
             if one.images
@@ -184,7 +186,7 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, li
 
 _COPY_DATA = """\
 To bring existing data along, stop the Compose project and fill the volumes as root, on the node that will run the stack.
-# A volume with data is not seeded. Without Docker, copy to DATA_DIR/process/volumes/VOLUME/_data instead."""
+# A volume with data is not filled from git. Without Docker, copy to DATA_DIR/process/volumes/VOLUME/_data instead."""
 
 
 def _copy_command(folder: Path, volume: SeededVolume) -> str:

@@ -66,14 +66,22 @@ def _image_hint() -> str:
 )
 @click.option("-i", "--interactive", is_flag=True, help="Forward stdin to the command.")
 @click.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY.")
-@click.option("-d", "--detach", is_flag=True, help="Start the run, print its name for `stackd logs`, and return.")
+@click.option(
+    "-d", "--detach", is_flag=True, help="Start the job or command in the background, and print its name for `stackd logs`."
+)
 @click.option("-e", "--env", multiple=True, metavar="NAME=VALUE", help="Set an environment variable for the command.")
 @click.option("-u", "--user", default="", help="User to run the command as (USER[:GROUP]; default: the service's).")
 @click.option("-w", "--workdir", default="", metavar="DIR", help="Working directory of the command.")
 @click.option("--entrypoint", metavar="COMMAND", help='Replace the entrypoint; "" removes it.')
 @click.option("--timeout", type=DURATION, help="Stop the command after this time, such as 10m.")
 @click.option("--stop", is_flag=True, help="Stop the current run of a job, or a one-off command.")
-@click.option("--rm", is_flag=True, hidden=True, expose_value=False, help="For Compose users: commands are always removed.")
+@click.option(
+    "--rm",
+    is_flag=True,
+    hidden=True,
+    expose_value=False,
+    help="No effect; accepted as in `docker compose run`. A finished command is always removed.",
+)
 @host_option
 @click.argument("name", metavar="JOB|SERVICE")
 @click.argument("command", nargs=-1)
@@ -102,7 +110,8 @@ def run(
     command = command[1:] if command[:1] == ("--",) else command
     if not command and (interactive or tty or env or user or workdir or entrypoint is not None or timeout):
         raise NoSuchCommand(
-            "these options need a COMMAND: a job runs as it is defined", f"add the command; or, {_image_hint()}"
+            "these options need a COMMAND: without one, the job runs with the settings in its stack file",
+            f"add the command; or, {_image_hint()}",
         )
     if command and command[0] in ("-d", "--detach", "--stop", "-i", "-t", "-it"):
         raise click.UsageError(f"put {command[0]} before the name: stackd run {command[0]} {name}")

@@ -83,7 +83,7 @@ def inspect(invocation: Invocation, name: str) -> None:
 
 @volume.command(epilog=example("stackd volume release shop_data", "stackd volume release shop_data --to west"))
 @click.argument("name")
-@click.option("--to", default="", metavar="NODE", help="Use the copy on this node from now on.")
+@click.option("--to", default="", metavar="NODE", help="Use this node's copy of the volume from now on.")
 @host_option
 @pass_invocation
 def release(invocation: Invocation, name: str, to: str) -> None:
@@ -102,7 +102,9 @@ def release(invocation: Invocation, name: str, to: str) -> None:
 
 @volume.command(epilog=example("stackd volume rm shop_data --node east"))
 @click.argument("name")
-@click.option("--node", default="", metavar="NODE", help="Node whose copy to delete; required if there are several.")
+@click.option(
+    "--node", default="", metavar="NODE", help="Node whose copy of the volume to delete; required if there are several."
+)
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, name: str, node: str) -> None:
@@ -124,9 +126,11 @@ def rm(invocation: Invocation, name: str, node: str) -> None:
     "--to",
     default="",
     metavar="TARGET",
-    help="Backup target (default: the service's, that of the last backup, or the only one).",
+    help="Backup target (default: the one in the service's settings, else the last one used, else the only one).",
 )
-@click.option("--node", default="", metavar="NODE", help="Node whose copy to back up; required if there are several.")
+@click.option(
+    "--node", default="", metavar="NODE", help="Node whose copy of the volume to back up; required if there are several."
+)
 @click.option(
     "--before",
     default="",
@@ -266,8 +270,11 @@ def restore(
 def _restore_notes(restored: RestoredView) -> Iterator[str]:
     """Yield what a user has to do after a restore: load the dump, and resume the backups."""
     if restored.dump is not None:
-        dump = f"the dump {restored.dump}" if restored.dump else "the dump that its `before` command wrote"
-        yield f"The service kept writing during this backup, so only {dump} is sure to be consistent: load it."
+        dump = f"the dump {restored.dump}" if restored.dump else "the dump written by the pre-backup command"
+        yield (
+            f"The service kept writing during this backup, so only {dump} is sure to be consistent. "
+            "Load that dump into the service."
+        )
     if restored.backups_paused:
         yield _pause_note(restored.volume)
 
@@ -307,4 +314,4 @@ def move(invocation: Invocation, name: str, to: str, through: str, detach: bool,
         return
     click.echo(f"{', '.join(moved.volumes)}: on {moved.node}")
     old = moved.volumes[0]
-    click.echo(f"The old copy is kept; run `stackd volume rm {old} --node {moved.source}` to delete it.", err=True)
+    click.echo(f"The volume's old copy is kept; run `stackd volume rm {old} --node {moved.source}` to delete it.", err=True)

@@ -33,7 +33,7 @@ export const lossDetails = (loss) =>
   );
 
 /** Return a button that shows what would not come back if a node were lost. */
-export const lossButton = (node) => h('button', { key: 'loss', type: 'button', onclick: () => openLoss(node) }, 'If it is lost…');
+export const lossButton = (node) => h('button', { key: 'loss', type: 'button', onclick: () => openLoss(node) }, 'Simulate its loss…');
 
 async function openLoss(node) {
   const dialog = document.getElementById('dialog');

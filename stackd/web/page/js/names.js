@@ -8,7 +8,7 @@ import { day, labelled, serviceLink, table, withCode } from './format.js';
 export function namesView() {
   const routes = cluster().names ?? [];
   return [
-    h('header.title', { key: 'title' }, h('h1', {}, 'Host names'), h('p.muted', {}, 'Traffic is that of the last minute.')),
+    h('header.title', { key: 'title' }, h('h1', {}, 'Host names'), h('p.muted', {}, 'Traffic figures cover the last minute.')),
     problemSection((problem) => ['name', 'certificate', 'errors'].includes(problem.kind) || routes.some((route) => route.name === problem.subject)),
     routeTable(routes) || h('p', { key: 'none' }, withCode('No service has a host name. Add one with `x-stackd: {route: HOST:PORT}`.')),
   ];

@@ -18,7 +18,7 @@ export function volumesView() {
       h('h2', {}, 'Cluster state'),
       backup
         ? table(['Last backup', 'Size', 'Target'], [backupCells('cluster', backup)])
-        : h('p', {}, withCode('It has no scheduled backup. Run `stackd cluster update --backup-to TARGET` to get one.')),
+        : h('p', {}, withCode('The cluster state has no scheduled backup. Run `stackd cluster update --backup-to TARGET` to schedule one.')),
     ),
   ];
 }

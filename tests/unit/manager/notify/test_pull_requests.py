@@ -142,7 +142,7 @@ def test_server_errors_and_unreadable_responses_are_errors() -> None:
     with forge_server("github") as forge:
         client = client_of(forge)
         forge.failures = [(500, {}, "Server Error"), (200, {}, "not a list")]
-        for message in ("HTTP 500", "cannot read the forge's response"):
+        for message in ("HTTP 500", "cannot read the response of the git hosting service"):
             with pytest.raises(StackdError, match=message):
                 client.open_pull_requests()
 

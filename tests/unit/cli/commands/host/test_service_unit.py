@@ -142,7 +142,7 @@ def test_service_unit_install_without_systemd_writes_nothing_and_gives_a_hint(st
     ended = stackd("service-unit", "install", "--user")
     assert ended.code == 1
     assert "error[cli.unit.no_systemd]" in ended.err
-    assert "configure it to run `stackd daemon`" in ended.err
+    assert "configure that to run `stackd daemon`" in ended.err
     assert not host.unit.exists()
 
 

@@ -60,7 +60,7 @@ def test_secret_keygen_show_without_a_key_fails_with_a_hint(keeper: CliRunner) -
     keeper.control.handlers[FILE_KEYS] = lambda _: FileKeys(items=())
     ended = keeper("secret", "keygen", "--show")
     assert (ended.code, ended.out) == (3, "")
-    assert "run `stackd secret keygen` to create one" in ended.err
+    assert "run `stackd secret keygen` to create an encryption key" in ended.err
 
 
 def test_secret_keygen_imports_private_keys_from_a_file(keeper: CliRunner, tmp_path: Path) -> None:

@@ -94,7 +94,10 @@ def test_rollback_reports_that_git_sync_is_paused_and_waits_for_convergence(stac
     pushed(stackd, (a_service(spec_version=7),))
     done = stackd("rollback", "8c0d")
     assert done.code == 0, done.err
-    assert "Rolled back to 8c0d2e1f9a7b. Source main is held there until it has a newer commit than 3f2a91c0aa7b.\n" in done.err
+    assert (
+        "Rolled back to 8c0d2e1f9a7b. Source main is held at that revision until it has a newer commit than 3f2a91c0aa7b.\n"
+        in done.err
+    )
     assert "Converged: 1 service" in done.out
     assert RollbackRevisionRequest(revision="8c0d") in stackd.control.requests
 

@@ -210,7 +210,7 @@ def test_git_source_inspect_shows_why_and_since_when_stacks_are_waiting_to_be_de
     with_sources(stackd, a_source(awaits="3f2a91c0aa7b4c5d", standing="awaiting-approval", waits=waits))
     page = stackd("source", "inspect", "main").out
     assert "shop for `stackd approve main` (since " in page
-    assert "blog for its window at 2026-01-01T22:00:00.000Z (since " in page
+    assert "blog for its deployment window at 2026-01-01T22:00:00.000Z (since " in page
 
 
 def test_approve_deploys_outside_the_allowed_hours_only_with_the_now_flag(stackd: CliRunner) -> None:

@@ -83,5 +83,5 @@ def test_an_unused_overlay_is_reported_with_the_option_that_applies_it(stackd, t
     (tmp_path / ".stackd.yaml").unlink()
     write(tmp_path, {"shop/stack.yaml": app(), "shop/compose.other.yaml": app()})
     out = stackd("validate", "-f", "shop").out
-    assert "shop/stack.staging.yaml: is an overlay, which applies only with --environment staging" in out
+    assert "shop/stack.staging.yaml: is an environment's override file, which applies only with --environment staging" in out
     assert "shop/compose.other.yaml: counts as a stack only if" in out

@@ -36,7 +36,7 @@ def test_import_copies_a_compose_file_with_windows_encodings_and_line_endings(tm
         (None, "compose.yaml", "compose.yaml"),
         ("services: {web: {build: .}}", "compose.yaml", "image"),
         ("services: {other: {image: a}}", "compose.yaml", "does not define the running service web"),
-        ("services: {web: {image: a}}", "compose.yaml,more.yaml", "the project has 2 files"),
+        ("services: {web: {image: a}}", "compose.yaml,more.yaml", "the project has 2 Compose files"),
         ("services: {web: {image: a, env_file: ../secret.env}}", "compose.yaml", "secret.env"),
         ("services: [", "compose.yaml", ""),
     ],
