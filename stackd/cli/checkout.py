@@ -1,5 +1,5 @@
-"""Reads a local checkout as a git source would read it once it is committed: without ignored files, and without the shell's
-variables.
+"""Reads a local git checkout as the cluster would read it after a commit: without the files that git ignores, and without the
+shell's environment variables.
 """
 
 from __future__ import annotations
@@ -33,7 +33,9 @@ def checkout_tree(folder: Path) -> GitTree:
 
 
 def ignored_files(folder: Path, tree: GitTree, paths: Iterable[str]) -> list[str]:
-    """Return those of `paths` that are files in the checkout `folder`, but not in its committable `tree`."""
+    """Return the `paths` that exist as files in the checkout `folder` but that git ignores, so that they are missing from
+    `tree`.
+    """
     found = []
     for path in sorted(path for path in paths if os.path.isfile(folder / path)):
         try:

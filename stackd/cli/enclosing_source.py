@@ -1,4 +1,6 @@
-"""Finds the `.stackd.yaml` that applies to a local directory, so that a stack file means the same as in its source."""
+"""Finds the `.stackd.yaml` settings that apply to a local directory, so that a stack file is loaded locally as it would be from
+git.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +12,8 @@ from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, l
 
 
 def enclosing_source(folder: Path) -> tuple[Path, SourceSettings]:
-    """Return the nearest directory at or above `folder`, within its checkout, that has `.stackd.yaml`, and those settings.
-    Without one, return `folder` and the defaults.
+    """Return the nearest directory that has a `.stackd.yaml`, searching from `folder` up to the root of its git checkout, and
+    that file's settings. If there is none, return `folder` and the default settings.
     """
     folder = Path(os.path.abspath(folder))
     for root in (folder, *folder.parents):

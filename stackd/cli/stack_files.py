@@ -32,8 +32,8 @@ from stackd.spec.report import format_summarized
 
 @dataclass(frozen=True, slots=True)
 class StackLoadResult:
-    """The result of loading stack files: the stacks that loaded, all errors and warnings, and the reason for each
-    skipped file. `excluded` has the paths of the stacks that `only` keeps out of the environment, by stack name.
+    """The result of loading stack files: the stacks that loaded, all errors and warnings, and the reason for each skipped file.
+    `excluded` has the paths of the stacks that the `only` setting restricts to other environments, by stack name.
     """
 
     files: int
@@ -54,7 +54,9 @@ class StackLoadResult:
         return [f"skipped {path}: {self._explain(path, reason)}" for path, reason in self.skipped.items()]
 
     def _explain(self, path: str, reason: str) -> str:
-        """Return why a file is skipped. For what is named like an overlay of a loaded stack, say how to apply it."""
+        """Return why a file is skipped. If its name is that of an environment's override file for a loaded stack, such as
+        `stack.staging.yaml`, say which option applies it.
+        """
         overlay = as_overlay(path) if reason == NEEDS_INCLUDE else None
         if overlay is None or all(os.path.splitext(file.path)[0] != overlay.base for file in self.stacks):
             return reason
@@ -114,9 +116,9 @@ def check_stacks(
     """Load the selected stack files and collect all problems. If a stack name is given, merge the files in order into one
     stack.
 
-    Directories are searched like a source that already exists, so that a script deploys no more after an upgrade; or, with
-    `as_new_source` or if that finds nothing, like a new one. Errors in `.stackd.yaml` are warnings, unless `checks_settings`
-    is set.
+    Directories are searched for the file names that earlier releases recognized, so that an upgrade doesn't make a script
+    deploy additional stacks. The rules for a newly added git source apply with `as_new_source`, or if that search finds
+    nothing. Errors in `.stackd.yaml` are warnings, unless `checks_settings` is set.
 
     Raises click.UsageError if no path is given, and StackdError (`source.unreadable` or `spec.file.missing`) if a path or an
     env file can't be read.
@@ -148,7 +150,9 @@ def check_stacks(
 
 
 def settings_problems(selection: StackSelection, findings: StackLoadResult) -> Iterator[Problem]:
-    """Yield a warning for each stack or folder that the `.stackd.yaml` of a selected directory names but that doesn't exist."""
+    """Yield a warning for each stack or folder that doesn't exist although a selected directory's `.stackd.yaml` has settings
+    for it.
+    """
     for root in (path for path in map(Path, selection.paths) if path.is_dir() and not findings.errors):
         files = {stack.spec.name: os.path.relpath(stack.path, root) for stack in findings.stacks}
         settings = load_settings(DirectoryFiles(root))[0].for_environment(named_environment(selection))

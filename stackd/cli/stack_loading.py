@@ -1,4 +1,6 @@
-"""Loads one local stack file with its overlay, its override files and the variables that the command line selects."""
+"""Loads one local stack file, with its environment's override file, any other override files, and the variables that the
+command line selects.
+"""
 
 from __future__ import annotations
 
@@ -65,8 +67,9 @@ class StackFile:
 class Candidate:
     """A stack file to load, with its directory, file name, display path, default stack name and override files.
 
-    `was_named` is True if the user specified the file itself rather than its directory. `in_source` is the file as the
-    `settings` of its source in `root` see it. `result` is set if it has been loaded already, to find out whether it is a stack.
+    `was_named` is True if the user specified the file itself rather than its directory. `settings` come from the `.stackd.yaml`
+    in `root`, and `in_source` describes the file relative to that directory. `result` is set if it has been loaded already, to
+    find out whether it is a stack.
     """
 
     files: DirectoryFiles
@@ -104,8 +107,8 @@ def load_candidate(
 
 
 def read_inputs(candidate: Candidate, selection: StackSelection, environment: Mapping[str, str]) -> StackInputs:
-    """Read a stack file and its override files. Files that the user merges replace the override file of the source's
-    settings.
+    """Read a stack file and its override files. Override files given on the command line are used instead of the one that
+    `.stackd.yaml` selects.
     """
     text = candidate.files.text(candidate.file)
     syntax = env_file_format(candidate.settings, candidate.in_source, text)

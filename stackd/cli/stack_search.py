@@ -1,4 +1,4 @@
-"""Finds the stack files that `-f` selects, by the same rules as a source, for the selected environment."""
+"""Finds the stack files that `-f` selects for the chosen environment, by the same rules as a deployment from git."""
 
 from __future__ import annotations
 
@@ -63,7 +63,9 @@ def find_stacks(
 
 
 def _in_environment(found: FoundStacks, selection: StackSelection, environment: Mapping[str, str]) -> FoundStacks:
-    """Check the names of the environment and of the overlays, and drop the stacks that exist only in other environments."""
+    """Check that the selected environment, and those that override files are named after, are known. Drop the stacks that exist
+    only in other environments.
+    """
     by_root: dict[Path, list[tuple[Candidate, StackFile | None]]] = {}
     for one in found.candidates:
         if one.settings.known_environments:
@@ -148,8 +150,8 @@ def _text(candidate: Candidate) -> bytes:
 
 
 def _in_enclosing_source(candidate: Candidate, selection: StackSelection) -> Candidate:
-    """Apply the nearest `.stackd.yaml` at or above a stack file within its checkout, so that the file means the same as
-    there.
+    """Apply the settings of the nearest `.stackd.yaml` in a stack file's directory or its parents within the checkout, so that
+    the file is loaded as it would be from git.
     """
     folder = Path(candidate.files.directory)
     root, settings = enclosing_source(folder)

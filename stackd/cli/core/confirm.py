@@ -1,4 +1,4 @@
-"""The confirmation prompt of commands that scripts may run without `--yes`."""
+"""A confirmation prompt that appears only on a terminal, so that scripts can run the command without `--yes`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Login from a CI job with the job's own OIDC token, for a context that has no key.
+"""Login from a CI job with the job's own OIDC token, used when the CLI's context file has no private key.
 
-The certificate is short-lived, and neither it nor its key is written to a file. A command that outlasts it logs in again.
+The certificate is short-lived, and neither it nor its key is written to a file. A command that runs longer than the certificate
+is valid logs in again.
 """
 
 from __future__ import annotations
@@ -53,7 +54,9 @@ class _IssuedToken(msgspec.Struct):
 
 
 class OidcSession:
-    """The certificate of one command, for the user of `context` at the `managers` (HOST:PORT). Thread-safe."""
+    """The short-lived client certificate that one CLI command gets by logging in to the `managers` (HOST:PORT) with an OIDC
+    token, as the user of `context`. Thread-safe.
+    """
 
     def __init__(
         self,
@@ -103,7 +106,8 @@ class OidcSession:
 
 
 class RenewingDaemon:
-    """A daemon client that connects again whenever the session has a new certificate. Implements `invocation.Daemon`.
+    """A daemon client that connects again whenever the OIDC login has renewed its client certificate. Implements
+    `invocation.Daemon`.
 
     Earlier connections stay open for their streams, which the manager ends when their certificate expires.
     """
@@ -134,7 +138,7 @@ class RenewingDaemon:
 
 
 def job_token(environment: Mapping[str, str], audience: str) -> str:
-    """Return the CI job's OIDC token: the one in $STACKD_ID_TOKEN, or else a new one from the forge.
+    """Return the CI job's OIDC token: the one in $STACKD_ID_TOKEN, or else a new one from the CI system.
 
     Raises StackdError with login.token.missing or login.token.unavailable.
     """

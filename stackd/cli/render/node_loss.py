@@ -1,4 +1,4 @@
-"""Text output of `stackd plan --without`. No I/O."""
+"""Text output of `stackd plan --without NODE`, which predicts the effect of a node failure. No I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def shortfall_table(loss: NodeLossView) -> str:
 
 
 def node_loss_text(loss: NodeLossView, now: Instant) -> str:
-    """Format everything that would not come back if a node were lost."""
+    """Format the predicted effect of a node failure, such as the tasks and volumes that would not recover."""
     lines = [f"If {loss.node} is lost:"]
     lines += [f"quorum: {loss.quorum}"] if loss.quorum else []
     lines += [f"ingress: {loss.ingress}"] if loss.ingress else []

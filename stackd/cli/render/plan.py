@@ -43,7 +43,9 @@ def annotate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
 
 
 def locate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
-    """Add positions in `files` to a plan whose fields are stack file keys already."""
+    """Add file and line positions from `files` to a deployment dry run whose changed fields are already named by their stack
+    file keys.
+    """
     by_stack = {file.spec.name: file for file in files}
     services = tuple(
         msgspec.structs.replace(
@@ -102,7 +104,7 @@ def plan_text(plan: PlanView, *, every_step: bool = False) -> str:
 
 
 def _commit_lines(plan: PlanView) -> list[str]:
-    """Format what the plan of a source starts with: its commit, and the stacks that it removes."""
+    """Format the first lines of a git source's deployment plan: the commit, and the stacks that it removes."""
     commit = plan.commit
     if commit is None:
         return []
@@ -119,7 +121,7 @@ def _deferrals(plan: PlanView) -> list[str]:
 
 
 def _code_block(text: str) -> list[str]:
-    """Return the lines of a Markdown code block that `text` cannot end."""
+    """Return `text` as the lines of a Markdown code block, with a fence that backticks in the text cannot close."""
     fence = "`" * max(3, *(len(run) + 1 for run in re.findall("`*", text)))
     return [f"{fence}text", text, fence]
 

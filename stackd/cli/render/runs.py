@@ -12,7 +12,7 @@ from stackd.cli.render.humanize import ago, human_duration, parse_instant
 
 
 def last_run(runs: RunsView, now: Instant) -> str:
-    """Describe the run in progress, or else the last one, such as "completed in 41s, 3 hours ago"."""
+    """Describe a job's run in progress, or else its last run, such as "completed in 41s, 3 hours ago"."""
     if (run := runs.current) is not None:
         return f"{run.state} for {_duration(run, now)}" + (f", {runs.skipped} skipped" if runs.skipped else "")
     if (run := runs.last) is None:

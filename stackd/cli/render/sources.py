@@ -31,7 +31,7 @@ def source_row(one: SourceView, now: Instant) -> tuple[str, ...]:
 
 
 def skipped_files(source: SourceView) -> str:
-    """Format the files of a source that are not deployed, each with the reason."""
+    """Format the files of a git source that are not deployed, each with the reason."""
     lines = (
         f"  {one.path}: {f'stack {one.stack} is left as it is: ' if one.stack else ''}{one.reason}" for one in source.skipped
     )

@@ -54,8 +54,8 @@ class ProgressDisplay(Protocol):
 
 
 class PlainProgress:
-    """Progress display for logs and pipes. It prints a service's line only when the line changes. The counts of a canary
-    change all the time, and are printed at most every COUNTS_SECONDS.
+    """Progress display for logs and pipes. It prints a service's line only when the line changes. The request counts of a
+    canary deployment change constantly, so they are printed at most every COUNTS_SECONDS.
     """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:

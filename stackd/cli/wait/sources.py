@@ -1,4 +1,4 @@
-"""Waits for the commits of GitOps sources, and ends with the result that `stackd history` records for them."""
+"""Waits until the commits of git sources are deployed, and reports the same result as `stackd history`."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ def wait_for_sources(
     daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
 ) -> None:
     """Wait until the services deployed from the git repository or directory registered as `source` (from all of them if "")
-    converge. `earlier` is the state of the services before the sync. Like the result of a revision, this does not wait for
-    removed services to stop.
+    converge. `earlier` is the state of the services before the sync. It doesn't wait for removed services to stop, because the
+    result in the deployment history doesn't either.
 
     Raises the same errors as `wait_for` if a rollout fails or times out. Also raises RolledBack if the current commit is
     reverted, or was rolled back earlier and so isn't retried.
@@ -49,7 +49,9 @@ def _selected(status: StatusView, source: str) -> list[SourceView]:
 def _expectation(
     status: StatusView, source: str, services: Sequence[ServiceView], earlier: Sequence[ServiceView]
 ) -> RolloutExpectation:
-    """Return what to wait for after a sync. If a commit has already failed, tasks that were stuck before the sync count too."""
+    """Return the service rollouts to wait for after a git sync. If a commit has already failed, tasks that a node rejected
+    before the sync also count as failures.
+    """
     owned = {stack.name for stack in status.stacks if stack.source and source in ("", stack.source)}
     submissions = {one.name: one.spec_version for one in services if one.stack in owned and not one.removing}
     has_failed = any(one.state == "failed" for one in _selected(status, source))
@@ -62,7 +64,8 @@ def _expectation(
 
 
 def _raise_unless_converged(daemon: Daemon, source: SourceView) -> None:
-    """Raise the error for the recorded result of a source's commit, if the commit has ended without converging.
+    """Raise the error that matches the recorded result of a git source's commit, if its deployment has ended without
+    converging.
 
     After a rollback, the source's state is that of the earlier commit, so the result is looked up in the history.
     """

@@ -80,7 +80,9 @@ def verdicts(services: Iterable[ServiceView], expectation: RolloutExpectation) -
 
 
 def _with_failed_dependents(evaluated: list[Verdict], services: Mapping[str, ServiceView]) -> list[Verdict]:
-    """Count a service as failed if it waits for a failed one, directly or through others. It would wait until the timeout."""
+    """Mark a service's rollout as failed if it depends, directly or indirectly, on a service that has failed. Otherwise the
+    command would wait for it until the timeout.
+    """
     by_name = {verdict.name: verdict for verdict in evaluated}
     dependents: dict[str, list[str]] = {}
     for service in services.values():
@@ -149,7 +151,7 @@ def _evaluate_service(name: str, service: ServiceView | None, expectation: Rollo
 
 
 def _canary_result(service: ServiceView, expectation: RolloutExpectation) -> str:
-    """Return the verdict on the canary of the update that the command waits for, or "" if it had none."""
+    """Return the result of the canary test in the update that the command waits for, or "" if the update had no canary."""
     rollout = service.rollout
     if rollout is None or rollout.canary is None or expectation.earlier_rollouts.get(service.name) == rollout.started_at:
         return ""

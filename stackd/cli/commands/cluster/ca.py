@@ -221,8 +221,9 @@ def user(
 ) -> None:
     """Grant or revoke remote access for a user.
 
-    Prints a context for `--context`. Its private key is generated locally and is never sent to the cluster. With
-    --issuer, the context has no key and may be committed: a CI job logs in with its own OIDC token, for 15 minutes at a time.
+    Prints a context (the manager addresses and a client certificate) for `--context`. Its private key is generated locally and
+    is never sent to the cluster. With --issuer, the context has no key and may be committed: a CI job logs in with its own OIDC
+    token, for 15 minutes at a time.
 
     Running the command again for a user replaces its --stacks and the related options, for all of its tokens.
     """

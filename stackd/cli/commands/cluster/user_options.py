@@ -14,7 +14,9 @@ from stackd.engine.state.user_limits import OidcBinding, StackLimit
 
 @dataclass(frozen=True, slots=True)
 class Restrictions:
-    """The restrictions that the options ask for. None means that there is none of this kind."""
+    """The restrictions on a user that the command-line options request: a limit to some stacks, and OIDC login. Each is None if
+    it wasn't requested.
+    """
 
     limit: StackLimit | None
     oidc: OidcBinding | None

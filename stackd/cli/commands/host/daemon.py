@@ -95,7 +95,7 @@ def up(
     """Start a node and sync it with a directory or git repository.
 
     Runs in the foreground. Ctrl-C stops the daemon and leaves tasks running; `stackd down` removes them. Without DIRECTORY or
-    --git, the node keeps its previous source.
+    --git, the node keeps syncing from its previous directory or repository.
     """
     if directory and git:
         raise click.UsageError("specify either a directory or --git, not both", ctx)

@@ -1,7 +1,8 @@
 """Switches a host from a pip installation to the Debian package, whose postinst script runs this module.
 
-Both keep their data and options in the same places. What has to change is whatever hides the package's files: the units in
-/etc/systemd/system, and the command in /usr/local/bin. Each replaced file is kept, with a name that ends in `.dpkg-old`.
+Both keep their data and options in the same places. Only the files that take precedence over the package's have to change: the
+units in /etc/systemd/system, and the command in /usr/local/bin. Each replaced file is kept, with a name that ends in
+`.dpkg-old`.
 """
 
 from __future__ import annotations
@@ -32,7 +33,9 @@ _EARLIER_SETTINGS = (
 
 
 def migrate(root: Path) -> Iterator[str]:
-    """Make the system under `root` use the package, and yield a message for each change. Does nothing the second time."""
+    """Switch the system under `root` from a pip installation of stackd to the Debian package, and yield a message for each
+    change. Running it again changes nothing.
+    """
     manager = ServiceManager.for_system(root)
     for unit in (manager.unit, manager.shutdown_unit):
         for path in (unit, *sorted(unit.parent.glob(f"{unit.name}.d/*.conf"))):
@@ -46,7 +49,9 @@ def migrate(root: Path) -> Iterator[str]:
 
 
 def _migrate_unit_file(path: Path, *, is_drop_in: bool) -> Iterator[str]:
-    """Remove a unit that `service-unit install` wrote. In a file with the administrator's settings, change only the program."""
+    """Remove a systemd unit that `stackd service-unit install` wrote, so that the Debian package's unit applies. If the
+    administrator has edited the file, keep it and change only the path of the executable.
+    """
     if path.is_symlink() or not path.is_file():  # a link masks the unit, or leads to a file that is managed elsewhere
         return
     old = path.read_text("utf-8", "surrogateescape")
@@ -74,7 +79,9 @@ def _settings(unit: str) -> set[str]:
 
 
 def _migrate_command(command: Path) -> Iterator[str]:
-    """Replace the old command with a link to the package's, because running shells and scripts remember its path."""
+    """Replace the `stackd` command that pip installed with a symlink to the Debian package's, because running shells and
+    scripts remember the old path.
+    """
     if command.is_symlink() and command.readlink() == Path(PACKAGED_PROGRAM):
         return
     if command.is_symlink() or command.exists():

@@ -81,7 +81,7 @@ def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool
 
     The unit runs this stackd executable. Daemon options are saved in a separate environment file, and are kept until you pass
     new ones. Run the command again after an upgrade to update the unit. A second unit, stackd-shutdown.service, stops the tasks
-    when the host shuts down. The Debian package has both units, so there the command writes only the options.
+    when the host shuts down. The Debian package includes both units, so with that package only the options file is written.
     """
     manager = _manager(invocation, user, root)
     environment = _read(manager.options)
@@ -155,7 +155,9 @@ def _manager(invocation: Invocation, user: bool, root: Path | None) -> ServiceMa
 
 
 def _uses_packaged_units(manager: ServiceManager) -> bool:
-    """Return True if this is the Debian package's command, and it manages this host's system service."""
+    """Return True if stackd runs from the Debian package and is managing this host's system-wide service, whose units the
+    package provides.
+    """
     return sys.prefix == PACKAGED_ENVIRONMENT and not manager.scope
 
 
@@ -234,7 +236,7 @@ def _wait_for_daemon(invocation: Invocation, data_dir: Path, manager: ServiceMan
 
 
 def _is_settled(node: LocalNodeView) -> bool:
-    """Return True if a node that has just started is working, or waits for something that only the user can provide."""
+    """Return True if a node has finished starting: it is working, or it waits for the user, for example for an unlock key."""
     return not node.message or node.state in ("idle", "locked")
 
 

@@ -1,4 +1,4 @@
-"""`stackd service-unit stop-tasks`: stop the node's tasks in order, before the host shuts down."""
+"""`stackd service-unit stop-tasks`: stop the node's tasks gracefully before the host shuts down."""
 
 from __future__ import annotations
 
@@ -52,7 +52,9 @@ def stop_tasks(
 
 
 def _try_to_stop(invocation: Invocation, directory: Path) -> bool:
-    """Stop the tasks through the daemon, or without one. Return False if a daemon is just starting or exiting."""
+    """Stop the node's tasks through the daemon, or directly if no daemon is running. Return False if a daemon is starting or
+    exiting, so that the caller can retry.
+    """
     try:
         with invocation.daemon() as client:
             for progress in client.stream(STOP_TASKS, Empty()):
@@ -78,12 +80,16 @@ def _try_to_stop(invocation: Invocation, directory: Path) -> bool:
 
 
 def _check_daemon_options(options: tuple[str, ...]) -> None:
-    """Raise click.UsageError for an option that `stackd daemon` doesn't have. The unit passes them all, for --data-dir."""
+    """Raise click.UsageError for an option that `stackd daemon` doesn't have. The systemd shutdown unit passes all of the
+    daemon's options to `stop-tasks`, which uses only --data-dir.
+    """
     daemon.make_parser(click.Context(daemon)).parse_args(list(options))
 
 
 def _report(progress: StopTasksProgress) -> None:
-    """Print the progress. Raises StackdError("daemon.tasks.not_stopped") if tasks are left at the end."""
+    """Print the progress of stopping the node's tasks. Raises StackdError("daemon.tasks.not_stopped") if some still run at the
+    end.
+    """
     if not progress.done:
         click.echo(f"Stopping {count(len(progress.running), 'task')}.", err=True)
     elif progress.running:

@@ -52,7 +52,7 @@ class ServiceManager:
         return self.unit.with_name(SHUTDOWN_UNIT)
 
     def keeps_running(self) -> bool:
-        """Return True if systemd says that it is not shutting down. Return False if it can't be asked."""
+        """Return True if systemd reports that no shutdown is in progress. Return False if systemd can't be queried."""
         return self._query("is-system-running") in _RUNNING_STATES
 
     def is_on_first_attempt(self) -> bool:

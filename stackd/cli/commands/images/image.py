@@ -185,7 +185,7 @@ def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
 
 
 def _stored_images(daemon: Daemon) -> Sequence[ImageView]:
-    """Return the images in the node's own store. A node with Docker has none."""
+    """Return the images in stackd's own image store on this node. It is empty on a node that runs its tasks with Docker."""
     try:
         return daemon.call(LIST_IMAGES, Empty()).items
     except StackdError as error:

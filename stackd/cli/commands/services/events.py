@@ -59,7 +59,7 @@ def events(
 ) -> None:
     """Show cluster events.
 
-    The format jsonl has one JSON object per line. So has json with --follow.
+    `-o jsonl` prints one JSON object per line, and so does `-o json` with --follow.
     """
     limit_given = click.get_current_context().get_parameter_source("limit") is not ParameterSource.DEFAULT
     is_export = invocation.output == "jsonl"

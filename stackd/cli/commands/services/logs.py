@@ -58,9 +58,9 @@ def logs(
 ) -> None:
     """Show the logs of a service, stack or task.
 
-    Specify a service or a stack by its name, or a task by ID or ID prefix. A service's name wins over a stack's. The logs of
-    removed tasks, services and stacks are included for as long as the nodes keep them (see `stackd cluster update`). --tail
-    counts the lines that the other options select. JSON output has one object per log line.
+    Specify a service or a stack by its name, or a task by ID or ID prefix. If a service and a stack have the same name, the
+    service is shown. The logs of removed tasks, services and stacks are included for as long as the nodes keep them (see
+    `stackd cluster update`). --tail counts the lines that the other options select. JSON output has one object per log line.
     """
     now = invocation.now()
     request = LogsRequest(

@@ -52,7 +52,8 @@ def approve(
     SOURCE is required if several sources have pending commits. If COMMIT (or a prefix) is given, only that commit is approved.
     To require approvals, use `stackd source update NAME --approval manual` or the settings file in the repository.
 
-    With --now, a source that follows another takes that source's newest commit, unless the commit has failed there.
+    If the source deploys after another one (--after), --now deploys that source's newest commit, unless the commit has failed
+    there.
     """
     with invocation.daemon() as daemon:
         one = _find_pending_source(daemon, source, now)
@@ -79,8 +80,9 @@ def approve(
 
 
 def _waiting_commit(source: SourceView, prefix: str, *, now: bool) -> str:
-    """Return the commit to approve. With `now`, that is the one which waits on the source that this one follows, unless the
-    source's own waiting commit is named, or is the only one that works.
+    """Return the commit of a git source to approve. With `now`, this is the commit that waits to be promoted from the upstream
+    source (`--after`). The source's own pending commit is chosen instead if `prefix` names it or, without a `prefix`, if the
+    upstream commit is neither healthy nor rolling out.
     """
     own, promotion = source.awaits or source.seen, source.promotion
     if not now or promotion is None or not promotion.commit:
@@ -90,8 +92,9 @@ def _waiting_commit(source: SourceView, prefix: str, *, now: bool) -> str:
 
 
 def _review(daemon: Daemon, invocation: Invocation, source: SourceView, commit: str, digest: str | None, *, yes: bool) -> str:
-    """Show the plan of the waiting commit, and ask on a terminal. Return the digest of the plan that the user has agreed to, or
-    "" if there is none. Raises Refused("plan.stale") if the plan's digest is not `digest`.
+    """Show the dry run (plan) of the commit that awaits approval, and ask for confirmation on a terminal. Return the digest of
+    the plan that the user has agreed to, or "" if there is none. Raises Refused("plan.stale") if the plan's digest is not
+    `digest`.
     """
     asks = will_ask(invocation, yes=yes)
     if asks:
@@ -108,7 +111,7 @@ def _review(daemon: Daemon, invocation: Invocation, source: SourceView, commit: 
 
 
 def _describe_commit(daemon: Daemon, source: SourceView, commit: str) -> str:
-    """Describe a commit that awaits approval: its author and subject, and the stacks that wait."""
+    """Describe a commit that awaits approval: its author and subject, and the stacks that wait for it."""
     known = daemon.call(HISTORY, HistoryRequest(source=source.after or source.name, passed=True)).items
     found = next((one for one in known if one.commit == commit), None)
     return format_details(

@@ -38,8 +38,8 @@ _SUBJECT = 60
 def history(invocation: Invocation, revision: str, source: str, limit: int) -> None:
     """List recent revisions, or show the changes of one.
 
-    REVISION is a commit hash or prefix. Rejected and superseded commits are listed too. For a commit that waits, its plan is
-    shown.
+    REVISION is a commit hash or prefix. Rejected and superseded commits are listed too. For a commit that is waiting to be
+    deployed, the changes that it would make are shown.
     """
     with invocation.daemon() as daemon:
         found = daemon.call(HISTORY, HistoryRequest(source=source, limit=0 if revision else limit, passed=True)).items

@@ -49,7 +49,8 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
     """Show the changes between two revisions or sources.
 
     A and B are commit hashes or prefixes from `stackd history`. B defaults to the latest deployed revision, and A to the last
-    converged revision before the current one. All stacks are compared. If A alone names a commit that waits, its plan is shown.
+    converged revision before the current one. All stacks are compared. If only A is given, and it is a commit that is waiting
+    to be deployed, the changes that it would make are shown.
 
     The name of a source stands for its latest revision, unless a revision has that name.
     """
@@ -103,7 +104,7 @@ def rollback(
     """Roll back all stacks to an earlier revision.
 
     REVISION is a commit hash or prefix from `stackd history`; the default is the last revision before the current one whose
-    services all ran. The changes are shown first, and on a terminal you are asked to confirm them. The source is held at that
+    services all ran. The changes are shown first, and on a terminal you are asked to confirm them. The git source stays at that
     revision until it has a newer commit, or until `stackd source resume`. Volumes are not changed.
     """
     request = RollbackRevisionRequest(revision=revision, source=source, approve_prune=approve_prune)

@@ -170,7 +170,7 @@ def rm(invocation: Invocation, names: tuple[str, ...], with_stacks: bool) -> Non
 
 
 def _followers_first(daemon: Daemon, names: tuple[str, ...]) -> list[str]:
-    """Order sources so that each can be removed: before the source that it follows."""
+    """Sort git sources for removal, so that a source with `--after` comes before the upstream source that it depends on."""
     upstream = {one.name: one.after for one in daemon.call(SOURCES, Empty()).items if one.after} if len(names) > 1 else {}
 
     def depth(name: str) -> int:

@@ -59,7 +59,7 @@ def build_images(invocation: Invocation, files: Sequence[StackFile]) -> tuple[tu
 
 
 def push_images(invocation: Invocation, daemon: Daemon, images: Sequence[str]) -> None:
-    """Push those of the built `images` that the cluster doesn't have yet."""
+    """Push the built `images` to the cluster, except those that it already has."""
     pushed = {normalize_image_name(one.name) for one in daemon.call(PUSHED_IMAGES, Empty()).items} if images else set()
     for image in images:
         if normalize_image_name(image) not in pushed:

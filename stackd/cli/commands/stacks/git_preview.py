@@ -23,14 +23,16 @@ from stackd.spec.stack import MountType, StackSpec
 
 
 def has_bind_mounts(files: Sequence[StackFile]) -> bool:
-    """Return True if any of the stacks may mean something else when it comes from git."""
+    """Return True if any of the stacks has a bind mount. Relative bind mounts behave differently when a stack is deployed from
+    git.
+    """
     mounts = (mount for file in files for service in file.spec.services for mount in service.task.container.mounts)
     return any(mount.type is MountType.BIND for mount in mounts)
 
 
 def as_committed(files: Sequence[StackFile], names: frozenset[str]) -> tuple[StackSpec, ...]:
-    """Return the specs of `files`, with the stacks in `names` as they would be once committed. Raises SpecErrors if their
-    mounted files can't be sent to nodes.
+    """Return the stack specs of `files`. The stacks in `names` are loaded as if they were deployed from git, which changes
+    their relative bind mounts. Raises SpecErrors if their mounted files can't be sent to nodes.
     """
     from stackd.cli.checkout import checkout_tree, repository_root  # lazy import: takes 0.1 s, and few plans need it
 
@@ -52,9 +54,9 @@ def as_committed(files: Sequence[StackFile], names: frozenset[str]) -> tuple[Sta
 def git_source_problems(
     root: Path, known: Sequence[Problem], environment: NamedEnvironment, *, strict: bool
 ) -> Iterator[Problem]:
-    """Yield what a git source would refuse in the checkout `root`, beyond the `known` problems. These are errors if `strict`,
-    and otherwise warnings, because the files may be deployed in another way. Without `strict`, a directory outside git has
-    none.
+    """Yield the problems that the checkout `root` would have if it were deployed from git, except those already `known`. They
+    are errors if `strict`, and otherwise warnings, because the files may be deployed in another way. Without `strict`, a
+    directory outside a git repository is not checked.
     """
     from stackd.cli.checkout import checkout_tree, ignored_files, repository_root  # lazy import: takes 0.1 s
     from stackd.gitops.reader import StackReader
@@ -88,7 +90,9 @@ _GIT_WARNINGS = ("spec.variable.unset", "spec.mount.read_only")
 
 
 def _optional_files(stacks: Sequence[LoadedStack]) -> set[str]:
-    """Return the paths that `stacks` looked for, such as `.env`. The stacks have loaded, so any missing one is optional."""
+    """Return the paths of the files that loading `stacks` tried to read, such as `.env`. Loading succeeded, so any of them that
+    is missing is optional.
+    """
     return {os.path.normpath(os.path.join(os.path.dirname(stack.file), path)) for stack in stacks for path in stack.side_files}
 
 
@@ -99,7 +103,7 @@ def _ignored_file(path: str) -> Problem:
 
 
 def _host_access(stack: LoadedStack) -> Iterator[Problem]:
-    """Yield one warning if the stack uses more of its hosts than a new cluster allows."""
+    """Yield one warning if the stack uses host paths or privileges that a new cluster doesn't allow by default."""
     from stackd.gitops.stack_needs import allow_command, allowlist_entries, denied_host_access
 
     if denied := denied_host_access(stack.spec, DATA_FOLDERS):

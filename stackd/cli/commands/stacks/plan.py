@@ -126,7 +126,9 @@ def plan(
 def _plan_as_source(
     invocation: Invocation, name: str, ref: str, checkout: tuple[Path, Path] | None, selection: StackSelection
 ) -> PlanView | None:
-    """Return the plan of a source's commit or checkout, or None if no source deploys the checkout."""
+    """Return the dry run of a deployment from a git source, for one of its commits or for the local checkout. Return None if no
+    git source deploys that checkout.
+    """
     with invocation.daemon() as daemon:
         if checkout is None:
             return daemon.call(PLAN_SOURCE, PlanSourceRequest(source=name, ref=ref))
@@ -148,7 +150,7 @@ def _plan_as_source(
 
 
 def _print_node_loss(invocation: Invocation, node: str) -> bool:
-    """Print what the loss of a node would cause. Return True if anything would not come back."""
+    """Print the predicted effect of a node failure. Return True if any task or data would not recover."""
     with invocation.daemon() as daemon:
         loss = daemon.call(PLAN_NODE_LOSS, PlanNodeLossRequest(node=node))
     click.echo(document("NodeLoss", loss) if invocation.as_json else node_loss_text(loss, invocation.now()))
@@ -156,8 +158,8 @@ def _print_node_loss(invocation: Invocation, node: str) -> bool:
 
 
 def _stacks_from_git(daemon: Daemon, files: Sequence[StackFile], from_git: bool) -> frozenset[str]:
-    """Return the stacks to plan as committed: all if `from_git`, else those of git sources and the new ones planned
-    with them.
+    """Return the names of the stacks to plan as if they were deployed from git. These are all stacks if `from_git` is set.
+    Otherwise they are the stacks that git sources own, and any new stacks that are planned together with those.
     """
     names = frozenset(file.spec.name for file in files)
     if from_git or not has_bind_mounts(files):

@@ -1,4 +1,6 @@
-"""The `--preview` option of `stackd plan` and `stackd apply`, and the output about previews."""
+"""The `--preview` option of `stackd plan` and `stackd apply`, which deploys a temporary copy of a stack, and the output about
+such copies.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +38,9 @@ preview_option = click.option(
 
 
 def request_plan(daemon: Daemon, request: PlanRequest) -> PlanView:
-    """Return the plan of stack files. Raises Refused if the manager is too old to honor their environment or preview."""
+    """Request a dry run of deploying stack files. Raises Refused if the manager's version is too old for `--environment` or
+    `--preview` and would ignore them.
+    """
     plan = daemon.call(PLAN, request)
     if not plan.refused and (plan.environment, plan.is_preview) != (request.environment, bool(request.preview_ns)):
         message = f"cannot use {'--preview' if request.preview_ns else '--environment'}: the manager runs an older stackd"
@@ -49,7 +53,7 @@ def previews_of(daemon: Daemon, stacks: Collection[str]) -> tuple[PreviewView, .
 
 
 def preview_line(preview: PreviewView) -> str:
-    """Format where a preview can be reached, and when it is removed, in local time."""
+    """Format the addresses of a temporary preview stack, and the local time at which it will be removed."""
     when = f"{datetime.fromisoformat(preview.expires_at).astimezone():%A %Y-%m-%d %H:%M %Z}"
     where = " ".join(preview.urls) or "no route or published port"
     return escape_line(f"{preview.stack}: {where} (removed on {when}, with its volumes, unless it is applied again)")

@@ -1,4 +1,4 @@
-"""Asks the leader for the plan of a git source's commit, or of a local checkout of that source."""
+"""Asks the leader for a dry run (plan) of deploying a git source's commit, or a local checkout of its repository."""
 
 from __future__ import annotations
 
@@ -24,7 +24,9 @@ from stackd.spec.named_environment import NamedEnvironment
 
 
 def waiting_plan(daemon: Daemon, source: str, commit: str) -> PlanView | None:
-    """Return the plan of a commit that waits, or print a warning and return None if it can't be made."""
+    """Return the dry run (plan) of a commit that is waiting to be deployed. If it can't be computed, print a warning and return
+    None.
+    """
     try:
         return daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source, commit=commit))
     except StackdError as error:
@@ -34,13 +36,15 @@ def waiting_plan(daemon: Daemon, source: str, commit: str) -> PlanView | None:
 
 
 def waiting_source(daemon: Daemon, commit: str) -> SourceView | None:
-    """Return the source whose newest commit starts with `commit` and waits for an approval or a deployment window."""
+    """Return the git source whose newest commit starts with `commit` and waits for an approval or a deployment window."""
     sources = daemon.call(SOURCES, Empty()).items
     return next((one for one in sources if (one.awaits or one.waits) and one.seen.startswith(commit)), None)
 
 
 def checkout_folder(selection: StackSelection) -> tuple[Path, Path] | None:
-    """Return the repository's root and the selected directory, if `selection` is only one directory of a checkout."""
+    """Return the root of the git repository and the selected directory, if the command line selects nothing but one directory
+    in a git checkout.
+    """
     plain = StackSelection(paths=selection.paths, environment=selection.environment, suffix=selection.suffix)
     if len(selection.paths) != 1 or selection != plain:
         return None
@@ -50,8 +54,8 @@ def checkout_folder(selection: StackSelection) -> tuple[Path, Path] | None:
 
 
 def source_of_checkout(daemon: Daemon, top: Path, folder: Path, selection: StackSelection) -> SourceView | None:
-    """Return the git source that deploys `folder` of the checkout at `top` with the selected environment and suffix, if any.
-    Return None unless exactly one does.
+    """Return the git source that deploys the directory `folder` of the local repository `top`, with the selected environment
+    and suffix. Return None unless exactly one source matches.
     """
     path = "" if folder == top else folder.relative_to(top).as_posix()
     sources = [one for one in daemon.call(SOURCES, Empty()).items if one.kind == "git" and one.path.strip("/") == path]
@@ -89,7 +93,9 @@ def _git(top: Path, *arguments: str) -> list[str]:
 
 
 def checkout_plan(daemon: Daemon, source: SourceView, folder: Path, environment: Mapping[str, str]) -> PlanView:
-    """Plan the working tree in `folder` as the next commit of `source`. Raises SpecErrors if it can't be deployed."""
+    """Return a dry run of deploying the working tree in `folder` as if it were the next commit of the git source `source`.
+    Raises SpecErrors if it can't be deployed.
+    """
     from stackd.cli.checkout import checkout_tree  # lazy import: takes 0.1 s
     from stackd.gitops.reader import StackReader
     from stackd.gitops.settings import SETTINGS_FILE

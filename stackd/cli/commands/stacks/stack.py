@@ -48,7 +48,9 @@ def ls(invocation: Invocation) -> None:
 
 
 def _stack_table(stacks: tuple[StackView, ...], now: Instant, *, wide: bool) -> str:
-    """Format the list of stacks. The columns for environments and previews appear only if there are any."""
+    """Format the list of stacks. The columns for environments and previews appear only if a stack has an environment or is a
+    temporary preview.
+    """
     headers: tuple[str, ...] = _COLUMNS
     rows = [_row(one) for one in stacks]
     if any(one.environment or one.preview for one in stacks):
@@ -105,7 +107,7 @@ def ps(invocation: Invocation, name: str, no_history: bool, no_trunc: bool) -> N
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], override: bool, yes: bool) -> None:
-    """Remove one or more stacks. Volumes are kept, except those of previews."""
+    """Remove one or more stacks. Volumes are kept, except those of stacks that were deployed with --preview."""
     with invocation.daemon() as daemon:
         previews = ", ".join(one.stack for one in previews_of(daemon, names)) if will_ask(invocation, yes=yes) else ""
         volumes = f"The volumes of the preview stack {previews} are deleted." if previews else "Volumes are kept."

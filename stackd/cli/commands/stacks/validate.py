@@ -39,9 +39,9 @@ from stackd.spec.report import format_problems, format_summarized, problem_recor
 def validate(ctx: click.Context, invocation: Invocation, selection: StackSelection, from_git: bool, show_all: bool) -> None:
     """Validate stack files.
 
-    Reports all problems. For a directory, also checks its source settings (.stackd.yaml), and in a git checkout what a git
-    source would refuse. Without --environment, every environment that .stackd.yaml lists is checked. No daemon is needed. Exits
-    with 1 if there are errors.
+    Reports all problems. For a directory, also checks its source settings (.stackd.yaml), and in a git checkout, warns of
+    anything that would prevent a deployment from git. Without --environment, every environment that .stackd.yaml lists is
+    checked. No daemon is needed. Exits with 1 if there are errors.
     """
     roots = [path for path in map(Path, selection.paths) if path.is_dir()]
     if from_git and len(roots) != len(selection.paths):
@@ -68,7 +68,9 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
 
 
 def _environments(selection: StackSelection) -> list[str]:
-    """Return the environments to check: the selected one, or else those that the sources of the selected paths list."""
+    """Return the environments (such as staging) to validate: the one given with `--environment`, or else all that
+    `.stackd.yaml` lists for the selected paths.
+    """
     if selection.environment:
         return [selection.environment]
     folders = (path if path.is_dir() else path.parent for path in map(Path, selection.paths))
@@ -87,7 +89,9 @@ def _check(invocation: Invocation, selection: StackSelection, roots: list[Path],
 
 
 def _combined(results: dict[str, StackLoadResult]) -> StackLoadResult:
-    """Combine the results of several environments. A problem that only some of them have names those."""
+    """Combine the validation results of several environments. A problem that occurs in only some environments gets their names
+    as a prefix.
+    """
     first, *others = results.values()
     if not others:
         return first
@@ -114,7 +118,7 @@ def _print_text(findings: StackLoadResult, show_all: bool, now: Instant) -> None
 
 
 def _next_runs(findings: StackLoadResult, now: Instant) -> dict[str, tuple[str, ...]]:
-    """Return the next times of each job with a schedule, by service name."""
+    """Return the next scheduled run times of each job that has a schedule, by service name."""
     return {
         f"{stack.loaded.spec.name}_{service.name}": next_times(run.schedule, run.time_zone, now)
         for stack in findings.stacks

@@ -137,7 +137,7 @@ def _stack_lines(stacks: Iterable[StackNeeds], skipped: Mapping[str, str]) -> It
 
 
 def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, list[str]]]:
-    """Yield each thing that is left to do, with its commands."""
+    """Yield each remaining step that the user must take to deploy the repository from git, with its shell commands."""
     from stackd.gitops.stack_needs import allow_command, outermost
 
     def shown(path: str) -> str:

@@ -66,7 +66,7 @@ def exec_(
 
 
 def _run(daemon: Daemon, request: ExecRequest, *, interactive: bool) -> int:
-    """Run a command in a task's container, and return its exit code. A detached command has 0 once it has started."""
+    """Run a command in a task's container, and return its exit code. For a detached command, return 0 once it has started."""
     pieces = daemon.stream(EXEC, request)
     if not request.detached:
         return relay_streams(daemon, pieces, terminal=request.terminal, interactive=interactive)

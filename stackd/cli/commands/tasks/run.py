@@ -35,7 +35,9 @@ _ARGUMENTS = "stackd.run.arguments"
 
 
 class _RunCommand(click.Command):
-    """Answers the arguments of `docker run`, such as `--publish` or an image, with the equivalent stack file."""
+    """The click command for `stackd run`. If it gets `docker run` arguments, such as `--publish` or an image, it fails with a
+    hint that shows the equivalent stack file.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         ctx.meta[_ARGUMENTS] = typed = tuple(args)
@@ -102,8 +104,8 @@ def run(
 ) -> None:
     """Run a job now, or a command with the settings of a service.
 
-    With a COMMAND, a task of its own runs it with the service's image, entrypoint, environment, secrets, networks and volumes.
-    Unless it is detached, it is stopped when `stackd run` exits. Without a COMMAND, the job runs as it is defined.
+    A COMMAND runs in a new task with the service's image, entrypoint, environment, secrets, networks and volumes. Unless it is
+    detached, it is stopped when `stackd run` exits. Without a COMMAND, the job runs with the settings in its stack file.
 
     Shows the output, and exits with the run's exit code, or with 124 after a timeout. Ctrl-C stops the run.
     """
@@ -174,7 +176,9 @@ def _run_job(daemon: Daemon, request: RunCommandRequest) -> int:
 
 
 def _follow(daemon: Daemon, started: StartedRun) -> int:
-    """Print a run's output, and return its exit code. After a change of leader, continue where the output ended."""
+    """Print the output of a job run or one-off command, and return its exit code. After a change of leader, resume the output
+    where it stopped.
+    """
     seen: dict[str, int] = {}
 
     def connect() -> Iterable[RunOutput]:
@@ -211,7 +215,7 @@ def _run_command(daemon: Daemon, request: RunCommandRequest) -> int:
 
 @dataclass(slots=True)
 class _Interrupt:
-    """The run that Ctrl-C stops, once it is known, and whether Ctrl-C was pressed."""
+    """The Ctrl-C state of `stackd run`: the job run to stop, once it has started, and whether Ctrl-C was pressed."""
 
     run: RunRequest | None = None
     has_come: bool = False
@@ -219,7 +223,9 @@ class _Interrupt:
 
 @contextmanager
 def _stopped_by_interrupt(daemon: Daemon) -> Iterator[_Interrupt]:
-    """Make the first Ctrl-C inside the block stop a run, whose last output is then still shown. A second one exits at once."""
+    """Make the first Ctrl-C inside the block stop the job run or one-off command, while its remaining output is still shown. A
+    second Ctrl-C exits at once.
+    """
     interrupt, usual = _Interrupt(), signal.getsignal(signal.SIGINT)
 
     def stop(request: RunRequest) -> None:

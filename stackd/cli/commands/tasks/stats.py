@@ -33,8 +33,9 @@ _Errors = Mapping[UnmeasuredTask, StackdError]
 
 
 class ServiceStats(msgspec.Struct, frozen=True, kw_only=True):
-    """The sums of a service's measured `tasks`, out of those that are `running`. `memory_limit_bytes` is 0 if a task has no
-    limit. `restarts` are those of the last hour, or None if the leader doesn't count them.
+    """The total resource usage of a service. `running` counts its running tasks, and `tasks` those that could be measured.
+    `memory_limit_bytes` is 0 if a task has no limit. `restarts` counts the task restarts of the last hour, or is None if the
+    leader's version doesn't count them.
     """
 
     service: str
@@ -110,7 +111,7 @@ def _kind(by_task: bool) -> str:
 
 
 def _warnings(errors: _Errors) -> list[str]:
-    """Return one line for each node and reason that left tasks unmeasured."""
+    """Return a warning about the tasks whose resource usage couldn't be measured, one line for each node and reason."""
     by_cause: dict[tuple[str, str], list[str]] = {}
     for task, error in errors.items():
         by_cause.setdefault((task.node, error.message), []).append(task.task)

@@ -24,8 +24,8 @@ EXIT_NOT_STARTED = 125
 
 
 def terminal_size(*, terminal: bool, interactive: bool) -> tuple[int, int]:
-    """Return the rows and columns for a command's terminal, or zeros if it has none. Raises Refused if the terminal's input
-    would not come from the local one.
+    """Return the rows and columns of the TTY to allocate for a command in a task, or zeros if it gets none. Raises Refused if
+    the command is interactive and has a TTY, but the local stdin is not a terminal.
     """
     if terminal and interactive and not sys.stdin.isatty():
         raise Refused("exec.no_terminal", "the input device is not a TTY", hint="omit -t")
@@ -34,7 +34,9 @@ def terminal_size(*, terminal: bool, interactive: bool) -> tuple[int, int]:
 
 
 def _local_size() -> os.terminal_size:
-    """Return the local terminal's size. $LINES and $COLUMNS count only without a terminal, because they miss its resizes."""
+    """Return the local terminal's size. $LINES and $COLUMNS are used only if there is no terminal, because they aren't updated
+    when it is resized.
+    """
     for descriptor in (1, 0):
         with suppress(OSError):
             if all(size := os.get_terminal_size(descriptor)):
@@ -59,7 +61,9 @@ def relay_streams(daemon: Daemon, pieces: Iterable[ExecPiece], *, terminal: bool
 
 
 def write_output(stream: str, data: bytes) -> None:
-    """Write a command's output unchanged to the local stream of that name, or one of stackd's notices to stderr."""
+    """Write a remote command's output unchanged to the local stdout or stderr, whichever it came from. Notices from stackd
+    itself go to stderr.
+    """
     if stream == NOTICE:
         click.echo(data.decode(errors="replace"), err=True)
     elif data:
@@ -69,7 +73,7 @@ def write_output(stream: str, data: bytes) -> None:
 
 
 def report_end(piece: ExecPiece) -> int:
-    """Print the error in a command's last message, if it has one, and return the exit code."""
+    """Print the error, if any, from the final message of a command that ran in a task, and return the command's exit code."""
     if piece.error:
         click.echo(piece.error, err=True)
     return EXIT_NOT_STARTED if piece.exit_code is None else piece.exit_code

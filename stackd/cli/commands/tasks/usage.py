@@ -1,6 +1,7 @@
 """Collects the resource usage of services for `stackd stats`.
 
-The leader measures all tasks at once. Tasks that it can't measure, and all tasks of an older leader, are asked one by one.
+The leader measures all tasks at once. Tasks that it can't measure are queried one by one, as are all tasks if the leader runs
+an older version.
 """
 
 from __future__ import annotations

@@ -45,8 +45,8 @@ def backup() -> None:
 def resume(invocation: Invocation, volumes: tuple[str, ...]) -> None:
     """Resume the scheduled backups of volumes.
 
-    A restore or release pauses them, so that they don't overwrite the dump or replace good snapshots. Resume them once you have
-    checked the data. A backup that was missed meanwhile is made at once.
+    `stackd volume restore` and `volume release` pause them, so that a backup doesn't overwrite a restored database dump or
+    displace good snapshots. Resume them once you have checked the data. A backup that was missed meanwhile is made at once.
     """
     with invocation.daemon() as daemon:
         for name in volumes:

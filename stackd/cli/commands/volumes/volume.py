@@ -146,7 +146,7 @@ def backup(invocation: Invocation, name: str, to: str, node: str, before: str, s
 
     The volume is first read while the service runs. The service is then paused for a few seconds while the changes are read. If
     the volume hasn't changed since its last backup, the service isn't paused. Without --before or --stop, the `before` and
-    `hold` of the service's backup settings apply. The snapshot is exempt from `keep`.
+    `hold` of the service's backup settings apply. The retention policy (`keep`) never deletes this snapshot.
     """
     if before and stop:
         raise click.UsageError("--before cannot be combined with --stop")
@@ -243,8 +243,8 @@ def restore(
     """Restore a volume from a snapshot.
 
     The service is stopped briefly after the data has been downloaded. The previous content is kept as a separate volume. With
-    --to, the service moves to that node. Scheduled backups pause until `stackd backup resume`, and the snapshot is exempt from
-    `keep`.
+    --to, the service moves to that node. Scheduled backups pause until `stackd backup resume`, and the retention policy
+    (`keep`) never deletes the restored snapshot.
     """
     request = RestoreRequest(volume=name, source=source, snapshot=snapshot, to=to, name=new_name)
     with invocation.daemon() as daemon:
@@ -268,7 +268,7 @@ def restore(
 
 
 def _restore_notes(restored: RestoredView) -> Iterator[str]:
-    """Yield what a user has to do after a restore: load the dump, and resume the backups."""
+    """Yield what the user has to do after restoring a volume: load the database dump, and resume the scheduled backups."""
     if restored.dump is not None:
         dump = f"the dump {restored.dump}" if restored.dump else "the dump written by the pre-backup command"
         yield (
