@@ -94,10 +94,11 @@ class IssueUserRequest(Message, frozen=True, kw_only=True):
 
 
 class IssueRestrictedUserRequest(IssueUserRequest, frozen=True, kw_only=True):
-    """Request to add a user who is limited to some stacks, or who logs in with OIDC tokens. The latter gets no certificate, and
-    `request` is ignored.
+    """Request to add a user who is limited to some stacks, or who logs in with OIDC tokens. An OIDC user gets no certificate,
+    and `request` is ignored.
 
-    It has its own method, because an older manager would ignore the new fields and issue an unlimited certificate.
+    This is a separate RPC, because a manager of an older version would ignore the restrictions and issue an unrestricted
+    certificate.
     """
 
     limit: StackLimit | None = None
@@ -107,7 +108,8 @@ class IssueRestrictedUserRequest(IssueUserRequest, frozen=True, kw_only=True):
 class IssuedUser(Message, frozen=True, kw_only=True):
     """A user's new certificate, the CA roots and the manager addresses. The private key stays with the client.
 
-    `audience` is set instead of the certificate if the user logs in with OIDC tokens, which must name it.
+    `audience` is set instead of the certificate if the user logs in with OIDC tokens, and is the audience that those tokens
+    must have.
     """
 
     certificate: bytes

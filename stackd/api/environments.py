@@ -1,4 +1,6 @@
-"""The public views of previews and of promotions between sources. `views` embeds them."""
+"""The API types for temporary preview stacks, and for the promotion of commits from one git source (such as staging) to the
+next. The types in `api.views` embed them.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +16,11 @@ class PreviewView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PromotionView(msgspec.Struct, frozen=True, kw_only=True):
-    """The newest commit of the source `after`, which a source that follows it may not deploy yet.
+    """A commit that waits to be promoted: the newest commit of the upstream git source `after` (such as staging), which the
+    downstream source may not deploy yet.
 
-    `state` is none (there is no commit), rolling, failed, unhealthy, incomplete, or healthy (but only `until` then will it have
-    been so for long enough). `message` says the same in words.
+    `state` is the commit's state upstream: none (there is no commit), rolling, failed, unhealthy, incomplete, or healthy. A
+    healthy commit must stay so until the time `until`. `message` describes the state for users.
     """
 
     after: str

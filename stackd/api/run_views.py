@@ -6,7 +6,8 @@ import msgspec
 
 
 class RunView(msgspec.Struct, frozen=True, kw_only=True):
-    """One run. `state` is running | stopping | completed | failed | timed-out | stopped, and `message` gives the reason.
+    """One run of a job or one-off command. `state` is running | stopping | completed | failed | timed-out | stopped, and
+    `message` gives the reason.
 
     `scheduled_for` is None if the run was started by hand.
     """
@@ -23,7 +24,7 @@ class RunsView(msgspec.Struct, frozen=True, kw_only=True):
     """The schedule and runs of a job. `schedule` is "" if the job runs only by hand.
 
     - `next_at`: the next scheduled time, or None if there is no schedule or it is paused.
-    - `skipped`: the number of scheduled times that were skipped because of the current run.
+    - `skipped`: the number of scheduled times that were skipped because the current run was still in progress.
     - `one_off_of`: for a one-off command, the service whose settings it has.
     """
 

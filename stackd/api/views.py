@@ -128,7 +128,7 @@ class TaskView(View, frozen=True, kw_only=True):
 
 
 class CanaryView(View, frozen=True, kw_only=True):
-    """The canary of an update.
+    """The state of a canary: new tasks that run beside the old ones to test an update before it replaces any.
 
     - `phase`: starting, observing (until `until`), waiting, stopped or finished.
     - `verdict`: passed, unjudged, failed, or "" if there is none yet. `result` explains it.
@@ -250,10 +250,10 @@ class NodeView(View, frozen=True, kw_only=True):
     """A node. `role` is its desired role, and `certificate_role` is its actual role ("" without a certificate).
 
     `manager_status` is leader | reachable | unreachable, or "" for a worker. `self` marks the manager that handled the call.
-    `reserved_...` are the resources reserved by its tasks, and `version` is its stackd version. `unhealthy` means that
-    the `state` is disconnected although the agent is connected, because the node can't run tasks.
-    `warnings` describe its reduced modes with their fixes. `probed` lists the paths to other nodes that it probes: overlay |
-    encrypted | mesh.
+    `reserved_...` are the resources reserved by its tasks, and `version` is its stackd version. `unhealthy` means that the
+    `state` is disconnected although the agent is connected, because the node can't run tasks. `warnings` describe the features
+    that it lacks, such as nftables, and how to fix that. `probed` lists the kinds of traffic whose connectivity to other nodes
+    it tests: overlay | encrypted | mesh.
     """
 
     id: str
@@ -304,7 +304,9 @@ class BackupView(View, frozen=True, kw_only=True):
 
 
 class IngressSettingsView(View, frozen=True, kw_only=True):
-    """The settings of the ingress proxies. `header_limit` is in bytes, and `middlewares` has the names of the definitions."""
+    """The settings of the ingress proxies. `header_limit` is in bytes, and `middlewares` has the names of the cluster-wide
+    Traefik middlewares.
+    """
 
     trusted_proxies: tuple[str, ...]
     access_log: bool
@@ -373,8 +375,9 @@ class ClusterInfoView(View, frozen=True, kw_only=True):
 class UserView(View, frozen=True, kw_only=True):
     """A remote user. `role` is viewer | deployer | admin.
 
-    `stacks` is None unless the user is limited to some stacks, which may use the `hosts`, the `allowed` host paths and, with
-    `decrypts`, encrypted files. `issuer` and `claims` describe the OIDC tokens that may log in as the user.
+    `stacks` is None unless the user is limited to some stacks. Those stacks may serve the host names in `hosts`, mount the
+    `allowed` host paths and, with `decrypts`, use SOPS-encrypted files. `issuer` and `claims` describe the OIDC tokens that may
+    log in as the user.
     """
 
     name: str
@@ -540,8 +543,8 @@ class WaitView(View, frozen=True, kw_only=True):
 
 
 class SkippedFileView(View, frozen=True, kw_only=True):
-    """A file of a source that is not deployed, and why. `stack` is set if it is a stack with an error, not another kind of
-    file.
+    """A file in a git source that is not deployed, with the reason. `stack` is set if the file is a stack file with an error,
+    and is empty for any other file.
     """
 
     path: str
@@ -613,8 +616,9 @@ class NewerImageView(View, frozen=True, kw_only=True):
 
 
 class RouteTrafficView(View, frozen=True, kw_only=True):
-    """The responses of one route on all entry nodes in the last minute. `responses` counts them by status class, such as
-    "5xx". The latencies are estimates of the time until the response's headers, or None if there was no request.
+    """The traffic of one HTTP route in the last minute, summed over all entry (ingress) nodes. `responses` counts the responses
+    by status class, such as "5xx". The latencies are estimates of the time until the response's headers, or None if there was
+    no request.
     """
 
     requests_per_second: float
@@ -731,7 +735,9 @@ class FileChangeView(View, frozen=True, kw_only=True):
 
 
 class PlannedCommitView(View, frozen=True, kw_only=True):
-    """The commit of a plan. If the plan is that of a merge, `merged_into` is the source's own commit."""
+    """The git commit that a dry run was made for. For the dry run of a merge, `merged_into` is the commit of the branch that
+    the cluster deploys from.
+    """
 
     source: str
     id: str
@@ -741,12 +747,12 @@ class PlannedCommitView(View, frozen=True, kw_only=True):
 
 
 class ServicePlanView(View, frozen=True, kw_only=True):
-    """The plan for one service. `action` is create | update | remove | scale | unchanged.
+    """The changes that a dry run predicts for one service. `action` is create | update | remove | scale | unchanged.
 
     - `created`, `removed`: all tasks that start or stop, including replacements (`replaced`).
     - `lowest_running`: the minimum number of running tasks during the rollout.
     - `duration_seconds`: the predicted duration, excluding image pulls.
-    - `on_node_files`: the nodes where its tasks use the host's filesystem instead of the image's.
+    - `on_node_files`: the nodes where its tasks run directly on the host, without their image.
     - `waits`: what the service waits for before its update starts.
     - `next_runs`: the next three times of a job's schedule.
     - `moved_tag`: set if the service would get another image although its tag is unchanged.
@@ -793,7 +799,7 @@ class ViolationView(View, frozen=True, kw_only=True):
 
 class PlanView(View, frozen=True, kw_only=True):
     """The result of a dry run of a deploy, computed by running the real orchestrator on a copy of the cluster state at version
-    `base_version`. `replaced_volumes` have data, and empty volumes would take their place; `warnings` has the details.
+    `base_version`. `replaced_volumes` are volumes with data that would be replaced by empty ones; `warnings` has the details.
 
     The plan of a source's commit also has:
 

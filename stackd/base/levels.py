@@ -13,7 +13,7 @@ written until then. Each addition declares its level where it is defined:
     members_since(2, RevisionState.STRANDED)     # a new enum member
 
 Unlike a field, an enum member cannot be omitted from a record, so code that writes a new member must check the cluster's level
-first. A level is frozen as soon as any installation may have run it; later additions take the next level.
+first. Nothing may be added to a level once any installation may have run it; later additions take the next level.
 """
 
 from __future__ import annotations

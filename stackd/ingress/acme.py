@@ -151,7 +151,9 @@ class AcmeClient:
         return True
 
     def _binding(self, url: str, external: ExternalAccount) -> dict[str, str]:
-        """Return the JWS that signs this client's account key with the external account's MAC key."""
+        """Return the ACME external account binding: a JWS of this client's account key, signed with the MAC key that the CA
+        issued.
+        """
         head = _base64url(json.dumps({"alg": "HS256", "kid": external.key_id, "url": url}).encode())
         body = _base64url(json.dumps(self._jwk()).encode())
         signature = hmac.digest(external.mac_key, f"{head}.{body}".encode(), "sha256")

@@ -30,7 +30,9 @@ class RouteBackend(Record):
 
 
 class AuthService(Record):
-    """The tasks that answer a route's forward authentication requests."""
+    """The tasks of the service that the ingress proxy asks whether to allow each request of a route (forward
+    authentication).
+    """
 
     service: str
     port: int
@@ -62,7 +64,7 @@ class IngressRoute(Record):
 
     @property
     def name(self) -> str:
-        """Return the host name and path as users write them."""
+        """Return the route's host name and path as users write them in a stack file."""
         return self.host if self.path == "/" else f"{self.host}{self.path}"
 
     @property
@@ -71,12 +73,16 @@ class IngressRoute(Record):
 
     @property
     def has_rules(self) -> bool:
-        """Return True if the proxy has to do more than pass the route's requests on."""
+        """Return True if the ingress proxy must do more for this route than forward requests, such as redirect or authenticate
+        them.
+        """
         return self.rules is not None or bool(self.status)
 
 
 def route_key(host: str, path: str, match: PathMatch) -> str:
-    """Return the key that identifies a route. A route for exactly one path can exist beside one for all paths below it."""
+    """Return the key that identifies an HTTP route. An exact-path route and a prefix route for the same path have different
+    keys.
+    """
     return f"{host}{path}{'?' if match is PathMatch.EXACT else ''}"
 
 

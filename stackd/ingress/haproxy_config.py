@@ -265,7 +265,9 @@ def backend_names(*, compress: bool) -> Iterator[str]:
 
 
 def server_options(name: str) -> str:
-    """Return the options of the HAProxy server `name`, whose last letter gives its protocol."""
+    """Return the options of the HAProxy backend server `name`. The last letter of the name encodes the protocol that the task
+    speaks.
+    """
     return f"{_CHECKS} {_POOL}{_PROTOCOLS.get(name[-1], '')}"
 
 
@@ -347,7 +349,9 @@ def _backends(servers: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
 
 
 def listener_descriptors(text: str) -> list[int]:
-    """Return the file descriptors of the listening sockets in a configuration, which may be that of an earlier release."""
+    """Return the file descriptors of the listening sockets in an HAProxy configuration, which an earlier stackd version may
+    have written.
+    """
     return [int(number) for number in re.findall(r"(?m)^  bind fd@(\d+)", text)]
 
 

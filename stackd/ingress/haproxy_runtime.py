@@ -156,7 +156,7 @@ class HaproxyRuntime:
         return "; ".join(_describe_failure(sites, reason) for reason, sites in tables.failures.items())
 
     def _recently_used(self, unused: Set[str]) -> set[str]:
-        """Return those of the `unused` rule sets and backends that were still in use within GRACE_SECONDS."""
+        """Return the `unused` HAProxy backends and route rule sets that were in use within the last GRACE_SECONDS."""
         now = time.monotonic()
         self._unused_since = {name: self._unused_since.get(name, now) for name in unused}
         return {name for name, since in self._unused_since.items() if now - since < GRACE_SECONDS}
@@ -172,7 +172,9 @@ class HaproxyRuntime:
         meter.record(routes, parse_server_counters(self._send("show stat -1 4 -1")), self._tables.route_names)
 
     def measure_canaries(self, meter: TrafficMeter) -> bool:
-        """Read the counters of the backends that have a canary into `meter`. Return True if it has any to report."""
+        """Read HAProxy's request counters into `meter`, for the backends that have canary tasks. Return True if the meter has
+        new counts to report.
+        """
         backends = self._tables.canaries.items()
         return meter.record_compared({one: parse_server_counters(self._send(f"show stat {one[0]} 4 -1")) for one in backends})
 
@@ -218,8 +220,8 @@ class HaproxyRuntime:
                 self._state.draining.add((backend_id, name))
 
     def _update_maps(self, wanted: Maps, kept: Set[str]) -> Iterator[str]:
-        """Yield the commands that bring HAProxy's maps to the desired entries, so that no request finds a route without its
-        rules: routes with rules are added first and deleted last. The rule sets in `kept` stay.
+        """Yield the commands that update HAProxy's maps to the desired entries. They are ordered so that no request bypasses a
+        route's rules: routes with rules are added first and deleted last. The rule sets in `kept` are not deleted.
         """
         maps = self._state.maps
         for name, present in maps.items():

@@ -9,7 +9,8 @@ request needs, so that a host name without rules never runs Lua:
     or  both
     a   as `o`, but every path is normalized, because a route's own path is unusual (`ar` with rules)
 
-A route that cannot be loaded with all of its rules answers 503. Leaving it out would pass its requests to a shorter path.
+A route that cannot be loaded with all of its rules answers 503. If it were left out, its requests would match a route with a
+shorter path prefix and bypass the rules.
 """
 
 from __future__ import annotations
@@ -42,8 +43,8 @@ Maps = dict[str, dict[str, str]]
 
 
 class Destination(NamedTuple):
-    """A port of a service and the way to reach it. Each destination has one HAProxy backend. `protocol` is "", "h" for HTTP/2
-    or "s" for TLS.
+    """A service's port and protocol, to which the ingress proxy forwards requests. Each destination has one HAProxy backend.
+    `protocol` is "" for plain HTTP, "h" for HTTP/2 or "s" for TLS.
     """
 
     service: str
@@ -58,9 +59,9 @@ class Destination(NamedTuple):
 
 @dataclass(slots=True)
 class Tables:
-    """The desired contents of HAProxy. `servers` has the address of each server by backend, `route_names` the routes by the
-    ID under which requests are counted, and `failures` the routes that can't be served, by reason. `canaries` has the names of
-    the canary servers of each backend that has any.
+    """The desired contents of HAProxy's maps and backends. `servers` has the address of each server by backend, `route_names`
+    the routes by the ID under which requests are counted, and `failures` the routes that can't be served, by reason. `canaries`
+    has the names of the canary servers of each backend that has any.
     """
 
     maps: Maps = field(default_factory=lambda: {name: {} for name in config.MAPS})
@@ -73,7 +74,7 @@ class Tables:
 def plan_tables(
     wanted: NodeIngress, backends: Mapping[str, str], busy: Collection[str], certified: Collection[str], *, has_lua: bool
 ) -> Tables:
-    """Return the maps and servers for the `wanted` routes.
+    """Return the HAProxy map entries and backend servers for the `wanted` routes.
 
     `backends` is the current backend map, whose assignments are kept. `busy` backends still have servers and are not reused.
     `certified` are the host names whose certificate HAProxy has.
@@ -103,8 +104,8 @@ def plan_tables(
 
 
 def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Mapping[str, str], busy: Collection[str]) -> None:
-    """Give each destination one of HAProxy's preallocated backends, and fill it with the destination's tasks. A destination
-    with canary tasks gets a second backend with only those, for the requests that ask for them.
+    """Assign one of HAProxy's preallocated backends to each routed service port, and add the service's tasks to it as servers.
+    A service with canary tasks gets a second backend with only those tasks, for requests that have the canary header.
     """
     targets = {_destination(one): one for site in sites for one in _targets(site)}
     taken = {*current.values(), *busy}
@@ -135,7 +136,9 @@ def _targets(site: IngressRoute) -> Iterable[IngressRoute | AuthService]:
 
 
 def _rule_set(tables: Tables, site: IngressRoute, *, has_lua: bool) -> str:
-    """Add the rules of a route to the rule map, and return their ID, or "" if the route needs no Lua."""
+    """Add a route's rules, such as redirects and authentication, to HAProxy's rule map and return their ID. Return "" if the
+    route has no rules for the Lua script to apply.
+    """
     lacks_backend = not all(_backend(tables, target) for target in _targets(site))
     auth_backend = _backend(tables, site.auth) if site.auth is not None else ""
     text = encode_rules(site.rules, auth_backend) if site.rules is not None else ""
@@ -210,7 +213,7 @@ def entry_has_rules(entry: str) -> bool:
 def is_word(text: str) -> bool:
     """Return True if `text` can be an argument of an HAProxy command and be read back from a map.
 
-    No escape exists for a line ending, for the `#` that refers to a map entry, or for the `<<` that starts a payload.
+    HAProxy has no escape for a line ending, for the `#` that refers to a map entry, or for the `<<` that starts a payload.
     """
     is_syntax = " " in text or text.startswith("#") or text.endswith("<<")
     return text.isprintable() and not is_syntax and 0 < len(text.encode()) <= MAX_WORD_BYTES

@@ -30,7 +30,9 @@ _SUCCEED_WITHOUT_EFFECT, _ALLOW = 0x00050000, 0x7FFF0000
 
 
 def without_linger(spawn: Callable[[], T]) -> T:
-    """Call `spawn` so that the processes that it starts cannot set SO_LINGER. The filter is set on a thread that then ends."""
+    """Call `spawn` under a seccomp filter that stops the processes it starts from setting SO_LINGER. The filter is installed in
+    a temporary thread, so that it doesn't affect the daemon.
+    """
 
     def run() -> T:
         try:

@@ -1,4 +1,4 @@
-"""Password hashes for basic authentication, and the service that verifies slow ones for HAProxy.
+"""Password hashes for basic authentication, and the service that verifies expensive hashes such as bcrypt for HAProxy.
 
 HAProxy checks salted digests itself. The hashes that `htpasswd` writes are slow on purpose and would block its event loop, so
 it asks the daemon once for each login and remembers the answer.
@@ -28,7 +28,9 @@ _MD5_CRYPT_ORDER = (11, 4, 10, 5, 3, 9, 15, 2, 8, 14, 1, 7, 13, 0, 6, 12)
 
 
 def hash_for_proxy(password: str, salt: str) -> str:
-    """Return what ingress nodes are sent for a password: an htpasswd hash as it is, and otherwise a salted digest."""
+    """Return the form in which a basic authentication password is sent to ingress nodes: an htpasswd hash unchanged, or a
+    salted digest of a plaintext password.
+    """
     if is_password_hash(password):
         return password
     salt = hashlib.sha256(salt.encode()).hexdigest()[:16]
@@ -64,7 +66,7 @@ def _md5_crypt(password: bytes, magic: bytes, salt: bytes) -> str:
 
 
 class _Handler(socketserver.StreamRequestHandler):
-    """Answers one line, `HASH PERCENT-ENCODED-PASSWORD`, with yes or no."""
+    """Handles one password check from HAProxy: reads the line `HASH PERCENT-ENCODED-PASSWORD`, and answers yes or no."""
 
     timeout = 2
 
@@ -79,7 +81,9 @@ class _Server(socketserver.UnixStreamServer):
 
 
 class PasswordVerifier:
-    """Verifies passwords for HAProxy on a socket in `folder`, one at a time, so that guessing occupies at most one core."""
+    """Verifies passwords for HAProxy on a socket in `folder`, one at a time, so that a brute-force attack occupies at most one
+    core.
+    """
 
     def __init__(self, folder: Path) -> None:
         path = folder / SOCKET

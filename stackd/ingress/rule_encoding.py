@@ -1,4 +1,4 @@
-"""The text form in which `rules.lua` receives the rules of a route. No I/O.
+"""Encodes the rules of an HTTP route as text for `rules.lua`, the script that applies them in HAProxy. No I/O.
 
 Rules are separated by commas. Each is its kind and its percent-encoded arguments, separated by colons.
 """
@@ -16,12 +16,14 @@ _Rule = tuple[str | int | float, ...]
 
 
 def encode_status(status: int) -> str:
-    """Return the rule that answers every request with `status`."""
+    """Encode the route rule that makes the ingress proxy answer every request with the HTTP status `status`."""
     return f"status:{status}"
 
 
 def encode_rules(rules: Rules, auth_backend: str) -> str:
-    """Return the text of a route's rules. `auth_backend` is the HAProxy backend of its authentication service."""
+    """Encode an HTTP route's rules as text for HAProxy's Lua script. `auth_backend` is the HAProxy backend of the route's
+    authentication service.
+    """
     rows = (*_access(rules, auth_backend), *_changes(rules))
     return ",".join(":".join(quote(str(part), safe="/") for part in row) for row in rows)
 

@@ -29,11 +29,12 @@ _COUNTER_RANGE = 2**32
 
 
 class TrafficReport(Record):
-    """The responses of one ingress proxy since its previous report, by route name and by task. A task's 5xx include the
+    """The responses of one ingress proxy since its previous report, by route name and by task. A task's 5xx count includes the
     requests that it failed to answer.
 
-    `compared` repeats the responses of the tasks that share a route with a canary, from when the canary could get requests.
-    It leaves out the requests that asked for the canary, so that both versions are judged by the same mix of requests.
+    `compared` has the counts for comparing canary tasks with the old tasks of the same route, starting when the canary could
+    first get requests. It leaves out requests that selected the canary by header, so that both versions are judged on the same
+    mix of requests.
     """
 
     routes: tuple[tuple[str, Counts], ...] = ()
@@ -75,12 +76,14 @@ class TrafficMeter:
         self._compared: dict[TaskId, Counts] = {}
 
     def restart(self) -> None:
-        """Note that HAProxy has just started, so that its totals begin at zero. Those of an adopted HAProxy don't."""
+        """Record that HAProxy has just been started, so that its counters are known to begin at zero. That isn't so for an
+        HAProxy that was already running when the daemon started.
+        """
         self._previous = {}, {}
         self._previous_compared = {}
 
     def record(self, routes: Mapping[str, Counts], servers: Mapping[tuple[str, str], Counts], names: Mapping[str, str]) -> None:
-        """Add what has changed since the previous reading. `names` has the route names by ID."""
+        """Add the increase of HAProxy's request counters since the previous reading. `names` has the route names by ID."""
         old_routes, old_servers = self._previous or (routes, servers)
         self._previous = routes, servers
         with self._lock:
@@ -90,8 +93,8 @@ class TrafficMeter:
             _add_by_task(self._tasks, old_servers, servers)
 
     def record_compared(self, readings: Mapping[CanaryBackend, Mapping[tuple[str, str], Counts]]) -> bool:
-        """Add what has changed in the backends that have a canary, and return True if there is anything to report about them.
-        The first reading after a backend's canary has changed only sets the baseline.
+        """Add the increase of the request counters of the HAProxy backends that have canary tasks, and return True if there are
+        counts to report. The first reading after a backend's canary has changed only sets the baseline.
         """
         previous, self._previous_compared = self._previous_compared, readings
         with self._lock:
@@ -100,7 +103,9 @@ class TrafficMeter:
             return bool(self._compared)
 
     def take(self) -> TrafficReport | None:
-        """Return and forget the increments, or return None if there are none."""
+        """Return the request counts that have accumulated since the last call and reset them, or return None if there
+        are none.
+        """
         with self._lock:
             routes, tasks, self._routes, self._tasks = self._routes, self._tasks, {}, {}
             compared, self._compared = self._compared, {}
@@ -112,7 +117,7 @@ class TrafficMeter:
 def _add_by_task(
     totals: dict[TaskId, Counts], before: Mapping[tuple[str, str], Counts], after: Mapping[tuple[str, str], Counts]
 ) -> None:
-    """Add the difference between two readings of servers to the `totals` of their tasks."""
+    """Add the increase between two readings of HAProxy's per-server counters to `totals`, which is keyed by task."""
     for key, counts in after.items():
         if any(new := _increase(before.get(key, ()), counts)):
             task = TaskId(key[1].rpartition(".")[0])
@@ -120,7 +125,9 @@ def _add_by_task(
 
 
 def _increase(before: Iterable[int], after: Counts) -> Counts:
-    """Subtract two readings. A counter that fell has either wrapped around or begun again."""
+    """Return the increase between two readings of HAProxy's counters. A counter that decreased has wrapped around or been
+    reset.
+    """
     pairs = zip_longest(before, after, fillvalue=0)
     return tuple(
         new - old if new >= old else (new - old) % _COUNTER_RANGE if old > _COUNTER_RANGE // 2 else new for old, new in pairs

@@ -65,7 +65,7 @@ class CommitStatus:
 
 @dataclass(frozen=True, slots=True)
 class RepositoryApi:
-    """The URL of a repository in its forge's API, and the headers that authenticate requests to it."""
+    """The URL of a repository in the API of its git hosting service, and the headers that authenticate requests to it."""
 
     forge: Forge
     url: str
@@ -95,7 +95,7 @@ def build_status_request(
 
 
 def status_request(api: RepositoryApi, name: str, status: CommitStatus) -> PostRequest:
-    """Build the API request that sets a commit's status `stackd/NAME`."""
+    """Build the request that sets the commit status named `stackd/NAME` through the API of a git hosting service."""
     body = {
         "state": _STATE_NAMES[api.forge][list(Outcome).index(status.outcome)],
         "name" if api.forge is Forge.GITLAB else "context": f"stackd/{name}",
@@ -105,8 +105,8 @@ def status_request(api: RepositoryApi, name: str, status: CommitStatus) -> PostR
 
 
 def repository_api(forge: Forge, location: str, token: str, api: str = "") -> RepositoryApi:
-    """Return the API of the repository with the git URL `location`. `api` overrides the root URL of the forge's API. Raises
-    StackdError("news.forge").
+    """Return the API URL and authentication headers for the repository with the git URL `location`. `api` overrides the root
+    URL of the git hosting service's API. Raises StackdError("news.forge").
     """
     base, host, path = _split_git_url(location)
     api = api.rstrip("/")
@@ -133,7 +133,7 @@ def repository_api(forge: Forge, location: str, token: str, api: str = "") -> Re
 
 def _check_api_url(api: str, location: str) -> None:
     """Raise StackdError("news.forge") unless `api` is on the server of the repository at `location`. Anyone who can push
-    controls that setting, and must not be able to send the token elsewhere.
+    controls the `api` setting, and must not be able to send the token elsewhere.
     """
     base, host, _ = _split_git_url(location)
     port = "" if _is_http(location) else r"(?::\d+)?"  # an SSH URL doesn't tell the web server's port

@@ -71,7 +71,9 @@ def send(post: PostRequest, ca_pem: str = "") -> None:
 
 
 def exchange(post: PostRequest, ca_pem: str = "", limit_bytes: int = MAX_RESPONSE_BYTES) -> Reply:
-    """Send a request as `send` does, and return the first `limit_bytes` of the response."""
+    """Send an HTTP request with the same TLS settings and errors as `send`, and return the response with the first
+    `limit_bytes` of its body.
+    """
     host = urlsplit(post.url).hostname or ""
     client = opener(tls=tls_context(ca_pem), use_proxy=host not in _LOOPBACK, redirects=Redirects.NEVER)
     try:
@@ -109,7 +111,7 @@ def _post_following_redirects(client: urllib.request.OpenerDirector, post: PostR
 
 
 def _is_transient(http_error: urllib.error.HTTPError) -> bool:
-    """Return True if the request may succeed later."""
+    """Return True if a failed HTTP request may succeed when it is retried."""
     return http_error.code >= HTTPStatus.INTERNAL_SERVER_ERROR or http_error.code in _TRANSIENT
 
 

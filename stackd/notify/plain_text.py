@@ -1,4 +1,4 @@
-"""Makes text from logs, stack files and commits inert in chat services. No I/O.
+"""Sanitizes text from logs, stack files and commits, so that chat services don't interpret it as markup. No I/O.
 
 A webhook's receiver is unknown, and each service has its own escapes. So the characters that form mentions, links and HTML are
 replaced with similar ones or separated by an invisible one, which works for all of them.

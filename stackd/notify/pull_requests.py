@@ -81,7 +81,9 @@ class ForgeClient:
         return _decode(self._request("GET", ""), _Repository).default_branch or ""
 
     def open_pull_requests(self) -> list[PullRequest]:
-        """List the open pull requests. On GitLab, those from forks are left out: their statuses belong to the fork."""
+        """List the open pull requests. On GitLab, those from forks are left out, because their commit statuses are stored in
+        the fork.
+        """
         if self._is_gitlab:
             merges = list(self._pages("/merge_requests?state=opened&", list[_GitLabMerge]))
             if merges:  # GitLab refuses writes to the old path of a renamed project, so use its ID from now on
@@ -142,7 +144,9 @@ class ForgeClient:
 
 
 def _is_fork(pull: _GitHubPull) -> bool:
-    """Return True unless the commits are on a branch of the repository itself. Gitea's AGit pull requests have no branch."""
+    """Return True unless a pull request's commits are on a branch of the repository itself. Gitea's AGit pull requests, which
+    are pushed without a branch, also count as forks.
+    """
     if pull.head.ref.startswith("refs/pull/"):
         return True
     return pull.head.repo is None or pull.base.repo is None or pull.head.repo.id != pull.base.repo.id

@@ -116,7 +116,9 @@ class _Writer:
 
 
 def _own_name(container: Container) -> str | None:
-    """Return the container's name if `container_name` chose it, because other containers may connect to that name."""
+    """Return the container's name if the Compose file set it with `container_name`, because other containers may connect to
+    that name.
+    """
     name = container.name.removeprefix("/")
     return None if re.fullmatch(rf"{re.escape(container.project)}[-_]{re.escape(container.service)}[-_][0-9]+", name) else name
 

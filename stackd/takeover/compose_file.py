@@ -44,7 +44,9 @@ def relocate_compose_file(text: str, loaded: LoadedDocument, project: str) -> tu
 
 
 def _with_compose_env_files(text: str, loaded: LoadedDocument) -> str:
-    """Return the Compose file `text` with the setting that keeps Compose's syntax for its env files, if it has any."""
+    """Return the Compose file `text` with `x-stackd.env_file` added if its services use env files, so that stackd parses those
+    files as Compose does.
+    """
     if loaded.document.extension.env_file or not any(service.env_file for service in loaded.document.services.values()):
         return text
     if loaded.document.extension != Extension() or not re.search(r"^services:", text, re.MULTILINE):

@@ -1,4 +1,4 @@
-"""Imports that happen while the daemon runs, of code that not every node needs."""
+"""Lazy imports while the daemon runs, for large modules that only some nodes need."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ async def import_in_thread(*modules: str) -> None:
 
 
 def import_serially(*modules: str) -> None:
-    """Import modules once no other thread is importing large ones."""
+    """Import modules under a lock, so that only one thread at a time imports large modules."""
     with IMPORT_LOCK:
         for name in modules:
             import_module(name)

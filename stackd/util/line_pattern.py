@@ -1,4 +1,4 @@
-"""Users' regular expressions over lines of text. This is the adapter for RE2.
+"""Searches lines of text with regular expressions that users supply. This is the only module that imports RE2.
 
 Python's `re` backtracks, so a pattern such as `(a+)+$` can take years, and it holds the GIL meanwhile. RE2 takes linear time
 and releases the GIL.

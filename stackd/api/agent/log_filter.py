@@ -1,4 +1,4 @@
-"""Filtering of a task's log by time and pattern. Agents do it, and a manager does it for an agent that is too old."""
+"""Filtering of a task's log by time and pattern. The node's agent filters, or the manager if the agent's version can't."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ LineBlocks = AsyncGenerator[Sequence[LogLine], None]
 
 
 class ReadLog(Protocol):
-    """Reads one task's log, like `Controller.logs`."""
+    """A function that reads the log of one task, with the signature of `Controller.logs`."""
 
     def __call__(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]: ...
 
@@ -38,7 +38,9 @@ class LineMatcher:
         self._pattern = LinePattern(wanted.grep) if wanted.grep else None
 
     def matching(self, texts: Sequence[bytes]) -> Iterable[int]:
-        """Return the indexes of the texts that match the pattern. This may take a while, so call it in SEARCH_THREADS."""
+        """Return the indexes of the log lines in `texts` that match the pattern. This may be slow, so call it in the thread
+        pool SEARCH_THREADS.
+        """
         return range(len(texts)) if self._pattern is None else self._pattern.matching(texts)
 
     async def select(self, block: Sequence[LogLine]) -> list[LogLine]:

@@ -1,7 +1,7 @@
 """Messages by which a manager searches the logs on one node, including those of removed tasks.
 
-A search is a log stream: `LogRequest` grants it more results or cancels it, and a `LogChunk` ends it. Only agents with the
-feature `LEVEL_6_SPECS` know these messages.
+A search uses the flow control of log streams: a `LogRequest` asks for more results or cancels the search, and a `LogChunk` ends
+it. Only agents with the feature `LEVEL_6_SPECS` know these messages.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class LogTask(Record):
 
 
 class LogSelector(Record):
-    """The tasks whose logs are wanted: those of a stack, or only of one of its services, or only one task."""
+    """Selects the tasks whose logs to search: all tasks of a stack, those of one service, or a single task."""
 
     stack: str
     service: str = ""
@@ -37,8 +37,8 @@ class LogSelector(Record):
 
 
 class LogFilter(Record):
-    """The lines that are wanted from each task's log: the last `tail` (-1: all) of those from `since_ns` to `until_ns` (0: no
-    limit) that match the regular expression `grep`.
+    """Selects lines from each task's log. A line must be between `since_ns` and `until_ns` (0: no limit) and match the regular
+    expression `grep`. Only the last `tail` such lines are returned (-1: all).
     """
 
     tail: int = -1
@@ -48,7 +48,9 @@ class LogFilter(Record):
 
 
 class LogSearch(Record, tag="log-search"):
-    """Request for the lines of all selected tasks except `skip`, in time order. `removed` adds the tasks that are gone."""
+    """Request for the log lines of all selected tasks except `skip`, in time order. `removed` includes the logs that the node
+    has kept of removed tasks.
+    """
 
     request: int
     selector: LogSelector
@@ -58,8 +60,8 @@ class LogSearch(Record, tag="log-search"):
 
 
 class LogLookup(Record, tag="log-lookup"):
-    """Request for the removed tasks that `name` may mean: one of each service that has this name or is in a stack with this
-    name, and those whose ID starts with it. The results have `tasks` only.
+    """Request to find the removed tasks whose logs a node has kept, by a `name` that may be a service, a stack or a task ID
+    prefix. The reply lists one task for each matching service, and every task with a matching ID, but no log lines.
     """
 
     request: int
@@ -67,8 +69,8 @@ class LogLookup(Record, tag="log-lookup"):
 
 
 class LogResults(Record, tag="log-results"):
-    """A batch of a search's lines, each as its time, its index in `tasks`, its stream and its text. An empty batch shows that
-    the search is still running.
+    """A batch of lines found by a log search. Each line is its time, the index of its task in `tasks`, its stream (stdout or
+    stderr) and its text. An empty batch shows that the search is still running.
     """
 
     request: int

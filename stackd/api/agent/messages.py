@@ -37,7 +37,8 @@ class Assignment(Record):
     - `ports`: the service's stable numbers for ports published without an explicit number, if the task may use them.
     - `allowed`: the host paths and privileges that the task may use (`engine.policy`).
     - `attachments`: the task's addresses on cluster networks.
-    - `runs_image`: run the image even without Docker, although the spec doesn't say so.
+    - `runs_image`: on a node without Docker, run the task in its image instead of directly on the host, even if the spec
+      doesn't ask for that.
     - `is_canary`: report the last log lines also when the task is stopped, because they may explain its error responses.
     - `network_task`: the task on the same node whose network namespace this one shares.
     """
@@ -142,8 +143,8 @@ class NodeConfig(Record, tag="standing"):
     """Cluster settings for one node: manager addresses, trusted CA roots, and whether to renew its certificate.
 
     The node saves `managers` for its next start. `roots` is b"" if the cluster has no certificates. If `renew_within_ns` is
-    set, the node calls `Renew` at a random time within that period, so that nodes don't all renew at once.
-    `probe_peers` are the nodes with which it exchanges probes.
+    set, the node calls `Renew` at a random time within that period, so that nodes don't all renew at once. `probe_peers` are
+    the nodes with which it exchanges packets to test connectivity.
     """
 
     managers: tuple[str, ...] = ()
@@ -423,7 +424,9 @@ COLLECTS_IMAGES_FEATURE = "collects-images"
 
 
 class RetainedImages(Record, tag="retained-images"):
-    """The normalized names of the images that services and rollbacks need, which the node must not garbage-collect."""
+    """A manager's list of the images that a node must not garbage-collect, because services or rollbacks need them. The names
+    are normalized.
+    """
 
     names: tuple[str, ...]
 

@@ -20,7 +20,7 @@ class OpenRepository(Record, tag="open-repository"):
 
 
 class ListSnapshots(Record, tag="list-snapshots"):
-    """Request to list the volume snapshots in a backup repository that have this label."""
+    """Request to list the volume snapshots that have this label in a backup repository."""
 
     label: str
 

@@ -122,7 +122,9 @@ class RestoreProgress(Message, frozen=True, kw_only=True):
 
 
 class ResumeBackupsRequest(Message, frozen=True, kw_only=True):
-    """Request to resume the scheduled backups of a volume, which a restore or release has paused."""
+    """Request to resume the scheduled backups of a volume. They are paused after `stackd volume restore` or `volume
+    release`.
+    """
 
     volume: str
 

@@ -12,7 +12,9 @@ PLAN_SECONDS = 360.0
 
 
 class BrokenFile(Message, frozen=True, kw_only=True):
-    """A stack file with an error, in a source with `on_error: skip-stack`. With `is_guess`, `stack` is a guess."""
+    """A stack file with an error, which is skipped because its git source has `on_error: skip-stack`. `is_guess` means that the
+    file declares no readable name, so `stack` is derived from its path.
+    """
 
     file: str
     stack: str
@@ -22,8 +24,9 @@ class BrokenFile(Message, frozen=True, kw_only=True):
 
 
 class Checkout(Message, frozen=True, kw_only=True):
-    """A working tree of a git source, as the client has read it. `files` has the path of each of `stacks`, and `settings` is
-    the content of `.stackd.yaml`. The other fields are those of `gitops.snapshot.SourceSnapshot`.
+    """The stacks in a user's local git working tree, which the client sends to preview their deployment. `files` has the path
+    of each of `stacks`, and `settings` is the content of `.stackd.yaml`. The other fields are as in
+    `gitops.snapshot.SourceSnapshot`.
     """
 
     stacks: tuple[StackSpec, ...]
@@ -36,8 +39,9 @@ class Checkout(Message, frozen=True, kw_only=True):
 
 
 class PlanSourceRequest(Message, frozen=True, kw_only=True):
-    """Request to plan a deployment by `source`: of its newest commit, of the merge of `ref` into that, or of `checkout`. If
-    `commit` is set, the request is refused unless it is the planned commit.
+    """Request for a dry run of a deployment from the git source `source`. It plans the newest commit, or the result of merging
+    `ref` into it, or the local working tree `checkout`. If `commit` is set, the request is refused unless that is the commit
+    being planned.
     """
 
     source: str
@@ -47,14 +51,14 @@ class PlanSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class PlanNodeLossRequest(Message, frozen=True, kw_only=True):
-    """Request to predict the loss of `node`, or with `drain` the effect of draining it."""
+    """Request to predict what happens to services and volumes if `node` fails or, with `drain`, if it is drained."""
 
     node: str
     drain: bool = False
 
 
 class ShortfallView(View, frozen=True, kw_only=True):
-    """A service of which only `running` of `wanted` tasks would run."""
+    """A service that would be short of replicas after a node is lost: only `running` of its `wanted` tasks would run."""
 
     service: str
     running: int
@@ -70,8 +74,8 @@ class LostVolumeView(View, frozen=True, kw_only=True):
 
 
 class NodeLossView(View, frozen=True, kw_only=True):
-    """The predicted result of losing `node`. `quorum` and `ingress` describe the effect on the managers and on the host
-    names, and are "" if there is none.
+    """The predicted result of losing `node`. `quorum` and `ingress` describe the effect on the managers' Raft quorum and on
+    HTTP ingress, and are "" if there is none.
     """
 
     node: str

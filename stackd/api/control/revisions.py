@@ -94,8 +94,8 @@ class DiffView(View, frozen=True, kw_only=True):
 class RollbackRevisionRequest(Message, frozen=True, kw_only=True):
     """Request to roll back all stacks deployed from a git repository to an earlier deployment ("" for the last successful one
     before the current one). `source` names the repository, and is needed only if that is ambiguous. `approve_prune` allows the
-    rollback even if it removes most current stacks. If `latest` is set, the request is refused unless that is the ID of the
-    source's latest deployment, as it was in a preview.
+    rollback even if it removes most current stacks. If `latest` is set, the request is refused unless it is still the ID of the
+    repository's latest deployment, so that the rollback does what its dry run showed.
     """
 
     revision: str = ""

@@ -12,7 +12,8 @@ NOTICE = "notice"
 
 
 class RunRequest(Message, frozen=True, kw_only=True):
-    """Request about the run `iteration` of the job `name`. With 0, it is about the current run, or a new one.
+    """Request to start, follow or stop a run of the job `name`. `iteration` is the number of the run; 0 means the current run,
+    or a new one.
 
     To resume following a run, `seen_ns` has the time of the last line that was received from each task, by task ID.
     """
@@ -23,7 +24,9 @@ class RunRequest(Message, frozen=True, kw_only=True):
 
 
 class StartedRun(Message, frozen=True, kw_only=True):
-    """A run that has been started. Only that of a job that `is_triggered` can be stopped."""
+    """A started run of a job or one-off command. It can be stopped only if `is_triggered`, which means that the job runs on a
+    schedule or on request, and not because it was deployed.
+    """
 
     name: str
     iteration: int
@@ -31,8 +34,8 @@ class StartedRun(Message, frozen=True, kw_only=True):
 
 
 class RunOutput(Message, frozen=True, kw_only=True):
-    """Output of a run: whole lines that `task` wrote to `stream` up to the time `at_ns`, or a NOTICE. The last message has the
-    `exit_code`, and an `error` unless the run completed.
+    """A message with the output of a job or one-off command: whole lines that `task` wrote to `stream` up to the time `at_ns`,
+    or a notice from stackd (the stream NOTICE). The last message has the `exit_code`, and an `error` unless the run completed.
     """
 
     stream: str = ""
@@ -46,8 +49,8 @@ class RunOutput(Message, frozen=True, kw_only=True):
 class RunCommandRequest(Message, frozen=True, kw_only=True):
     """Request to run `command` once with the settings of the service `name`.
 
-    `env` is added to the service's environment, and the other options replace its settings if they are set. Unless it is
-    `detached`, the command is stopped when the call ends.
+    `env` is added to the service's environment, and the other options override the service's settings if they are set. Unless
+    it is `detached`, the command is stopped when the call ends.
     """
 
     name: str

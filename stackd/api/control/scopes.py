@@ -1,4 +1,6 @@
-"""Scopes that are specific to methods of the Control service. `api.rpc.scope` explains them, and has the general ones."""
+"""Access rules of the Control service's methods for users who are limited to some stacks. `api.rpc.scope` explains such rules,
+and has those that several methods share.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,9 @@ from stackd.spec.stack import ExternalKind
 
 
 def _deployment(request: Any) -> Targets:
-    """Return the targets of an `ApplyRequest` or `PlanRequest`. What the stacks use is checked on admission."""
+    """Return the stacks that an `ApplyRequest` or `PlanRequest` changes, to check them against the caller's permitted stacks.
+    The objects that those stacks use are checked later, when the leader validates the deployment.
+    """
     return Targets(
         stacks=tuple(stack.name for stack in request.stacks),
         decrypts=any(secret.encrypted for stack in request.stacks for secret in stack.secrets),
@@ -18,7 +22,9 @@ def _deployment(request: Any) -> Targets:
 
 
 def _sync(request: Any) -> Targets:
-    """Return the targets of a `SyncRequest`. Its approvals could concern stacks that the source doesn't have yet."""
+    """Return the git source that a `SyncRequest` names, to check it against the caller's permitted stacks. Approvals are
+    refused, because they could affect stacks that the source doesn't own yet.
+    """
     if not request.source:
         return Targets(refused="sync all sources at once")
     approves = request.approve_prune or request.adopt or request.abandon_volumes
@@ -32,7 +38,9 @@ def _object(request: Any) -> Targets:
 
 
 def _docker_read(request: Any) -> Targets:
-    """Return the targets of a Docker API read. The leader answers it from a state that has only the caller's stacks."""
+    """Return the access check for a Docker API read by a user who is limited to some stacks. Supported reads need none, because
+    the leader answers them from a copy of the state that has only the caller's stacks.
+    """
     match request.path:
         case ("info" | "services" | "tasks" | "containers" | "networks" | "configs" | "secrets" | "distribution", *_):
             return Targets()
@@ -41,7 +49,9 @@ def _docker_read(request: Any) -> Targets:
 
 
 def _docker_write(request: Any) -> Targets:
-    """Return the targets of a Docker API write. What a new object uses is checked on admission."""
+    """Return the objects that a Docker API write changes, to check them against the caller's permitted stacks. What a new
+    object uses is checked later, when the leader validates the change.
+    """
     match request.method, request.path:
         case "POST", ("services" | "networks" | "configs" | "secrets", "create"):
             return Targets()

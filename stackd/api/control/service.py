@@ -66,8 +66,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `alone`: create each stack as a single service with the stack's name.
     - `as_written`: don't resolve image tags to digests.
     - `homes`: the nodes that already have the volumes' data.
-    - `lists_compose_keys`: the client fills in `ServiceSpec.compose_keys`, as older clients don't.
-    - `environment`, `suffix`: the environment that the stacks were loaded for, and the suffix that their names have got.
+    - `lists_compose_keys`: the client has filled in `ServiceSpec.compose_keys`; clients of older versions don't.
+    - `environment`, `suffix`: the environment that the stacks were loaded for, and the suffix that was appended to their names.
     - `preview_ns`: deploy the stacks as previews, which are removed after this time.
     """
 
@@ -193,7 +193,8 @@ class Nodes(Message, frozen=True, kw_only=True):
 
 class IngressRequest(Message, frozen=True, kw_only=True):
     """Changes to the settings of the ingress proxies. `trust` and `distrust` add and remove trusted proxy networks.
-    `middlewares` are Traefik labels, and replace the cluster's definitions. None leaves a setting unchanged.
+    `middlewares` are middleware definitions in the form of Traefik labels, and replace the cluster's current ones. None leaves
+    a setting unchanged.
     """
 
     trust: tuple[str, ...] = ()

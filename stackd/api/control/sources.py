@@ -15,7 +15,9 @@ changes, stacks with the same name keep running, and stacks missing from the new
 
 
 class SourcesView(Message, frozen=True, kw_only=True):
-    """The sources. `has_environments` is False from a manager that would ignore the settings for environments."""
+    """The git repositories and directories that the cluster deploys from. `has_environments` is False if the manager's version
+    is too old to support environments such as staging and production.
+    """
 
     items: tuple[SourceView, ...]
     has_environments: bool = False
@@ -29,7 +31,8 @@ class PutSourceRequest(Message, frozen=True, kw_only=True):
     - `default_allowed`: use the cluster's default for the host paths and privileges that its stacks may use.
     - `signers`: the SSH or PGP keys that may sign its commits, as file content; "" accepts any commit, signed or not.
     - `reverts`: roll a failed commit back to the last successful one.
-    - `environment`, `suffix`: the overlays to merge into its stacks, and the text to append to their names; "" for none.
+    - `environment`, `suffix`: the environment whose override files are merged into its stacks, and the text to append to their
+      names; "" for none.
     - `after`, `after_time_ns`: deploy only commits that have been healthy for that time in the source `after`; "" for all.
     """
 
@@ -70,8 +73,8 @@ class SuspendSourceRequest(Message, frozen=True, kw_only=True):
 
 class ApproveSourceRequest(Message, frozen=True, kw_only=True):
     """Request to approve the deployment of a git commit, given by its full ID. `at_once` deploys it even outside deploy
-    windows, and before its `after_time_ns` is over. If `plan` is set, the request is refused unless that is the digest of the
-    commit's plan now.
+    windows, and before its `after_time_ns` is over. `plan` is the digest of the dry run that the user has reviewed; if it is
+    set, the request is refused when the commit would now have a different effect.
     """
 
     name: str

@@ -26,8 +26,9 @@ class TaskStats(View, frozen=True, kw_only=True):
 
 
 class UnmeasuredTask(View, frozen=True, kw_only=True):
-    """A running task whose usage is unknown. Without an `error`, its node responds but can't measure it: the node is older, or
-    its Docker Engine is on another host. A Docker API request to the task still works then.
+    """A running task whose resource usage is unknown. If `error` is empty, its node responds but can't measure it, because the
+    node runs an older version or its Docker Engine is on another host. The client can then still get the usage through a Docker
+    API stats request.
     """
 
     id: str
@@ -37,8 +38,8 @@ class UnmeasuredTask(View, frozen=True, kw_only=True):
 
 
 class ServiceUsage(View, frozen=True, kw_only=True):
-    """The running tasks of a service. `memory_limit_bytes` is the sum of their limits, or 0 if any has none. `restarts` counts
-    those of the last hour that the leader has seen.
+    """The resource usage of a service's running tasks. `memory_limit_bytes` is the sum of their limits, or 0 if any task has no
+    limit. `restarts` counts the task restarts that the leader has seen in the last hour.
     """
 
     service: str
@@ -50,7 +51,7 @@ class ServiceUsage(View, frozen=True, kw_only=True):
 
 
 class StatsRequest(Message, frozen=True, kw_only=True):
-    """Request to measure the named services, or all, for a second."""
+    """Request to measure the resource usage of the named services, or of all services, over one second."""
 
     services: tuple[str, ...] = ()
 
@@ -60,14 +61,16 @@ class Stats(Message, frozen=True, kw_only=True):
 
 
 class StatsHistoryRequest(Message, frozen=True, kw_only=True):
-    """Request for the last hour's usage of a stack, or of one `service` in it."""
+    """Request for the last hour's resource usage of a stack, or of one `service` in it."""
 
     stack: str
     service: str = ""
 
 
 class UsagePoint(View, frozen=True, kw_only=True):
-    """The usage in the interval that ended `age_seconds` ago. A value is None if nothing could be measured."""
+    """The resource usage in the sampling interval that ended `age_seconds` ago. A value is None if nothing could be
+    measured.
+    """
 
     age_seconds: int
     cpu_percent: float | None
@@ -78,7 +81,7 @@ class UsagePoint(View, frozen=True, kw_only=True):
 
 
 class StatsHistory(Message, frozen=True, kw_only=True):
-    """Usage over time, oldest first. It begins when the leader was elected, at the earliest."""
+    """Resource usage over time, oldest first. It goes back no further than the election of the current leader."""
 
     points: tuple[UsagePoint, ...]
 

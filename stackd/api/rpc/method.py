@@ -75,7 +75,8 @@ class Method(Generic[Q, A]):
 
     `needs` is the minimum role of a remote user. `nodes` is the minimum role of a node calling on its own behalf; if it is set,
     users can't call the method, and if it is None, nodes can't. Any process that can open the daemon's Unix socket may call
-    every method. A user who is limited to some stacks may call the method only if it has a `scope`.
+    every method. A user who is limited to some stacks may call the method only if the method has a `scope`, which says how to
+    check that limit.
     """
 
     full_name: str

@@ -72,7 +72,9 @@ class Access(Protocol):
         ...
 
     def filter_response(self, caller: Caller, method: AnyMethod, request: Any, response: Any) -> Any:
-        """Return the part of a response that the caller may see, or None for a message of a stream that must be left out."""
+        """Return the part of an RPC response that the caller may see. For a streaming RPC, None means that the message is not
+        sent.
+        """
         ...
 
 

@@ -1,4 +1,4 @@
-"""Declarations of how an RPC method relates to stacks, for users who are limited to some stacks.
+"""Access rules of RPC methods for users who are limited to some stacks. A method's `scope` says which stacks a request affects.
 
 A method without a `scope` is refused to these users, so a new method is safe until it declares one. The manager that
 handles a call checks the request's targets, and filters the response (`manager.auth.scope_check`, `manager.auth.scope_filter`).
@@ -15,7 +15,8 @@ from stackd.spec.stack import ExternalKind
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Targets:
-    """The things that a request names. All of them must belong to the caller.
+    """The stacks and other objects that an RPC request refers to. A user who is limited to some stacks may make the request
+    only if all of them are within those stacks.
 
     - `services`: services or tasks, by name, ID or ID prefix.
     - `objects`: networks, configs and secrets, likewise.
@@ -35,7 +36,8 @@ class Targets:
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The rules of one RPC method for limited users. `targets` returns what a request names.
+    """The access rules of one RPC method for users who are limited to some stacks. `targets` returns the objects that a request
+    refers to.
 
     With `filtered`, each response is reduced to the caller's stacks. It must be a view with a `stack` field, a message whose
     `items` are such views, or one of the other types that `manager.auth.scope_filter` knows.
@@ -65,5 +67,5 @@ NAMED_SERVICE = Scope(lambda request: Targets(services=(request.name,)))
 
 
 def present(*names: str) -> tuple[str, ...]:
-    """Return the names that aren't empty, for the optional fields of a request."""
+    """Return the non-empty `names`, which drops the optional fields that a request leaves unset."""
     return tuple(filter(None, names))

@@ -1,4 +1,5 @@
-"""The client methods of the first release, which had one for each RPC. They exist for programs written against that release.
+"""The RPC client's legacy methods, one for each RPC, as stackd's first release had them. They exist for programs written
+against that release.
 
 New code uses `Client.call` and `Client.stream`. RPC definitions are imported on first use, so that commands start quickly.
 """

@@ -90,7 +90,7 @@ class RenewalRequest(msgspec.Struct, frozen=True, kw_only=True, tag="renew"):
 
 class OidcLoginRequest(msgspec.Struct, frozen=True, kw_only=True, tag="login"):
     """A CI job's request to exchange its OIDC `token` for a certificate of `user`. `request` is a certificate signing request
-    (PEM). The listener fills in `peer`.
+    (PEM). The server fills in `peer`, the client's address.
     """
 
     user: str
