@@ -35,25 +35,25 @@ def test_browser_follows_a_redirect_and_is_refused_outside_of_the_allowed_networ
     browser.open("https://office.test/", "Forbidden")
 
 
-def test_browser_needs_the_password_for_every_spelling_of_a_path(browser: Browser) -> None:
+def test_browser_needs_the_password_for_every_equivalent_form_of_a_protected_path(browser: Browser) -> None:
     browser.open("https://app.test/api/v1/stripped", '"/stripped"')
     assert [status_of(browser, path) for path in ("/admin", "//admin", "/%61dmin", "/ADMIN", "/admin;x")] == [401] * 5
     browser.open("https://bob:hashed@app.test/admin/page", '"/admin/page"')
 
 
-def test_browser_is_sent_to_the_portal_until_it_has_a_session(browser: Browser) -> None:
+def test_forward_auth_redirects_a_browser_to_the_login_portal_until_it_has_a_session(browser: Browser) -> None:
     browser.open("https://sso.test/page", "rd=https://sso.test/page")
     browser.open("https://sso.test/public", '"/public"')
     browser.run(f"document.cookie = '{SESSION}; path=/'")
     browser.open("https://sso.test/page", '"remote-user": "ann"')
 
 
-def test_browser_keeps_large_cookies(browser: Browser) -> None:
+def test_large_browser_cookies_pass_through_the_ingress_proxy(browser: Browser) -> None:
     browser.open("https://plain.test/cookies", '"/cookies"')
     browser.open("https://plain.test/again", "part7=")
 
 
-def test_browser_gets_headers_and_compression_and_uploads_over_http2(browser: Browser) -> None:
+def test_browser_gets_configured_headers_and_gzip_from_the_proxy_and_can_upload_over_http2(browser: Browser) -> None:
     header = "fetch('/' + 'x'.repeat(2000)).then(answer => answer.headers.get({!r}))"
     browser.open("https://headers.test/", '"path"')
     assert browser.run(header.format("strict-transport-security")) == "max-age=31536000"

@@ -42,7 +42,7 @@ def start_load(proxy: ProxyUnderTest, requests: int, way: str) -> subprocess.Pop
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
 
-def test_connections_to_a_task_end_without_a_reset(proxy: ProxyUnderTest) -> None:
+def test_proxy_closes_its_connections_to_a_task_without_a_tcp_reset(proxy: ProxyUnderTest) -> None:
     proxy.serve(a_route("a.test"))
     assert [proxy.get("a.test/").status for _ in range(5)] == [200] * 5
     until(lambda: not proxy.task.open_connections)
@@ -51,7 +51,7 @@ def test_connections_to_a_task_end_without_a_reset(proxy: ProxyUnderTest) -> Non
 
 @pytest.mark.parametrize("protocol", ["--http1.1", "--http2"])
 @pytest.mark.parametrize(("method", "attempts"), [("POST", 1), ("GET", 1 + haproxy_config.RETRIES)])
-def test_dropped_request_is_attempted_the_stated_number_of_times(
+def test_proxy_retries_a_request_that_the_task_drops_only_as_often_as_its_method_allows(
     proxy: ProxyUnderTest, protocol: str, method: str, attempts: int
 ) -> None:
     proxy.serve(a_route("a.test"))
@@ -60,7 +60,7 @@ def test_dropped_request_is_attempted_the_stated_number_of_times(
     assert (proxy.get("a.test/drop", protocol, "-X", method).status, len(proxy.task.requests)) == (502, attempts)
 
 
-def test_responses_are_counted_by_route_and_task_and_logged_on_request(proxy: ProxyUnderTest) -> None:
+def test_responses_are_counted_by_route_and_task_and_logged_if_the_access_log_is_enabled(proxy: ProxyUnderTest) -> None:
     routes = (
         a_route("a.test"),
         a_route("a.test/old", Rules(redirects=(Redirect(location="//b.test"),))),
@@ -92,7 +92,7 @@ def test_responses_are_counted_by_route_and_task_and_logged_on_request(proxy: Pr
     assert {name: line[name] for name in wanted} == wanted
 
 
-def test_new_header_limit_replaces_haproxy_without_losing_a_request(proxy: ProxyUnderTest) -> None:
+def test_changing_the_header_size_limit_replaces_haproxy_without_losing_a_request(proxy: ProxyUnderTest) -> None:
     routes = (a_route("a.test", secure=False), a_route("b.test", Rules(basic_auth=BasicAuth())))
     proxy.serve(*routes)
     large = {"Cookie": "x" * 40_000, "Other": "x" * 40_000}
@@ -106,7 +106,9 @@ def test_new_header_limit_replaces_haproxy_without_losing_a_request(proxy: Proxy
     assert not [*proxy.folder.glob("*.pem"), *proxy.folder.glob("*.map")], "no file keeps keys or password hashes"
 
 
-def test_haproxy_without_lua_serves_plain_routes_and_no_rule(proxy: ProxyUnderTest, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_haproxy_without_lua_serves_only_the_routes_that_have_no_rules(
+    proxy: ProxyUnderTest, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("stackd.ingress.reconciler.supports_lua", lambda _program: False)
     proxy.serve(a_route("a.test"), a_route("a.test/admin", Rules(basic_auth=BasicAuth())))
     assert [proxy.get(f"a.test{path}").status for path in ("/", "/admin", "//admin")] == [200, 503, 400]
@@ -135,7 +137,7 @@ def test_no_request_is_lost_while_rules_and_tasks_change(proxy: ProxyUnderTest, 
     assert [(one["answered"], one["faults"]) for one in results] == [(requests // 2, {})] * 2
 
 
-def test_header_selects_the_canary_and_its_requests_are_not_compared(proxy: ProxyUnderTest) -> None:
+def test_requests_with_the_canary_header_reach_the_canary_and_are_left_out_of_its_evaluation(proxy: ProxyUnderTest) -> None:
     canary, server = RouteBackend(task=TaskId("new"), address="127.0.1.2", is_canary=True), proxy.start_task("127.0.1.2")
     guarded = a_route("b.test", Rules(allow=(("192.0.2.0/24",),)), servers=(TASK, canary))
     proxy.serve(a_route("a.test"))

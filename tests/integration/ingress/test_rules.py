@@ -90,7 +90,7 @@ def test_redirect_keeps_path_and_query(proxy: ProxyUnderTest) -> None:
     assert (moved.status, moved.headers["location"]) == (308, ["https://plain.test/a%20b?c=1"])
 
 
-def test_allow_admits_only_its_networks(proxy: ProxyUnderTest) -> None:
+def test_ip_allowlist_of_a_route_admits_only_clients_from_the_listed_networks(proxy: ProxyUnderTest) -> None:
     sources = (OFFICE, "127.0.5.127", STRANGER, "127.0.5.63")
     assert [proxy.get("office.test/", source=source).status for source in sources] == [200, 200, 403, 403]
 
@@ -107,13 +107,13 @@ def test_allow_admits_only_its_networks(proxy: ProxyUnderTest) -> None:
         (CDN, "2001:db9::1", 403),
     ],
 )
-def test_forwarded_address_counts_only_from_a_trusted_proxy(
+def test_x_forwarded_for_is_honored_only_from_a_trusted_proxy(
     proxy: ProxyUnderTest, source: str, forwarded_for: str, status: int
 ) -> None:
     assert proxy.get("office.test/", source=source, X_Forwarded_For=forwarded_for).status == status
 
 
-def test_forwarded_headers_are_replaced_for_strangers_and_kept_for_trusted_proxies(proxy: ProxyUnderTest) -> None:
+def test_forwarded_headers_are_replaced_for_untrusted_clients_and_kept_for_trusted_proxies(proxy: ProxyUnderTest) -> None:
     forged = {"X_Forwarded_For": "192.0.2.1", "X_Forwarded_Host": "cdn.test", "X_Forwarded_Proto": "https"}
     more = {"Forwarded": "for=192.0.2.1", "X_Real_IP": "192.0.2.2", "X_Forwarded_User": "root", "X_Forwarded_Port": "1"}
     seen = proxy.get("plain.test/", "-H", "X_Forwarded_For: 192.0.2.1", source=STRANGER, **forged, **more).seen["headers"]
@@ -134,18 +134,20 @@ def test_forwarded_headers_are_replaced_for_strangers_and_kept_for_trusted_proxi
     ("login", "status"),
     [("ann:pä:ss", 200), ("bob:hashed", 200), ("eve:password", 200), ("ann:other", 401), ("bob:pä:ss", 401), ("ann:", 401)],
 )
-def test_users_need_their_own_password_of_this_route(proxy: ProxyUnderTest, login: str, status: int) -> None:
+def test_basic_auth_accepts_only_the_password_that_the_user_has_on_this_route(
+    proxy: ProxyUnderTest, login: str, status: int
+) -> None:
     assert proxy.get("users.test/", "-u", login).status == status
 
 
-def test_basic_authentication_challenges_and_keeps_the_password_from_the_task(proxy: ProxyUnderTest) -> None:
+def test_basic_auth_sends_a_challenge_and_does_not_forward_the_password_to_the_task(proxy: ProxyUnderTest) -> None:
     assert proxy.get("users.test/").headers["www-authenticate"] == ['Basic realm="users.test", charset="UTF-8"']
     assert "authorization" not in proxy.get("users.test/", "-u", "bob:hashed").seen["headers"]
     assert [proxy.get("users.test/", Authorization=text).status for text in ("Basic", "Basic =", "Basic a", "x")] == [401] * 4
     assert proxy.get("http://users.test/").status == 308, "no password is asked for without TLS"
 
 
-def test_allow_and_users_must_both_hold(proxy: ProxyUnderTest) -> None:
+def test_route_with_an_ip_allowlist_and_basic_auth_requires_both(proxy: ProxyUnderTest) -> None:
     attempts = ((OFFICE, "bob:hashed"), (OFFICE, "bob:x"), (STRANGER, "bob:hashed"))
     assert [proxy.get("both.test/", "-u", login, source=source).status for source, login in attempts] == [200, 401, 403]
 
@@ -158,7 +160,7 @@ AMBIGUOUS = "/x/..;/admin /x//../../admin /a%2fb/../admin /x/..%2fadmin /x\\..\\
 
 
 @pytest.mark.parametrize("protocol", ["--http1.1", "--http2"])
-def test_no_spelling_of_a_path_bypasses_its_rule(proxy: ProxyUnderTest, protocol: str) -> None:
+def test_no_alternative_encoding_of_a_path_bypasses_its_route_rule(proxy: ProxyUnderTest, protocol: str) -> None:
     expected = dict.fromkeys(SPELLINGS_OF_ADMIN.split(), 401) | dict.fromkeys(AMBIGUOUS.split(), 400)
     expected |= {"/metrics.json": 403, "//broken/x": 503}
     reached = len(proxy.task.requests)
@@ -182,7 +184,7 @@ def test_no_spelling_of_a_path_bypasses_its_rule(proxy: ProxyUnderTest, protocol
         ("one.wild.test/other", 200),
     ],
 )
-def test_rule_covers_exactly_its_paths(proxy: ProxyUnderTest, url: str, status: int) -> None:
+def test_route_rule_applies_to_its_own_paths_and_to_no_others(proxy: ProxyUnderTest, url: str, status: int) -> None:
     assert proxy.get(url).status == status
 
 
@@ -191,7 +193,7 @@ def test_task_receives_the_original_path(proxy: ProxyUnderTest) -> None:
 
 
 @pytest.mark.parametrize("host", ["app.test", "APP.Test", "app.test.", "app.test:443", "App.test.:443", "app.test:"])
-def test_every_spelling_of_a_host_name_has_its_route_and_its_rules(proxy: ProxyUnderTest, host: str) -> None:
+def test_equivalent_forms_of_a_host_name_match_the_same_route_and_rules(proxy: ProxyUnderTest, host: str) -> None:
     assert [proxy.get(f"app.test{path}", "--http1.1", Host=host).status for path in ("/", "/admin")] == [200, 401]
 
 
@@ -202,13 +204,13 @@ def test_odd_request_lines_and_hosts_do_not_bypass_a_rule(proxy: ProxyUnderTest)
     assert proxy.get("plain.test/", Host="users.test").status == 401
 
 
-def test_strip_path_removes_the_routes_path_and_tells_the_task(proxy: ProxyUnderTest) -> None:
+def test_strip_path_removes_the_path_prefix_and_passes_it_in_x_forwarded_prefix(proxy: ProxyUnderTest) -> None:
     paths = {"/api/v1/x?y=1": "/x?y=1", "/api/v1": "/", "/%61pi//v1/%41": "/%41", "/api/v1x": "/api/v1x"}
     assert {path: proxy.get(f"app.test{path}").seen["path"] for path in paths} == paths
     assert proxy.get("app.test/api/v1/", X_Forwarded_Prefix="/evil").seen["headers"]["x-forwarded-prefix"] == "/api/v1"
 
 
-def test_response_headers_are_set_removed_or_left_to_the_task(proxy: ProxyUnderTest) -> None:
+def test_route_rules_set_or_remove_response_headers_and_leave_other_headers_unchanged(proxy: ProxyUnderTest) -> None:
     headers = proxy.get("headers.test/").headers
     assert headers["strict-transport-security"] == ["max-age=31536000"]
     assert (headers["x-content-type-options"], headers["x-frame-options"]) == (["nosniff"], ["DENY"])
@@ -222,11 +224,11 @@ def test_only_a_route_with_compress_is_compressed(proxy: ProxyUnderTest) -> None
     assert "content-encoding" not in plain.headers
 
 
-def test_timeout_of_a_route_ends_a_silent_request(proxy: ProxyUnderTest) -> None:
+def test_route_timeout_returns_504_if_the_task_does_not_respond(proxy: ProxyUnderTest) -> None:
     assert [proxy.get(url).status for url in ("slow.test/sleep/30", "plain.test/sleep/0.3")] == [504, 200]
 
 
-def test_forward_auth_relays_a_refusal_and_passes_on_only_the_real_identity(proxy: ProxyUnderTest) -> None:
+def test_forward_auth_relays_a_denial_and_drops_identity_headers_forged_by_the_client(proxy: ProxyUnderTest) -> None:
     refused = proxy.get("sso.test/a?b=1", "-d", "x", X_Forwarded_Uri="/public", Remote_User="root", source=CDN)
     assert (refused.status, refused.body, refused.headers["set-cookie"]) == (302, "Found", ["a=1", "b=2"])
     assert refused.headers["location"] == ["https://auth.test/?rd=https://sso.test/a?b=1&rm=POST"]
@@ -235,20 +237,20 @@ def test_forward_auth_relays_a_refusal_and_passes_on_only_the_real_identity(prox
     assert (seen, passed.headers["set-cookie"]) == ({"remote-user": "ann"}, ["refreshed=1"])
 
 
-def test_forward_auth_sees_the_clients_token_and_leaves_the_proxys_own_headers(proxy: ProxyUnderTest) -> None:
+def test_forward_auth_gets_the_clients_token_and_does_not_overwrite_the_proxys_forwarded_headers(proxy: ProxyUnderTest) -> None:
     assert proxy.get("token.test/").headers["location"] == ["https://auth.test/?rd=https://token.test/&rm=GET"]
     seen = proxy.get("token.test/", source=STRANGER, Authorization=f"Bearer {SESSION}", X_Role="root").seen["headers"]
     names = ("authorization", "x-role", "x-other", "x-forwarded-for")
     assert [seen.get(name) for name in names] == [None, None, "private", STRANGER]
 
 
-def test_headers_spelled_with_underscores_cannot_pose_as_the_proxys(proxy: ProxyUnderTest) -> None:
+def test_client_cannot_spoof_the_proxys_headers_by_spelling_them_with_underscores(proxy: ProxyUnderTest) -> None:
     forged = [word for name in ("X-Web_User", "X_Real_IP", "X-Forwarded_For") for word in ("-H", f"{name}: forged")]
     seen = proxy.get("named.test/", "-u", "bob:hashed", *forged, source=CDN).seen["headers"]
     assert (seen["x-web-user"], "forged" in seen.values()) == ("bob", False)
 
 
-def test_path_cannot_leave_an_added_prefix(proxy: ProxyUnderTest) -> None:
+def test_dot_dot_segments_cannot_escape_the_path_prefix_that_a_route_adds(proxy: ProxyUnderTest) -> None:
     assert [proxy.get(f"dav.test{path}").status for path in ("/../y", "/%2e%2e/y", "/..y")] == [400, 400, 200]
 
 
@@ -268,7 +270,7 @@ def test_cors_answers_preflights_and_names_only_listed_origins(proxy: ProxyUnder
     assert "access-control-allow-origin" not in proxy.get("cors.test/", Origin="https://b.test").headers
 
 
-def test_single_path_is_redirected_and_others_get_a_prefix(proxy: ProxyUnderTest) -> None:
+def test_route_redirects_one_exact_path_and_adds_a_prefix_to_all_other_paths(proxy: ProxyUnderTest) -> None:
     assert (proxy.get("dav.test/cal").headers["location"], proxy.get("dav.test/a?b").seen["path"]) == (["/dav"], "/x/a?b")
 
 
@@ -280,5 +282,5 @@ def test_large_cookies_pass_in_both_directions(proxy: ProxyUnderTest, protocol: 
     assert len(proxy.get("plain.test/cookies", protocol).headers["set-cookie"]) == 8
 
 
-def test_rule_of_a_wildcard_applies_only_where_the_host_name_has_no_matching_route(proxy: ProxyUnderTest) -> None:
+def test_rule_of_a_wildcard_host_applies_only_if_the_exact_host_name_has_no_matching_route(proxy: ProxyUnderTest) -> None:
     assert [proxy.get(f"{name}.tenant.test/admin").status for name in ("any", "partial", "own")] == [401, 401, 200]

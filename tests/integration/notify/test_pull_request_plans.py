@@ -20,7 +20,7 @@ def stack(image: str, more: str = "") -> str:
     return f"services:\n  web: {{image: '{image}', deploy: {{replicas: 0}}, {more}}}\n"
 
 
-def test_a_daemon_keeps_one_comment_up_to_date_across_a_restart_and_reports_a_refusal(tmp_path) -> None:
+def test_daemon_updates_one_pull_request_comment_across_a_restart_and_reports_a_rejection(tmp_path) -> None:
     repository, authority = Repository(tmp_path / "acme/old.git"), Authority(tmp_path)
     deployed = repository.commit({".stackd.yaml": SETTINGS, "shop.yaml": stack("app:1")})
     repository.git("branch", "change")

@@ -187,7 +187,7 @@ def test_dashboard_shows_disks_and_a_services_host_names_and_backups(browser: Br
             browser.wait_for(text)
 
 
-def test_dashboard_reports_a_failed_release_until_a_later_one_succeeds(browser: Browser) -> None:
+def test_dashboard_reports_a_failed_deployment_until_a_later_one_succeeds(browser: Browser) -> None:
     cluster = a_recent_cluster(1)
     wanted = settings(update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.ROLLBACK))
 
@@ -255,7 +255,7 @@ def a_usage_point(age_seconds):
     )
 
 
-def test_service_page_plots_the_last_hour_with_gaps_and_restarts(browser):
+def test_service_page_plots_the_last_hour_of_resource_usage_with_gaps_and_restart_marks(browser):
     cluster = a_recent_cluster(1)
     cluster.run()
     cluster.settle()

@@ -28,7 +28,7 @@ def test_htpasswd_hash_matches_only_its_password(password: bytes, hashed: str) -
     assert (matches_hash(password, hashed), matches_hash(password + b"x", hashed)) == (True, False)
 
 
-def test_meter_reports_only_what_is_new_since_an_adopted_proxy_was_first_read() -> None:
+def test_traffic_meter_counts_from_its_first_reading_of_an_haproxy_that_was_already_running() -> None:
     meter, names = TrafficMeter(), {"id": "a.test"}
     meter.record({"id": (2**32 - 1, 7)}, {("b0", "task.80"): (500,)}, names)
     assert meter.take() is None
@@ -37,7 +37,7 @@ def test_meter_reports_only_what_is_new_since_an_adopted_proxy_was_first_read() 
     assert (report.routes, report.tasks, meter.take()) == ((("a.test", (2, 2)),), (("task", (3,)),), None)
 
 
-def test_full_access_log_is_moved_aside(tmp_path: Path) -> None:
+def test_access_log_is_rotated_when_it_reaches_its_size_limit(tmp_path: Path) -> None:
     log = tmp_path / "access.log"
     log.write_text("12345")
     rotate_access_log(log, max_bytes=5)
@@ -53,7 +53,7 @@ def test_route_whose_rules_are_too_large_answers_503_instead_of_falling_through(
     assert list(tables.failures.values()) == [[large]]
 
 
-def test_route_beyond_the_limit_for_compression_is_served_uncompressed_and_reported() -> None:
+def test_route_is_served_uncompressed_with_a_warning_when_too_many_services_use_compression() -> None:
     numbers = range(haproxy_config.COMPRESSING_BACKENDS + 1)
     sites = tuple(
         IngressRoute(host=f"h{n}.test", path="/", service=f"s{n}", port=80, rules=Rules(compress=True)) for n in numbers

@@ -100,7 +100,9 @@ def test_commit_status_request_repr_hides_the_token() -> None:
         ("github", "https://acme.ghe.com/team/ops", "https://api.acme.ghe.com", "https://api.acme.ghe.com/repos/team/ops"),
     ],
 )
-def test_api_url_follows_the_repository_or_the_api_setting(forge: str, location: str, api: str, url: str) -> None:
+def test_commit_status_api_url_is_derived_from_the_repository_url_unless_it_is_configured(
+    forge: str, location: str, api: str, url: str
+) -> None:
     request = build_status_request(detect_forge(location, forge), location, "t0k3n", "main", FAILED, api)
     assert request.url == f"{url}/statuses/{COMMIT}"
 

@@ -112,7 +112,7 @@ def test_webhook_redirect_within_the_origin_is_followed_a_limited_number_of_time
             deliver(f"{listener.address}/loop", "main", (RECOVERED,))
 
 
-def test_text_is_escaped_for_a_service_that_expects_html() -> None:
+def test_notification_text_is_escaped_for_a_chat_service_that_expects_html() -> None:
     pytest.importorskip("apprise")
     crash = Notification(event="problem", subject="web", what="web failed", evidence=("line 1, in <module>", "KeyError"))
     with recording_server() as listener:

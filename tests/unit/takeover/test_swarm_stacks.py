@@ -48,7 +48,7 @@ def test_import_uses_the_running_image_if_it_differs_from_the_one_in_the_origina
     assert "its stack file specified nginx:1" in notes(stack)["service shop_web"]
 
 
-def test_swarm_services_without_a_stack_are_imported_into_a_stack_named_loose() -> None:
+def test_swarm_services_without_a_stack_are_imported_into_one_catch_all_stack() -> None:
     stack = found(a_service("shop_web"), a_service("cron", stack=""))["loose"]
     assert list(stack.document["services"]) == ["cron"]
     assert "stack loose" in notes(stack)

@@ -13,7 +13,7 @@ LINES = [b"GET /a 200", b"", b"error: x", b"an Error", b"200", b"caf\xc3\xa9 \xf
 @pytest.mark.parametrize(
     "pattern", ["error", "(?i)error", "^200", "200$", "^$", "", "x*", r"x\s+an", "[^a]+an", r"\Aerror", r"\b200\b", "café|/a"]
 )
-def test_pattern_finds_the_lines_that_a_search_of_each_line_finds(pattern):
+def test_batch_regex_search_finds_the_same_lines_as_searching_each_line_separately(pattern):
     expected = [index for index, line in enumerate(LINES) if re.search(pattern.encode(), line)]
     assert list(LinePattern(pattern).matching(LINES)) == expected
     assert list(LinePattern(pattern).matching([])) == []

@@ -36,7 +36,7 @@ def test_merge_sorts_all_items_into_limited_batches(seed):
     assert all(0 < len(batch) <= BATCH_ITEMS for batch in batches)
 
 
-def test_merge_opens_a_stream_only_when_its_time_has_come():
+def test_merge_opens_a_stream_only_on_reaching_the_timestamp_of_its_first_item():
     streams = Streams()
     run(merged([(start, streams.of([start, start + 1])) for start in range(1000, 0, -10)]))
     assert (streams.most_open, streams.open) == (1, 0)

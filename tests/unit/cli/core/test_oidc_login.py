@@ -34,7 +34,7 @@ class ScriptedSession(OidcSession):
         return OidcLoginResponse(certificate=b"%d" % self.logins, roots=b"", life_seconds=900)
 
 
-def test_calls_use_a_new_certificate_before_the_old_one_expires_and_the_old_one_until_then() -> None:
+def test_oidc_client_uses_its_certificate_until_shortly_before_expiry_and_then_a_renewed_one() -> None:
     session = ScriptedSession()
 
     def connect(material: Any) -> Any:
@@ -52,7 +52,7 @@ def test_calls_use_a_new_certificate_before_the_old_one_expires_and_the_old_one_
         certificate_at(1501)
 
 
-def test_token_comes_from_the_variable_or_else_from_the_forge_for_the_clusters_audience() -> None:
+def test_oidc_token_is_read_from_the_environment_or_else_requested_from_the_ci_system() -> None:
     with oidc_issuer() as issuer:
         variables = issuer.actions_variables
         assert job_token({**variables, "STACKD_ID_TOKEN": "a.b.c\n"}, "c1") == "a.b.c"
@@ -63,7 +63,7 @@ def test_token_comes_from_the_variable_or_else_from_the_forge_for_the_clusters_a
             assert raised.value.code == f"login.token.{code}"
 
 
-def test_quiet_stream_is_reopened_each_time_that_its_certificate_expires(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_stream_is_reopened_each_time_that_the_client_certificate_expires(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = SimpleNamespace(now=0.0, sleep=lambda _seconds: None)
     clock.monotonic = lambda: clock.now
     monkeypatch.setattr(reconnect, "time", clock)

@@ -14,7 +14,7 @@ from tests.support.fakes.control_service import a_problem, a_status
 
 
 @pytest.mark.parametrize("control", ["\x1b]0;title\x07", "\x9b2J", "\rok", "\x08", "\u202e"])
-def test_status_escapes_control_characters_and_its_json_keeps_them(stackd: CliRunner, control: str) -> None:
+def test_status_escapes_control_characters_in_text_and_preserves_their_value_in_json(stackd: CliRunner, control: str) -> None:
     stackd.control.state = a_status(problems=(a_problem(what=f"a{control}b"),))
     text, document = stackd("status").out, stackd("status", "-o", "json").out
     assert f"a\\u{ord(control[0]):04x}" in text

@@ -166,7 +166,7 @@ def test_progress_of_a_job_counts_completed_runs() -> None:
     assert line == "shop_web  [##--------] 1/4 completed, 2 running  1 of 4 runs have completed"
 
 
-def test_wait_ends_when_only_the_dependents_of_a_rejected_service_are_left() -> None:
+def test_rollout_wait_ends_when_all_remaining_services_depend_on_a_rejected_service() -> None:
     refused = RefusalView(reason="no such image", at="2026-05-01T11:59:00.000Z")
     services = [
         a_service(name="shop_web", converged=False, waits_for=("shop_migrate",)),

@@ -40,7 +40,7 @@ def enabled_unit(units):
 @pytest.mark.parametrize(
     "program", [PIP_PROGRAM, PROGRAM_ON_PATH, ("/srv/my tools/stackd",), ("/opt/stackd/bin/python", "-P", "-m", "stackd.cli")]
 )
-def test_generated_units_are_replaced_and_the_service_stays_enabled(tmp_path, units, program):
+def test_migration_to_the_debian_package_replaces_generated_units_and_keeps_the_service_enabled(tmp_path, units, program):
     (units / "stackd.service").write_text(unit_text(program))
     (units / "stackd-shutdown.service").write_text(shutdown_unit_text(program))
     assert len(list(migrate(tmp_path))) == 2
@@ -52,13 +52,13 @@ def test_generated_units_are_replaced_and_the_service_stays_enabled(tmp_path, un
     assert list(migrate(tmp_path)) == []
 
 
-def test_unit_of_an_earlier_release_is_replaced(tmp_path, units):
+def test_migration_to_the_debian_package_replaces_the_systemd_unit_of_an_earlier_release(tmp_path, units):
     (units / "stackd.service").write_text(EARLIER_UNIT)
     list(migrate(tmp_path))
     assert not (units / "stackd.service").exists()
 
 
-def test_edited_unit_keeps_its_settings_and_runs_the_packaged_command(tmp_path, units):
+def test_edited_systemd_unit_keeps_its_settings_and_runs_the_debian_packages_executable(tmp_path, units):
     edited = EARLIER_UNIT.replace("/var/lib/stackd", "/srv/stackd")
     (units / "stackd.service").write_text(edited)
     assert "has your own settings" in "".join(migrate(tmp_path))
@@ -67,7 +67,7 @@ def test_edited_unit_keeps_its_settings_and_runs_the_packaged_command(tmp_path, 
     assert list(migrate(tmp_path)) == []
 
 
-def test_drop_in_that_names_the_old_command_runs_the_packaged_one(tmp_path, units):
+def test_systemd_drop_in_with_the_pip_executable_is_changed_to_run_the_packaged_one(tmp_path, units):
     drop_in = units / "stackd.service.d/override.conf"
     drop_in.parent.mkdir()
     drop_in.write_text("[Service]\nExecStart=\nExecStart=/opt/stackd/bin/stackd daemon --data-dir /srv/stackd\n")
@@ -75,13 +75,13 @@ def test_drop_in_that_names_the_old_command_runs_the_packaged_one(tmp_path, unit
     assert drop_in.read_text() == "[Service]\nExecStart=\nExecStart=/usr/bin/stackd daemon --data-dir /srv/stackd\n"
 
 
-def test_masked_unit_stays_masked(tmp_path, units):
+def test_masked_systemd_unit_stays_masked_after_migration_to_the_debian_package(tmp_path, units):
     (units / "stackd.service").symlink_to("/dev/null")
     assert list(migrate(tmp_path)) == []
     assert (units / "stackd.service").is_symlink()
 
 
-def test_old_command_becomes_a_link_to_the_packaged_one(tmp_path):
+def test_pip_installed_command_becomes_a_symlink_to_the_debian_packages_executable(tmp_path):
     command = tmp_path / "usr/local/bin/stackd"
     command.parent.mkdir(parents=True)
     command.symlink_to("/opt/gone/bin/stackd")

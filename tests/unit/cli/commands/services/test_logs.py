@@ -8,7 +8,7 @@ from stackd.base.time import DAY
 from tests.support.fakes.cli_runner import NOW
 
 
-def test_filters_are_sent_with_a_method_that_older_managers_refuse(stackd):
+def test_log_filters_use_a_separate_rpc_so_that_older_managers_fail_instead_of_ignoring_them(stackd):
     def unknown(_request):
         raise StackdError("api.method.unknown", "no such method")
 
@@ -24,6 +24,6 @@ def test_filters_are_sent_with_a_method_that_older_managers_refuse(stackd):
     ("options", "message"),
     [(("--grep", "a("), "missing )"), (("-i",), "requires --grep"), (("--since", "1h", "--until", "2h"), "earlier than")],
 )
-def test_invalid_filter_is_a_usage_error(stackd, options, message):
+def test_invalid_log_filter_is_a_usage_error(stackd, options, message):
     done = stackd("logs", "shop", *options)
     assert (done.code, message in done.err, stackd.control.requests) == (64, True, [])

@@ -68,7 +68,9 @@ def test_rollback_dry_run_shows_the_changes_and_makes_none(stackd: CliRunner) ->
         (False, {}, (), "n", [RollbackRevisionRequest(revision="r1")]),
     ],
 )
-def test_rollback_asks_only_a_user_at_a_terminal(stackd, monkeypatch, terminal, environment, options, answer, sent) -> None:
+def test_rollback_asks_for_confirmation_only_on_a_terminal(
+    stackd, monkeypatch, terminal, environment, options, answer, sent
+) -> None:
     stackd.interactive = terminal
     stackd.environment |= environment
     monkeypatch.setattr("sys.stdin", io.StringIO(f"{answer}\n"))

@@ -177,7 +177,9 @@ def test_sync_with_wait_exits_with_the_recorded_result_of_the_commit(stackd: Cli
     assert stackd("sync", "main", "--wait").code == code
 
 
-def test_approve_shows_the_commit_and_asks_on_a_terminal(stackd: CliRunner, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_approve_shows_the_commit_and_asks_for_confirmation_on_a_terminal(
+    stackd: CliRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with_sources(stackd, a_source(awaits="3f2a91c0aa7b4c5d"))
     stackd.control.handlers[APPROVE_SOURCE] = lambda _: a_source()
     stackd.interactive = True

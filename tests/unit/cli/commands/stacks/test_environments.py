@@ -25,13 +25,13 @@ def repository(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("path", ["shop", "shop/stack.yaml"])
-def test_config_merges_the_overlays(stackd, path):
+def test_config_command_merges_the_override_files_of_the_selected_environment(stackd, path):
     document = json.loads(stackd("config", "-f", path, "--environment", "staging", "--suffix", "-staging", "-o", "json").out)
     web = document["services"]["web"]
     assert (document["name"], web["image"], web["user"], web["hostname"]) == ("shop-staging", "app:2", "tester", "staging")
 
 
-def test_files_that_the_user_names_win_over_the_overlays(stackd, tmp_path):
+def test_files_on_the_command_line_take_precedence_over_the_environments_override_files(stackd, tmp_path):
     write(tmp_path, {"more.yaml": "services: {web: {hostname: other}}", "ci.env": "TAG=3"})
     options = ("-f", "shop", "-f", "more.yaml", "--env-file", "ci.env", "-p", "pr", "--environment", "staging", "-o", "json")
     web = json.loads(stackd("config", *options).out)["services"]["web"]
@@ -47,7 +47,7 @@ def test_a_misspelt_environment_is_an_error(stackd, command, path):
 
 
 @pytest.mark.parametrize("options", [("--environment", ""), ("--environment", "../x"), ("--suffix", "A B")])
-def test_an_invalid_name_is_an_error(stackd, options):
+def test_an_invalid_environment_name_or_suffix_is_an_error(stackd, options):
     assert stackd("config", "-f", "shop", *options).code != 0
 
 
@@ -74,12 +74,12 @@ def test_leaving_out_the_environment_gets_a_warning(stackd):
 
 
 @pytest.mark.parametrize("options", [("--preview", "3d"), ("--environment", "staging")])
-def test_a_manager_that_would_ignore_the_options_deploys_nothing(stackd, options):
+def test_apply_deploys_nothing_if_an_older_manager_would_ignore_the_environment_options(stackd, options):
     done = stackd("apply", "-f", "shop", *options)
     assert (done.code, "the manager runs an older stackd" in done.err) == (3, True)
 
 
-def test_an_unused_overlay_is_reported_with_the_option_that_applies_it(stackd, tmp_path):
+def test_unused_environment_override_file_is_reported_with_the_option_that_applies_it(stackd, tmp_path):
     (tmp_path / ".stackd.yaml").unlink()
     write(tmp_path, {"shop/stack.yaml": app(), "shop/compose.other.yaml": app()})
     out = stackd("validate", "-f", "shop").out

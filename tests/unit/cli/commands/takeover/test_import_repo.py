@@ -36,7 +36,7 @@ def checkout(tmp_path):
     return Layout(files, ()).create(tmp_path / "repo")
 
 
-def test_import_writes_only_the_settings_and_lists_needs_with_their_commands(stackd, checkout):
+def test_import_repo_writes_only_stackd_yaml_and_lists_the_remaining_steps_with_commands(stackd, checkout):
     done = stackd("import", "repo", str(checkout.path), "-o", "json")
     report = json.loads(done.out)
     assert checkout.git("status", "--short") == "?? .stackd.yaml"
@@ -72,7 +72,7 @@ def test_validate_warns_of_what_a_git_source_would_refuse_and_fails_with_the_git
     assert "error[spec.variable.required]: from git:" in strict.out
 
 
-def test_validate_sums_up_harmless_warnings_in_one_line(stackd, tmp_path):
+def test_validate_summarizes_harmless_warnings_in_one_line(stackd, tmp_path):
     file = tmp_path / "a.yaml"
     file.write_text("services: {a: {image: a, build: ., attach: false}, b: {image: b, build: .}}\n")
     assert stackd("validate", "-f", str(file)).out.count("warning[") == 1
@@ -84,7 +84,7 @@ def imported(stackd, tmp_path, files):
     return checkout, json.loads(stackd("import", "repo", str(checkout.path), "-o", "json").out)
 
 
-def test_values_from_an_ignored_env_file_are_needed_even_if_they_have_a_default(stackd, tmp_path):
+def test_import_repo_reports_variables_from_a_gitignored_env_file_even_if_they_have_a_default(stackd, tmp_path):
     files = {
         ".gitignore": ".env\n",
         "web/.env": "TAG=2\nUNUSED=1\nCOMPOSE_PROFILES=all\nCOMPOSE_PROJECT_NAME=site\n",
@@ -95,12 +95,12 @@ def test_values_from_an_ignored_env_file_are_needed_even_if_they_have_a_default(
     assert (stack["name"], stack["variables"], stack["errors"]) == ("site", ["COMPOSE_PROFILES", "HOME", "TAG"], [])
 
 
-def test_validate_warns_that_git_lacks_an_optional_file_that_the_checkout_has(stackd, tmp_path):
+def test_validate_warns_if_an_optional_file_exists_locally_but_is_ignored_by_git(stackd, tmp_path):
     checkout, _ = imported(stackd, tmp_path, {".gitignore": ".env\n", "web/.env": "TAG=2\n", "web/compose.yaml": STACK})
     assert "from git: web/.env is ignored by git" in stackd("validate", "--git", "-f", str(checkout.path)).out
 
 
-def test_stacks_share_a_network_that_each_defines_but_not_a_port(stackd, tmp_path):
+def test_two_stacks_may_define_the_same_network_but_may_not_publish_the_same_port(stackd, tmp_path):
     text = "services: {app: {image: app, ports: ['80:80']}}\nnetworks: {default: {name: edge%s}}"
     checkout, report = imported(stackd, tmp_path, {"a/compose.yaml": text % "", "b/compose.yaml": text % ", attachable: true"})
     found = [(one["external_networks"], [error["code"] for error in one["errors"]]) for one in report["stacks"]]
@@ -109,7 +109,7 @@ def test_stacks_share_a_network_that_each_defines_but_not_a_port(stackd, tmp_pat
     assert (done.code, [one["code"] for one in json.loads(done.out)["items"]]) == (1, ["deploy.port.conflict"])
 
 
-def test_directory_may_become_a_volume_with_the_name_of_an_unused_one(stackd, tmp_path):
+def test_bind_mounted_directory_may_become_a_volume_with_the_name_of_an_unused_volume(stackd, tmp_path):
     text = "services: {app: {image: app, volumes: [%s]}}\nvolumes: {data: {}}"
     files = {"a/compose.yaml": text % "./data:/a", "b/compose.yaml": text % "./data:/a, data:/b"}
     _, report = imported(stackd, tmp_path, files)
