@@ -68,7 +68,7 @@ class NodeHealth:
             self._healthy_since = now
             if condition.lasting:
                 self._recovery_seconds = max(self._recovery_seconds, RECOVERY_FIRST_SECONDS)
-            reason = f"recovering from: {condition.reason}; must stay healthy for {self._recovery_seconds:g} s"
+            reason = f"recovering from: {condition.reason}; the node must stay healthy for {self._recovery_seconds:g} s"
             self.condition = msgspec.structs.replace(condition, reason=reason)
         if now - self._healthy_since >= self._recovery_seconds:
             self.condition = None

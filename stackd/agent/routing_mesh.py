@@ -96,12 +96,15 @@ class RoutingMeshNode:
         if OVERLAY_FEATURE not in description.features:
             return description  # the executor reports why its networks are limited
         if self._obstacle:
-            cause, hint = self._obstacle, "remove the cause; the node then joins the routing mesh by itself"
+            cause, hint = self._obstacle, "fix the reported cause; the node then joins the routing mesh automatically"
         elif ON_ONE_ADDRESS in description.features:
-            cause, hint = "Docker publishes ports on one address only", "remove `ip` from Docker's daemon.json and restart it"
+            cause, hint = (
+                "Docker publishes ports on one address only",
+                "remove `ip` from Docker's daemon.json and restart Docker",
+            )
         else:
             return description
-        effect = "its published ports lead only to its own tasks, outside of the routing mesh"
+        effect = "the node is not in the routing mesh, so its published ports reach only its own tasks"
         warning = NodeWarning(code="net.mode.no_mesh", effect=effect, cause=cause, hint=hint)
         return msgspec.structs.replace(description, warnings=(*description.warnings, warning))
 

@@ -45,8 +45,8 @@ def choose_executor(options: UpOptions, identity: Identity | None, tasks_known: 
         raise Refused(
             "daemon.executor.changed",
             f"this node runs tasks with the {identity.executor} executor",
-            hint=f"start it with --executor {identity.executor}; to change the executor, run `stackd down` or, in a cluster, "
-            "`stackd cluster leave` first",
+            hint=f"start the daemon with --executor {identity.executor}; to change the executor, run `stackd down` or, "
+            "in a cluster, `stackd cluster leave` first",
         )
     return options.executor
 
@@ -101,15 +101,15 @@ def executor_warnings(options: UpOptions, identity: Identity) -> tuple[NodeWarni
     if identity.executor != PROCESS or identity.is_executor_explicit or not os.path.exists(path) or not path.is_socket():
         return ()
     if _is_usable(host):
-        cause, first = "Docker was not running, or was slow to answer, when the node first started", "make sure that it runs"
+        cause, first = "Docker was not running, or was slow to answer, when the node first started", "make sure it is running"
     else:
         cause, first = f"this user has no permission to use {path}", "run `sudo usermod -aG docker $USER` and log in again"
     hint = (
-        f"to use Docker, {first}; back up the node's volumes, which do not move; remove its tasks with `stackd down` or, in a "
-        "cluster, `stackd cluster leave`; restart the daemon with `--executor docker`; and deploy or join again. To keep "
-        "processes, restart it once with `--executor process`"
+        f"to use Docker, {first}; back up the node's volumes, because Docker can't use them; remove the node's tasks with "
+        "`stackd down` or, in a cluster, `stackd cluster leave`; restart the daemon with `--executor docker`; and deploy or "
+        "join again. To keep running tasks without Docker, restart the daemon once with `--executor process`"
     )
-    effect = "it runs tasks as processes although Docker is installed"
+    effect = "the node runs tasks as processes instead of Docker containers, although Docker is installed"
     return (NodeWarning(code="daemon.executor.fallback", effect=effect, cause=cause, hint=hint),)
 
 

@@ -23,18 +23,35 @@ class Metrics:
         # Otherwise each histogram and label adds an unused `_created` series.
         disable_created_metrics()  # type: ignore[no-untyped-call]
         self._registry = CollectorRegistry()
-        self._steps = self._histogram("stackd_step_seconds", "Duration of one step of the decision engine.", _SECONDS)
-        self._inputs = self._histogram("stackd_step_inputs", "Number of inputs processed in one engine step.", _SIZES)
+        self._steps = self._histogram(
+            "stackd_step_seconds", "Time that the leader takes to compute state changes for one batch of inputs.", _SECONDS
+        )
+        self._inputs = self._histogram(
+            "stackd_step_inputs",
+            "Number of inputs (commands, status reports and timers) that the leader processed in one batch.",
+            _SIZES,
+        )
         self._commits = self._histogram(
             "stackd_commit_seconds", "Time from proposing a Raft entry until it is applied.", _SECONDS
         )
         self._failures = Counter(
-            "stackd_entries_not_stored", "Decisions that could not be stored, by error code.", ["code"], registry=self._registry
+            "stackd_entries_not_stored",
+            "State changes that could not be written to the Raft log, by error code.",
+            ["code"],
+            registry=self._registry,
         )
         self._controller_failures = Counter(
-            "stackd_controller_failures", "Failed runs of the leader's controllers.", ["controller"], registry=self._registry
+            "stackd_controller_failures",
+            "Failed runs of the leader's background loops, by controller.",
+            ["controller"],
+            registry=self._registry,
         )
-        self._faults = Counter("stackd_faults", "Contained internal errors, by area.", ["area"], registry=self._registry)
+        self._faults = Counter(
+            "stackd_faults",
+            "Unexpected exceptions that the manager caught and survived, by area.",
+            ["area"],
+            registry=self._registry,
+        )
         self._calls = Histogram(
             "stackd_call_seconds",
             "Duration of API calls, by method, outcome (an error code, or ok) and handling node (here or leader).",

@@ -81,7 +81,7 @@ def restore_node(
     """
     with _directory(options.data_dir) as directory:
         if directory.mode is not NodeMode.IDLE or directory.key.exists():
-            hint = "restore into another --data-dir, or move this directory away first"
+            hint = "restore into another --data-dir, or move the existing data directory away first"
             raise Refused("daemon.restore.not_empty", f"{options.data_dir} already contains a node", hint=hint)
         old_keys = NodeKeys.parse(read_embedded_key_file(backup), directory.key, unlock_key)
         with open_backup(backup, old_keys.cluster.sealer(Purpose.BACKUP)) as opened:

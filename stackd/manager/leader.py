@@ -142,7 +142,9 @@ class LeaderRole:
         except Exception:
             if self._dispatcher is dispatcher:
                 self._dispatcher = None
-                goodbyes.create_task(dispatcher.stop("the dispatcher restarts after an internal error"), name="goodbye")
+                goodbyes.create_task(
+                    dispatcher.stop("the manager is restarting its task dispatcher after an internal error"), name="goodbye"
+                )
             raise
 
     def _step_down(self, group: asyncio.TaskGroup) -> None:

@@ -52,7 +52,9 @@ def outermost_allowed_paths(allowed: tuple[str, ...]) -> list[str]:
 
 def _forbidden(access: HostAccess, real: str, why: str = "") -> TaskFault:
     resolves = f", which resolves to {real}" if real != access.path else ""
-    message = f"the service {access.what}{resolves}{why}: its deployer is not allowed to use that"
+    message = f"the service {access.what}{resolves}{why}: the user or source that deployed it is not allowed this host access"
     return TaskFault(
-        "agent.policy", message, hint="ask an admin to deploy it, or run `stackd cluster info` to see what deployers may use"
+        "agent.policy",
+        message,
+        hint="ask an admin to deploy the stack, or run `stackd cluster info` to see the host access that is allowed",
     )

@@ -163,13 +163,13 @@ class TaskDirectory:
                 int(fields["code"]), at=Instant(int(fields["at"])), oom=fields["oom"] == "1", cause=fields.get("error", "")
             )
         except (KeyError, ValueError):
-            return exit_of(KILLED_CODE, at=Instant(0), cause="the task's exit record is corrupt")
+            return exit_of(KILLED_CODE, at=Instant(0), cause="the file with the task's exit status is corrupt")
 
     def write_lost(self, at: Instant) -> ExitStatus:
         """Save and return an exit status (killed) for a task whose supervising process died without writing one, for example in
         a host crash.
         """
-        cause = "the task's monitor was killed or the host went down"
+        cause = "the task's monitor process was killed or the host went down"
         write_atomic(self.path / "exit", f"code={KILLED_CODE}\noom=0\nat={at}\nerror={cause}\n".encode())
         return exit_of(KILLED_CODE, at=at, cause=cause)
 

@@ -159,7 +159,7 @@ class _TemplateFunctions:
         path = posixpath.join(folder, target) if isinstance(target, str) else ""
         ref = next((ref for ref in refs if ref.target in (target, path)), None)
         if ref is None:
-            raise _UnknownError(f"the task has no {kind} with this target")
+            raise _UnknownError(f"the task has no {kind} with this target path")
         data = self._context.files.get(ref.digest)
         if data is None:
             raise _ContentMissing

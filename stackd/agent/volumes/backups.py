@@ -86,15 +86,15 @@ class VolumeBackupRunner:
                         second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
                 except TimeoutError:
                     reason = (
-                        f"the final backup pass took longer than {FINAL_PASS_TIMEOUT_SECONDS:.0f} s, "
-                        "the limit for pausing or stopping tasks"
+                        f"copying the volume's last changes took longer than {FINAL_PASS_TIMEOUT_SECONDS:.0f} s, "
+                        "which is the longest that a backup may pause or stop tasks"
                     )
                     raise StackdError("backup.held_too_long", reason, retry=Retry.LATER) from None
             held = time.monotonic() - begun
             try:
                 await restic.forget(first.snapshot)
             except StackdError as error:  # the incomplete snapshot is ignored, and pruned later
-                log.info("failed to remove the first-pass snapshot: volume=%s error=%s", order.volume, error.message)
+                log.info("failed to remove a backup's preliminary snapshot: volume=%s error=%s", order.volume, error.message)
             return _result(second, first.added_bytes, held)
 
     @asynccontextmanager

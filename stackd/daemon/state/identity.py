@@ -50,7 +50,7 @@ def load_identity(data_dir: Path) -> Identity | None:
         raise StackdError(
             "daemon.identity.damaged",
             f"cannot read the node's identity from {path}: {exc}",
-            hint="restore the file from a backup",
+            hint="restore node.json from a backup",
         ) from exc
 
 

@@ -136,7 +136,9 @@ FILTERS = (
     ),
     Filter("schedule.plugin", "missing plugin on {}", _has_plugins, of="plugins"),
     # A node without per-task network namespaces cannot map a published port to a different target port.
-    Filter("schedule.ports_map", "published ports have to equal target ports on {}", _maps_ports, of="maps_ports"),
+    Filter(
+        "schedule.ports_map", "a published port can't be mapped to a different target port on {}", _maps_ports, of="maps_ports"
+    ),
     Filter(
         "schedule.constraints",
         "scheduling constraints not satisfied on {}",
@@ -178,7 +180,7 @@ FILTERS = (
     # A released volume copy stays on its node, and a new task there would mistake the stale data for its own.
     Filter(
         "schedule.volume_stale",
-        "stale volume of the same name on {} (see `stackd volume ls`)",
+        "an outdated copy of the volume is on {} (see `stackd volume ls`)",
         lambda requirements, info: info.id not in requirements.avoids,
         of="avoids",
     ),

@@ -26,7 +26,7 @@ VOLUMES_SPLIT = PlacementFailure(VOLUME_ELSEWHERE, "", lacks_room=False)
 later.
 """
 
-IN_USE = PlacementFailure(VOLUME_ELSEWHERE, "the previous task is still stopping on that node", lacks_room=False)
+IN_USE = PlacementFailure(VOLUME_ELSEWHERE, "the previous task is still stopping on the volume's node", lacks_room=False)
 
 
 def release_lost_volumes(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks: list[Task]) -> None:

@@ -47,9 +47,11 @@ def begin_canary(draft: Draft, service: Service) -> None:
     outdated = [task for task in _regular_tasks(draft, service) if not wanted.is_up_to_date(task)]
     if not any(_runs(draft, task) for task in outdated):
         if outdated:
-            draft.event("canary.skipped", service.name, "no old task is running", stack=service.stack)
+            draft.event("canary.skipped", service.name, "no old task is running to compare with", stack=service.stack)
     elif any(spec_of(draft, digest).fence for digest in {service.previous.spec, *(task.spec for task in outdated)}):
-        draft.event("canary.skipped", service.name, "the old tasks have `fence`", stack=service.stack)
+        draft.event(
+            "canary.skipped", service.name, "the old tasks set `fence`, so no new task may run beside them", stack=service.stack
+        )
     else:
         total = len({slot_key(task) for task in outdated})
         start_rollout(draft, service, RolloutState.UPDATING, "canary is starting", total=total, canary=Canary())
@@ -96,7 +98,9 @@ def fill_canary(draft: Draft, service: Service) -> None:
     if len(tasks) < settings.tasks:
         slots = SlotSet(draft, service, None)
         for slot in _free_slots(slots)[: settings.tasks - len(tasks)]:
-            tasks.append(slots.create_task(slot.key, "canary of the update", rollout=rollout.generation, is_canary=True))
+            tasks.append(
+                slots.create_task(slot.key, "started as a canary for the update", rollout=rollout.generation, is_canary=True)
+            )
     all_run = bool(tasks) and all(_runs(draft, task) for task in tasks)
     if all_run and canary.phase is CanaryPhase.STARTING:
         put_canary(draft, rollout, phase=CanaryPhase.OBSERVING, until=after(draft.now, settings.time_ns))

@@ -114,7 +114,9 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
     if service.frozen:
         return ServiceCondition(FAILED, ConditionKind.FROZEN, "frozen", service.frozen)
     if service.keeps_serving:
-        return ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, "removed, but serving until its successor has converged")
+        return ServiceCondition(
+            PROGRESSING, ConditionKind.UNDERWAY, "removed, but still serving until the service that replaces it has converged"
+        )
     if service.removing:
         left = len(view.tasks_of_service(service.id))
         return ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, f"being removed, {_count_phrase(left)} left")

@@ -117,7 +117,7 @@ def _orchestrate(slots: SlotSet, run: Run) -> Run:
     """Create the run's missing tasks. Return the run with its result if no task is left to wait for."""
     draft, service = slots.draft, slots.service
     if service.one_off is not None and service.one_off.awaits_client and not draft.has_tasks(service.id):
-        slots.create_task(slots.open(jobs.FIRST_SLOT).key, "prepared for its client", held=True)
+        slots.create_task(slots.open(jobs.FIRST_SLOT).key, "created, waiting for the client to attach", held=True)
     is_global = service.settings.mode is ServiceMode.GLOBAL_JOB
     (jobs.reconcile_global if is_global else jobs.reconcile_replicated)(slots)
     if service.id in draft.more or runs_of(draft, service, slots.scope).number_active:

@@ -114,7 +114,7 @@ def _ordered_before(view: View, service: Service) -> Iterable[tuple[Service, Dep
 def _blockers_of(view: View, other: Service, condition: DependencyCondition, submitted: Instant) -> Iterator[UpdateBlocker]:
     """Yield the reason, if there is one, why the dependency `other` blocks a service's update."""
     if other.next is not None:
-        yield UpdateBlocker(other, f"waits until {other.name} is updated, which is also waiting")
+        yield UpdateBlocker(other, f"waits until {other.name} is updated, whose own update is waiting too")
         return
     wanted = desired_task_count(view, other)
     if condition is DependencyCondition.COMPLETED:

@@ -126,7 +126,7 @@ def _prune_slot(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
     running_old = next((task for task in reversed(running) if _has_stayed_up(slots, slot, task)), next(iter(running), None))
     for task in update_slot.old:
         if task in held:
-            slots.remove(task, "prepared for an update that was superseded")
+            slots.remove(task, "created for an update that a newer one has superseded")
         elif new_runs:
             slots.stop(task, "the new task is running")
         elif (
@@ -250,7 +250,7 @@ class _UpdatePass:
                 self._slots.remove(new, "prepared for stop-first, but the update is now start-first")
                 update_slot.new = None
             else:
-                update_slot.new = self._slots.change(new, "adopted by a newer update", rollout=self._rollout.generation)
+                update_slot.new = self._slots.change(new, "reused by a newer update", rollout=self._rollout.generation)
 
     def _start_slots(self, waiting: list[UpdateSlot], free: int) -> list[UpdateSlot]:
         """Start replacing the tasks of up to `free` of the replicas that wait for their turn in a rolling update. Return the
@@ -287,7 +287,7 @@ class _UpdatePass:
         if new.replaces or not old:
             return new
         generation = self._rollout.generation
-        return self._slots.change(new, "adopted by the update", replaces=old[-1].id, rollout=generation)
+        return self._slots.change(new, "reused by the update", replaces=old[-1].id, rollout=generation)
 
     def _preempt_prepared(self, unscheduled: Sequence[Task], later: Iterable[UpdateSlot]) -> None:
         """Cancel replacement tasks that were created ahead of their turn in a rolling update, to free their reserved resources
@@ -306,7 +306,7 @@ class _UpdatePass:
                 and update_slot.new is not None
                 and not _has_ended(self._draft, update_slot.new)
             ):
-                self._slots.remove(update_slot.new, "preempted by a task that is waiting for a node")
+                self._slots.remove(update_slot.new, "removed to free resources for a task that is waiting for a node")
                 update_slot.new = None
 
     def _prepare_ahead(self, later: list[UpdateSlot], unseen: Iterator[UpdateSlot], limit: int) -> None:

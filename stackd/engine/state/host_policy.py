@@ -121,7 +121,7 @@ def normalize_entry(text: str) -> str:
     if _VARIABLE.fullmatch(text):
         return text
     if text != HOST and not (text.startswith("/") and text.isprintable()):
-        raise ValueError(f'"{text}" is neither an absolute path nor "{HOST}"')
+        raise ValueError(f'"{text}" is neither an absolute path nor "{HOST}", which allows all host access')
     return text if text == HOST else "/" + posixpath.normpath(text).lstrip("/")
 
 

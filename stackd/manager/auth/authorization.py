@@ -216,7 +216,9 @@ class Authorizer:
                     message = f"{principal.name} has the role {role}, and {method.name} needs {method.needs}"
                     raise _denied(message, "ask a cluster admin for access")
                 if caller.limit != user.limit:
-                    message = f"the stacks that {principal.name} is limited to have changed since this credential was checked"
+                    message = (
+                        f"the list of stacks that {principal.name} may access has changed since this credential was checked"
+                    )
                     raise _denied(message, "try again, or ask a cluster admin for a new token")
                 if user.limit is not None and method.scope is None:
                     raise outside_limit(principal.name, user.limit, f"call {method.name}, which is not specific to a stack")
@@ -283,7 +285,7 @@ def _too_many_streams(message: str) -> Refused:
 def _expired(caller: Caller) -> Unavailable:
     """Return the error for an expired certificate. It is temporary for a client that logs in again."""
     message = f"the certificate of {caller.principal.name} has expired"
-    return Unavailable("api.certificate.expired", message, hint="ask a cluster admin for a new one")
+    return Unavailable("api.certificate.expired", message, hint="ask a cluster admin for a new certificate")
 
 
 def _denied(why: str, hint: str | None = None) -> Refused:

@@ -86,6 +86,6 @@ class Autolock:
         """
         try:
             if self._keys.set_unlock_key(self.opened()):
-                log.info("key file re-wrapped: locked=%s", bool(self.opened()))
+                log.info("key file rewritten for the new autolock setting: locked=%s", bool(self.opened()))
         except StackdError as error:
             log.error("failed to update the key file: code=%s reason=%s", error.code, error.message)

@@ -101,9 +101,9 @@ def _fetch_keys(issuer: str) -> Keys:
     client = opener(tls=_trusted_cas(), use_proxy=is_remote, redirects=Redirects.NEVER)
     found = _get_json(client, f"{issuer.rstrip('/')}/.well-known/openid-configuration", _Discovery)
     if found.issuer != issuer:
-        raise ValueError(f"its configuration names the issuer {found.issuer[:200]!r}")
+        raise ValueError(f"its OpenID configuration names a different issuer, {found.issuer[:200]!r}")
     if not is_secure_url(found.jwks_uri) or (is_remote and not found.jwks_uri.startswith("https:")):
-        raise ValueError("its jwks_uri is not an https URL")
+        raise ValueError("the jwks_uri in its OpenID configuration is not an https URL")
     return _get_json(client, found.jwks_uri, _KeySet).keys
 
 

@@ -55,14 +55,14 @@ class OidcLogin:
 
         user = self._view().users.get(request.user)
         if user is None or user.oidc is None:
-            raise _refused(request, "no user of that name logs in with OIDC")
+            raise _refused(request, "no user of that name is set up for OIDC login")
         try:
             claims = await self._verify(request.token, user.oidc)
         except InvalidToken as error:
             await self._audit_refusal(request, error, describe_job(error.claims) if error.claims is not None else "")
             raise _refused(request, f"the token was refused, because {error}") from error
         if self._view().users.get(user.name) != user:
-            raise _refused(request, "the user was changed in the meantime")
+            raise _refused(request, "the user's settings changed during the login")
         certificate = self._issuer.issue_login(request.request, user, CERTIFICATE_LIFETIME)
         principal = Principal(kind=PrincipalKind.CERTIFICATE, name=user.name)
         message = f"logged in from {request.peer} for {describe_job(claims)}"
@@ -96,5 +96,5 @@ class OidcLogin:
 
 
 def _refused(request: OidcLoginRequest, reason: str) -> Refused:
-    hint = "ask a cluster admin to compare it with `stackd cluster ca users` and `stackd events --audit`"
+    hint = "ask a cluster admin to check the user in `stackd cluster ca users` and the refused login in `stackd events --audit`"
     return Refused("login.refused", f"cannot log in as {request.user[:64]!r}: {reason}", hint=hint)

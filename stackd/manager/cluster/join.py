@@ -65,7 +65,7 @@ class JoinHandlers:
                 hint="run `stackd cluster join-token worker` on a manager to get the current token",
             )
         if role is Role.MANAGER and request.listen_error:
-            hint = "free the port or choose another with --listen-addr, or join as a worker"
+            hint = "free the listen port or choose another with --listen-addr, or join as a worker"
             raise Refused("api.listen.failed", f"cannot join as a manager: {request.listen_error}", hint=hint)
         if (port := self._data_path_port()) and not request.knows_data_path_port:
             text = f"cannot join: the cluster uses the data path port {port}, which this node's stackd version does not support"

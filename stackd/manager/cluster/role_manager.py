@@ -107,5 +107,5 @@ def check_demotion(members: Sequence[Member], node: NodeId, name: str) -> None:
             "node.demote.quorum",
             f"without {name}, only {len(reachable)} of the {len(remaining)} remaining managers would be reachable, which "
             "is not a quorum",
-            hint="bring the unreachable managers back first, or demote one of those instead (`stackd node ls`)",
+            hint="bring the unreachable managers back first, or demote an unreachable one instead (`stackd node ls`)",
         )

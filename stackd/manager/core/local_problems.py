@@ -27,8 +27,8 @@ def local_problems(description: NodeDescription) -> Iterator[ProblemView]:
             code="net.path.blocked",
             subject=name,
             what=f"{name} receives nothing from {host} on {port_of(OVERLAY)}/udp",
-            why="the path is blocked, or that node is down",
-            next=f"if that node runs, {how_to_open(OVERLAY, firewall, host)}",
+            why="a firewall blocks the traffic, or the other node is down",
+            next=f"if the other node is up, {how_to_open(OVERLAY, firewall, host)}",
         )
 
 

@@ -354,7 +354,7 @@ class Writer:
         """Handle a batch of requests whose Raft log entry was not committed. After a permanent error, retry each request alone
         to find the one at fault. Otherwise fail the client commands, and retry the status reports and timers after a delay.
         """
-        log.error("failed to store a decision: inputs=%d error=%s", len(batch), error)
+        log.error("failed to write state changes to the Raft log: inputs=%d error=%s", len(batch), error)
         if self._meter is not None:
             self._meter.not_stored(error.code)
         if error.retry is Retry.NEVER:

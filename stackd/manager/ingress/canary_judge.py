@@ -46,5 +46,5 @@ class CanaryJudge:
             return None
         verdict, result = found
         if verdict is CanaryVerdict.UNJUDGED and not (has_ingress_node(view) and routes_of(view, service)):
-            result = "no entry node has a route to the service, so no requests were counted"
+            result = "no entry (ingress) node has a route to the service, so no requests were counted"
         return JudgeCanary(service_id=service.id, generation=rollout.generation, verdict=verdict, result=result)

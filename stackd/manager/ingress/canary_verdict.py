@@ -29,13 +29,13 @@ def judge(traffic: CanaryTraffic, *, old_tasks: int, is_due: bool) -> tuple[Cana
         if is_worse(counts, chance):
             new, old = counts
             failed = f"its canary answered {new.errors} of {period}{new.requests} requests with 5xx"
-            return CanaryVerdict.FAILED, f"{failed}, the old tasks {old.errors} of {old.requests}"
+            return CanaryVerdict.FAILED, f"{failed}, compared with {old.errors} of {old.requests} for the old tasks"
     if not is_due:
         return None
     new, old = traffic.total
     if not new.requests and traffic.missed >= MIN_REQUESTS * max(old_tasks, 1):
-        silent = f"its canary answered no request, the old tasks {traffic.missed}"
-        return CanaryVerdict.FAILED, f"{silent}; check that it listens on the route's port"
+        silent = f"its canary answered no request, while the old tasks answered {traffic.missed}"
+        return CanaryVerdict.FAILED, f"{silent}; check that the new version listens on the route's port"
     if new.requests < MIN_REQUESTS:
         errors = f", of which {new.errors} failed" if new.errors else ""
         return CanaryVerdict.UNJUDGED, f"{new.requests} request{'' if new.requests == 1 else 's'}{errors}"

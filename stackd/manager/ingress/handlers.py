@@ -124,6 +124,6 @@ class IngressHandlers:
         view = self._view()
         root = view.certificates.get(ROOT)
         if root is None or view.cluster is None:
-            hint = "add an entry node and deploy a service with `x-stackd: {route: app.localhost:8000}`"
+            hint = "add an entry (ingress) node and deploy a service with `x-stackd: {route: app.localhost:8000}`"
             raise NotFound("names.root.missing", "the cluster has not issued a certificate for any host name yet", hint=hint)
         return ingress.IngressRootCa(pem=root.chain, cluster=view.cluster.id)

@@ -144,11 +144,11 @@ class RouteResolver:
             if rules.redirects_everything:
                 return found._replace(port=0)
             if router.backend_host and not self._has_name(service, router.backend_host):
-                hint = 'write "{{upstreams PORT}}" on the service that gets the requests'
-                raise _unresolved(f"its backend {router.backend_host} is not a name of {service.name}", hint)
+                hint = 'write "{{upstreams PORT}}" in the Caddy label of the service that gets the requests'
+                raise _unresolved(f"the route's backend {router.backend_host} is not a DNS name of {service.name}", hint)
             if not found.port and self._view.ledger.running.count(service.id):
                 hint = "add the label traefik.http.services.NAME.loadbalancer.server.port, or `expose: [PORT]`"
-                raise _unresolved("neither the labels, `expose` nor the image give a port", hint)
+                raise _unresolved("the route has no port: none is set in the labels, in `expose` or in the image", hint)
         except StackdError as error:
             return found._replace(problem=Unsupported(error.message, error.hint or "correct the route"))
         return found
@@ -175,7 +175,10 @@ class RouteResolver:
             if middleware.problem is not None:
                 raise _unresolved(*middleware.problem)
             if len(found) + len(middleware.chain) > MAX_MIDDLEWARES:
-                raise _unresolved(f"its middlewares form a cycle, or number more than {MAX_MIDDLEWARES}", "shorten the chain")
+                raise _unresolved(
+                    f"the route's middlewares form a cycle, or there are more than {MAX_MIDDLEWARES}",
+                    "shorten the middleware chain",
+                )
             waiting += reversed([self._middleware(service, name) for name in middleware.chain])
         return found
 
@@ -195,9 +198,11 @@ class RouteResolver:
             {shared} if shared else {one for stack, one in defined if stack in providers}
         )
         if len(found) > 1:
-            raise _unresolved(f"several services define the middleware {name} differently", "rename all but one of them")
+            raise _unresolved(
+                f"several services define the middleware {name} differently", "give each of these middlewares its own name"
+            )
         if not found:
-            hint = "define it in a label, or load Traefik's file with `stackd cluster update --middlewares FILE`"
+            hint = "define the middleware in a label, or load Traefik's file with `stackd cluster update --middlewares FILE`"
             raise _unresolved(f"the middleware {name} is not defined", hint)
         return found.pop()
 
@@ -221,8 +226,8 @@ class RouteResolver:
         for secret in (view.secrets.get(name), view.secrets.get(f"{service.stack}_{name}")):
             if secret is not None and not is_foreign_secret(view, source_of(view, service.stack), secret):
                 return secret
-        hint = f"create it with `stackd secret create {name} FILE`, with a NAME:PASSWORD line for each user"
-        raise _unresolved(f"the secret {name} does not exist, or belongs to another source", hint)
+        hint = f"create the secret with `stackd secret create {name} FILE`, with a NAME:PASSWORD line for each user"
+        raise _unresolved(f"the secret {name} does not exist, or belongs to another source's stack", hint)
 
     def _auth_target(self, service: Service, url: values.Url) -> AuthTarget:
         """Find the service that a forward authentication URL names: by its DNS name, or by a host name that is routed to it.
@@ -249,8 +254,10 @@ class RouteResolver:
         known = (view.networks.get(name) for name in self._networks(target.service))
         statuses = (view.network_statuses.get(network.id) for network in known if network is not None)
         if not any(status is not None and status.doorways for status in statuses):
-            message = f"entry nodes are on no network of the authentication service {target.service.name}"
-            raise _unresolved(message, f"give it a route, or attach it to the first network of {service.name}")
+            message = f"entry (ingress) nodes share no network with the authentication service {target.service.name}"
+            raise _unresolved(
+                message, f"give the authentication service a route, or attach it to the first network of {service.name}"
+            )
         return target
 
     @cached_property

@@ -37,7 +37,7 @@ def outcome_of(view: View, service_id: ServiceId, iteration: int) -> Outcome | N
     if job.runs is not None and job.runs.last is not None and job.runs.last.iteration == iteration:
         return _of_run(job.runs.last)
     if job.iteration != iteration:
-        return Outcome(EXIT_NO_CODE, "a newer run has replaced it")
+        return Outcome(EXIT_NO_CODE, "a newer run of the job has replaced this one")
     return None if job.runs is not None and job.runs.current is not None else _of_tasks(view, job)
 
 

@@ -45,7 +45,7 @@ async def _plan_of(planner: SourcePlanner, source: str) -> PlanView | None:
 def _lines(plan: PlanView | None, news: Notification) -> tuple[str, ...]:
     command = f"`stackd plan --source {news.subject}`"
     if plan is None or plan.commit is None or not plan.commit.id.startswith(news.commit):
-        return (f"The plan is not available here; run {command}",)
+        return (f"The plan could not be included in this notification; run {command}",)
     lines = list(outline(plan, news.stack))
     more = [f"and {len(lines) - MAX_PLAN_LINES} more lines; run {command}"] if len(lines) > MAX_PLAN_LINES else []
     return (f"Plan {plan.digest}:", *(lines[:MAX_PLAN_LINES] or ["no service changes"]), *more)

@@ -57,7 +57,7 @@ def error_report(error: StackdError) -> PlanReport:
         lines = tuple(f"error: {one.position or 'stack files'}: {one.message}" for one in error.problems)
         return PlanReport(Outcome.FAILED, "The stack files have errors", lines)
     if error.code in ("source.unreadable", "source.git.old") or (isinstance(error, Refused) and error.code != "source.stale"):
-        return PlanReport(Outcome.FAILED, "The merge cannot be planned", (f"error: {error.message}",))
+        return PlanReport(Outcome.FAILED, "The changes of this pull request cannot be planned", (f"error: {error.message}",))
     return PlanReport(Outcome.WAITING, f"Not planned yet ({error.code}); stackd will try again")
 
 

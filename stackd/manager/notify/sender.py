@@ -261,7 +261,7 @@ def forge_token(view: View, keys: Keys, source: Source, outlets: NotificationSet
     """Return the token for the forge of a git source. Raises StackdError if there is none."""
     token = read_secret(view, keys, source.name, outlets.token) if outlets.token else unseal_credentials(source, keys).token
     if not token:
-        hint = "store a token in a secret and set commit_status: {token: NAME}"
+        hint = "store the git host's API token in a secret, and set commit_status: {token: NAME}"
         raise StackdError(
             "news.token", f"cannot post commit statuses for {source.name}: no forge token is configured", hint=hint
         )
@@ -333,7 +333,9 @@ def read_secret(view: View, keys: Keys, source: str, name: str) -> str:
     row = view.secrets.get(name)
     if source and row is not None and is_foreign_secret(view, source, row) and not may_share(view, source=source):
         message = f'source "{source}" may not use the secret "{name}": it belongs to the stack "{row.stack}"'
-        raise StackdError("policy.secret", message, hint="create a shared secret with `stackd secret create` and name that one")
+        raise StackdError(
+            "policy.secret", message, hint="create a shared secret with `stackd secret create` and use its name instead"
+        )
     blob = view.blobs.get(row.digest) if row is not None else None
     if blob is None:
         hint = f"run `stackd secret create {name} FILE` with the address or token in FILE"

@@ -126,7 +126,7 @@ class BackupHandlers:
     @handles(backups.BACK_UP_VOLUME)
     async def back_up(self, request: backups.BackupRequest, caller: Caller) -> AsyncIterator[backups.BackupProgress]:
         if request.before and caller.role is not UserRole.ADMIN:
-            hint = "omit the command, or set it in the stack file"
+            hint = "omit the pre-backup command, or set it in the stack file"
             raise Refused("api.access.denied", "only admins may run a command in tasks before a manual backup", hint=hint)
         copy = self._copy(request.volume, request.node)
         settings = settings_of(self._view, copy)

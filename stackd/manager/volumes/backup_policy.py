@@ -123,7 +123,7 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
 
 
 def _why_no_target(number: int) -> str:
-    return "but does not say which of the cluster's targets to use" if number else "but the cluster has no backup target"
+    return "but does not say which of the cluster's backup targets to use" if number else "but the cluster has no backup target"
 
 
 def _without_restic(view: View, service: Service) -> list[str]:

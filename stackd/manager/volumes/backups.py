@@ -196,7 +196,7 @@ class VolumeBackups:
         view = self._view
         for copy in view.copies_of(name):
             if not beside and copy.node_id != node_id and task_using(view, copy) is not None:
-                hint = "scale the service to 0 first, or restore on that node"
+                hint = "scale the service to 0 first, or restore on the node where the volume is in use"
                 raise Refused("volume.in_use", f"volume {name} is in use by a task on {copy.hostname}", hint=hint)
         backup = VolumeBackup(target=target.name, at=snapshot.at, snapshot=snapshot.id)
         record = RecordRestore(name=beside or name, node=node_id, backup=backup, principal=principal)

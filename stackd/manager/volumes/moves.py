@@ -61,12 +61,12 @@ def check_move(view: View, copies: list[Volume], services: list[Service], to: No
         raise Refused(
             "volume.unsuitable",
             f"{where} does not accept tasks",
-            hint="run `stackd node update --availability active NODE` for that node",
+            hint="run `stackd node update --availability active NODE` for the destination node",
         )
     for service in services:
         row = view.specs.get(service.spec)
         if row is not None and not node_matches(view, row.spec, to):
-            hint = "change the constraints first, or choose another node"
+            hint = "change the service's placement constraints first, or choose another node"
             raise Refused("volume.unsuitable", f"{where} doesn't satisfy the constraints of {service.name}", hint=hint)
 
 

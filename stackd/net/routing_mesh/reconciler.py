@@ -159,7 +159,7 @@ class RoutingMeshReconciler:
         so they are loaded even if the routing mesh has no ports.
         """
         self._members.load(members.build_filter(self._desired.senders))
-        self._count_repair("filter for the senders of VXLAN", self._members.repair())
+        self._count_repair("firewall rules for VXLAN senders", self._members.repair())
 
     def _apply(self, *, count_repairs: bool) -> None:
         """Create, update or remove the routing mesh's VXLAN device, routes and nftables rules to match the published ports and
@@ -240,7 +240,7 @@ class RoutingMeshReconciler:
             if (owner_name := port_owners.get((one.protocol, one.number)))
         }
         for port in conflicts.keys() - self.conflicts.keys():
-            log.warning("%s: the routing mesh does not forward it from this node", conflicts[port])
+            log.warning("%s: the routing mesh does not forward the port from this node", conflicts[port])
         self.conflicts = conflicts
         return [one for one in desired.entrances if str(one) not in conflicts]
 

@@ -147,7 +147,7 @@ def test_release_that_answers_500_is_stopped_after_at_most_20_failed_requests(sh
     )
     with shop.load() as responses:
         output = shop.apply("bad", "true", replicas=replicas, code=ROLLED_BACK)
-    assert "requests with 5xx, the old tasks 0 of" in output
+    assert "requests with 5xx, compared with 0 of" in output
     assert 0 < responses.total() - responses[200, "one"] <= 20
     assert shop.tasks() == before
     assert "KeyError: 'currency'" in shop.cli("status", code=None)

@@ -83,7 +83,7 @@ def test_rootless_node_runs_the_examples_and_reports_the_one_that_needs_root(pla
     plain_node.eventually(lambda: http(hello) == "Hello from stackd\n", "hello answers")
     (task,) = plain_node.tasks("web_server")
     assert (task.state, services["web_server"].health) == ("pending", "degraded")
-    assert "published ports have to equal target ports" in task.error
+    assert "a published port can't be mapped to a different target port" in task.error
     assert task.error in services["web_server"].message
 
 

@@ -60,5 +60,5 @@ def test_task_is_replaced_after_the_process_that_supervises_it_is_killed(process
     os.kill(int(monitor.read_text().split()[0]), signal.SIGKILL)
     ended = _replaced(process_node, first, second)
     assert (ended.state, ended.exit_code) == ("failed", 137)
-    assert "monitor was killed" in ended.error
+    assert "monitor process was killed" in ended.error
     process_node.eventually(lambda: not Path(f"/proc/{first.pid}").exists(), "its process is gone")

@@ -128,7 +128,7 @@ def test_killing_a_tasks_supervising_process_kills_the_task_and_reports_exit_cod
         ended = await task.wait()
         assert (ended.code, ended.error) == (
             137,
-            "task: non-zero exit (137): the task's monitor was killed or the host went down",
+            "task: non-zero exit (137): the task's monitor process was killed or the host went down",
         )
         await until(lambda: not os.path.exists(f"/proc/{pid}"), "the task has ended")
 

@@ -72,7 +72,7 @@ def test_task_allowed_to_lose_its_volume_restarts_elsewhere_and_never_mounts_the
     elsewhere = running_on(cluster)
     cluster.crash(number_of(elsewhere))
     cluster.rounds(50, SECOND)
-    assert "stale volume of the same name on 1 node" in pending_reason(cluster)[1]
+    assert "an outdated copy of the volume is on 1 node" in pending_reason(cluster)[1]
 
 
 def test_services_sharing_a_lost_volume_restart_on_the_same_node() -> None:

@@ -43,7 +43,7 @@ def _request(
         send_with_sockets(connection, request.encode() + b"\n", sockets)
         response, held = receive_with_sockets(connection, _RESPONSE_BYTES)
         if response != b"held\n":
-            raise ConnectionError(f"the monitor holds no DNS sockets: {response!r}")
+            raise ConnectionError(f"the task's monitor process did not accept the DNS sockets: {response!r}")
     except BaseException:
         connection.close()
         raise

@@ -78,10 +78,10 @@ class OverlayNetworks:
     def warnings(self) -> tuple[NodeWarning, ...]:
         """Return a warning if overlay networks are unavailable, or end at this node."""
         if self.error:
-            effect = "its tasks share one bridge, without virtual IPs or networks between nodes"
+            effect = "the node's tasks share one bridge, and have no virtual IPs or overlay networks"
             return (NodeWarning(code="net.mode.no_overlay", effect=effect, cause=self.error, hint=KERNEL_HINT),)
         if self._reconciler is not None and not self._reconciler.has_tunnels:
-            effect, cause = "its networks do not reach other nodes", "the kernel cannot create VXLAN devices"
+            effect, cause = "overlay networks on the node do not reach other nodes", "the kernel cannot create VXLAN devices"
             return (NodeWarning(code="net.mode.no_vxlan", effect=effect, cause=cause, hint=KERNEL_HINT),)
         return ()
 

@@ -150,7 +150,9 @@ def test_each_scheduler_filter_has_a_failure_message() -> None:
     assert "1 node not available for new tasks" in failure_message([a_node(availability=Availability.PAUSE)])
     assert "insufficient resources on 1 node" in failure_message([a_node(cpus=1)], cpus=2)
     assert "no executor available on 1 node" in failure_message([a_node(executors=())])
-    assert "published ports have to equal target ports on 1 node" in failure_message([a_node(features=())], ports=other_port)
+    assert "a published port can't be mapped to a different target port on 1 node" in failure_message(
+        [a_node(features=())], ports=other_port
+    )
     assert "scheduling constraints not satisfied on 1 node" in failure_message([a_node()], constraints=["node.role == manager"])
     assert "published port already in use on 1 node" in failure_message([a_node(used_ports={("tcp", 80)})], ports=listeners(80))
 

@@ -146,7 +146,7 @@ def test_token_that_the_issuer_has_not_signed_is_refused(issuer: OidcIssuer) -> 
         for token in ("", "a.b.c", good[:40]):
             assert "not a JSON Web Token" in await logins.refusal(token)
         for user in ("ann", "nobody"):
-            assert "no user of that name logs in with OIDC" in await logins.refusal(good, user)
+            assert "no user of that name is set up for OIDC login" in await logins.refusal(good, user)
         assert await logins.refusal(good) == ""
 
     with_logins(issuer, scenario)
@@ -190,7 +190,7 @@ def test_flood_of_forged_tokens_shares_fetches_and_does_not_fill_the_audit_log(i
     [
         ("/keys", None, "404"),
         ("/keys", {"keys": "none"}, "Expected `array`"),
-        ("/.well-known/openid-configuration", {"issuer": "https://ci.test", "jwks_uri": ""}, "names the issuer"),
+        ("/.well-known/openid-configuration", {"issuer": "https://ci.test", "jwks_uri": ""}, "names a different issuer"),
         ("/.well-known/openid-configuration", {"jwks_uri": "ftp://127.0.0.1/keys"}, "not an https URL"),
     ],
 )

@@ -39,7 +39,7 @@ def traffic(*reports):
 @pytest.mark.parametrize(
     ("counts", "verdict", "words"),
     [
-        ((31, 7, 96, 0), FAILED, "its canary answered 7 of 31 requests with 5xx, the old tasks 0 of 96"),
+        ((31, 7, 96, 0), FAILED, "its canary answered 7 of 31 requests with 5xx, compared with 0 of 96 for the old tasks"),
         ((5, 5, 15, 0), FAILED, "5 of 5"),
         ((0, 0, 60, 0), FAILED, "answered no request"),
         ((212, 0, 655, 3), PASSED, "new: 0 of 212 requests failed, old: 3 of 655"),

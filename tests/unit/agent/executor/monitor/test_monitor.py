@@ -163,7 +163,7 @@ def test_corrupt_exit_status_file_is_reported_in_the_tasks_error(tmp_path: Path)
     (tmp_path / "exit").write_text("code=")
     ended = TaskDirectory(tmp_path).exit()
     assert ended is not None
-    assert ended.error.endswith("the task's exit record is corrupt")
+    assert ended.error.endswith("the file with the task's exit status is corrupt")
 
 
 def test_exit_status_is_saved_for_a_task_whose_supervising_process_died(tmp_path: Path) -> None:
