@@ -29,8 +29,8 @@ def measure_disks(directories: Iterable[str]) -> tuple[DiskUsage, ...]:
 
 
 def is_worth_reporting(reported: Sequence[DiskUsage], measured: Sequence[DiskUsage]) -> bool:
-    """Return True if a disk has appeared or gone, changed by a percentage point, or crossed the alert threshold. Every report
-    is a Raft log entry, so smaller changes are left out.
+    """Return True if a node's disk usage has changed enough to report it to the managers: a disk has appeared or gone, changed
+    by a percentage point, or crossed the alert threshold. Every report is a Raft log entry, so smaller changes are left out.
     """
     if [one.path for one in reported] != [one.path for one in measured]:
         return True

@@ -27,8 +27,8 @@ CHECK_INTERVAL_SECONDS = 2.0
 
 @dataclass(frozen=True, slots=True)
 class _HostState:
-    """The result of one check of the host. `chains` counts the firewall's base chains: when it is flushed, the executor must
-    look at the host again too.
+    """The result of one check of the host's routes and firewall. `chains` counts the firewall's base chains: if the count
+    changes because the firewall was flushed, the executor must check its own rules again too.
     """
 
     routes: str = ""
@@ -38,8 +38,8 @@ class _HostState:
 
 
 class HostMonitor:
-    """Keeps stackd's rules in the host's firewall, probes the paths to other nodes, and collects what managers should know of
-    both. `more_warnings` returns the daemon's own warnings about this node.
+    """Keeps stackd's rules in the host's firewall, probes the paths to other nodes, and collects the results for the node's
+    reports to the managers. `more_warnings` returns the daemon's own warnings about this node.
     """
 
     def __init__(self, *, uses_docker: bool, more_warnings: Callable[[], Iterable[NodeWarning]] = tuple) -> None:

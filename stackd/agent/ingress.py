@@ -30,7 +30,8 @@ from stackd.net.kernel import namespaces
 class IngressNode:
     """Manages this node's HTTP reverse proxy (ingress), which reaches tasks over the overlay networks in `networks`.
 
-    `report_now` is called when `take_traffic` has the responses of a canary, which must not wait for the next heartbeat.
+    `report_now` is called when there are new response counts for a canary task, because they must reach the manager before the
+    next heartbeat.
     """
 
     def __init__(
@@ -52,7 +53,9 @@ class IngressNode:
         return self._proxy.apply_seconds(quantile) if self._proxy is not None else 0.0
 
     def take_traffic(self) -> TrafficReport | None:
-        """Return the requests that the ingress proxy has answered since the previous call, or None if there are none."""
+        """Return the counts of the HTTP requests that the ingress proxy has answered since the previous call, or None if there
+        are none.
+        """
         return self._proxy.traffic.take() if self._proxy is not None else None
 
     def add_features(self, description: NodeDescription) -> NodeDescription:

@@ -73,7 +73,9 @@ class RoutingMeshNode:
         await self.retry()
 
     async def retry(self) -> None:
-        """Start this node's part of the routing mesh unless it is running. The host may have gained what it lacked."""
+        """Start this node's part of the routing mesh unless it is running. A missing requirement, such as nftables, may have
+        been installed since the last attempt.
+        """
         if self._owner is None or self._mesh is not None:
             return
         mesh = RoutingMeshReconciler(self._owner, find_port_holders, self._is_redirected)

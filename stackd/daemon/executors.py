@@ -92,7 +92,8 @@ def _is_listening(host: str) -> bool:
 
 
 def executor_warnings(options: UpOptions, identity: Identity) -> tuple[NodeWarning, ...]:
-    """Return a warning if the node runs tasks as processes although Docker is installed, and nobody has asked for that.
+    """Return a warning if the node runs tasks as processes although Docker is installed, unless the user chose that with
+    `--executor`.
 
     The socket isn't connected to, because that would make systemd start a Docker that its administrator has stopped.
     """

@@ -1,7 +1,9 @@
-"""The promise that every problem that lasts is notified, and that "recovered" is never the last word about one.
+"""Simulation that checks that every lasting problem is notified, and that the last message about an ongoing problem is never
+"recovered".
 
-A warning is notified only after minutes without a change, which the random histories don't have. So this is a run of its own:
-each round breaks something for good during random faults, waits, and compares the messages with the status and the hosts.
+A warning is notified only after minutes without a change, which the random histories don't have. So this is a separate
+simulation: each round breaks something permanently during random faults, waits, and compares the messages with the status and
+the hosts.
 """
 
 from __future__ import annotations
@@ -38,10 +40,10 @@ _IMAGES = ("img:v2", "img:missing", "img:exits-1-after-2s")
 
 
 class ChatChannel:
-    """A notification target. `open` has the subjects whose last message was a problem.
+    """A simulated notification target, such as a chat channel. `open` has the subjects whose last message was a problem.
 
-    `in_doubt` has those whose message was sent during faults. A leader that crashes before it has stored a message's record
-    takes the knowledge of it along, so no recovery follows if the problem ends before the next leader sees it.
+    `in_doubt` has those whose message was sent during faults. If a leader crashes before it has recorded a sent message, the
+    next leader doesn't know of it, so no recovery message follows if the problem ends before the next leader sees it.
     """
 
     def __init__(self, cluster: SimulatedCluster) -> None:
@@ -74,7 +76,7 @@ class ChatChannel:
 
 
 async def simulate_alerts(seed: int) -> int:
-    """Play the rounds for `seed`, and return the number of problems that were notified. Raises Violation."""
+    """Run the notification simulation for `seed`, and return the number of problems that were notified. Raises Violation."""
     cluster = SimulatedCluster(seed, nodes=3, managers=3 if seed % 2 else 1)
     chat, rng = ChatChannel(cluster), cluster.make_rng("alerts")
     for manager in cluster.managers:

@@ -41,7 +41,7 @@ def with_canary(service: ServiceSpec, *, tasks: int = 1, time_seconds: float = 8
 
 
 class CanaryHistory:
-    """One simulation run. `events` counts the cluster's events by kind."""
+    """One simulation run that deploys good and bad releases with canaries. `events` counts the cluster's events by kind."""
 
     def __init__(self, seed: int) -> None:
         self.events: Counter[str] = Counter()
@@ -53,7 +53,9 @@ class CanaryHistory:
         self._findings: list[str] = []
 
     async def run(self) -> None:
-        """Deploy the releases during faults, then a good one without. Raises Violation if a check fails."""
+        """Deploy the releases while faults are injected, then deploy a good release without faults. Raises Violation if a check
+        fails.
+        """
         cluster, driver = self._cluster, ScenarioDriver(self._cluster)
         async with cluster.running(), asyncio.TaskGroup() as group:
             await driver.deploy(self._release("img:first"))
@@ -108,7 +110,9 @@ def _image(view: View, task: Task) -> str:
 
 
 async def canary_waits_for_a_decision(driver: ScenarioDriver) -> None:
-    """Deploy a version whose canary waits. An old task that crashes meanwhile must be restarted with the old version."""
+    """Deploy a version whose canary waits for a user to continue the update. An old task that crashes meanwhile must be
+    restarted with the old version.
+    """
     await driver.deploy(a_service(replicas=2))
     await driver.start_deploy(with_canary(a_service(image="img:v2", replicas=2), waits=True))
     driver.crash(driver.tasks_in(TaskState.RUNNING)[-1])

@@ -1,5 +1,5 @@
-"""The promise that a service reported as healthy has the wanted number of tasks. Tasks are counted from the stored records,
-independently of the code that judges health.
+"""Invariant check that a service reported as healthy has the desired number of tasks. Tasks are counted from the stored
+records, independently of the code that judges health.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class HealthChecker:
 
 
 def missing_tasks(view: View, service: Service) -> int:
-    """Return the number of a service's slots in which no task runs and none has completed by itself. Jobs lack none."""
+    """Return the number of a service's slots in which no task runs and none has completed by itself. For a job, return 0."""
     row = view.specs.get(service.spec)
     if service.iteration or service.removing or row is None:
         return 0

@@ -1,4 +1,4 @@
-"""The invariant that a rollback target has run as a whole.
+"""Invariant check that a rollback only returns to a deployment in which all services had been running.
 
 It is recomputed from manifests and tasks, independently of how the engine judges a revision.
 """
@@ -55,8 +55,8 @@ def _missing_replicas(view: View, revision: Revision) -> Iterator[str]:
 
 
 def _is_counted(revision: Revision, service: Service) -> bool:
-    """Return True if a revision fixes the number of a service's replicas. A rollback leaves jobs as they are, and no
-    revision runs a triggered job.
+    """Return True if a deployment (`revision`) determines how many replicas of a service must run or complete. A rollback
+    leaves jobs as they are, and a deployment never starts a scheduled or manual job.
     """
     if service.submitted.is_triggered or service.is_triggered:
         return False

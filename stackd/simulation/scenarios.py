@@ -76,8 +76,8 @@ async def task_crashes_during_drain(driver: ScenarioDriver) -> None:
 
 
 async def drain_replacement_crashes_on_probation(driver: ScenarioDriver) -> None:
-    """Crash the replacement of a task on a draining node right after its start. The old task stays until the next one has
-    stayed up.
+    """Crash the replacement of a task on a draining node right after its start. The old task stays until the next replacement
+    has run for long enough.
     """
     await driver.deploy(with_start_first_drain(a_service(monitor_seconds=5.0)))
     (old,) = driver.running

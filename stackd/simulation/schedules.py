@@ -86,7 +86,9 @@ def _tasks_of_iteration(view: View, task: Task) -> list[Task]:
 
 
 async def simulate_schedules(seed: int) -> int:
-    """Simulate one history, and return the number of scheduled runs. Raises Violation if a check fails."""
+    """Simulate scheduled jobs under random faults for one seed, and return the number of scheduled runs. Raises Violation if a
+    check fails.
+    """
     cluster = SimulatedCluster(seed, nodes=2, managers=3)
     invariants, rng = RunInvariants(cluster.checker.findings.append), cluster.make_rng("jobs")
     cluster.checker.observers.append(invariants.observe)

@@ -161,8 +161,8 @@ class Controller(Protocol):
         ...
 
     async def attach(self, rows: int, columns: int) -> ExecSession:
-        """Connect to the standard streams of a prepared task whose spec is `attached`, and set the size of its terminal. The
-        session's output ends with the task. Raises TaskFault.
+        """Connect to the standard streams of a task that is created but not started, and whose spec has `attached` set, and set
+        the size of its terminal. The session's output ends with the task. Raises TaskFault.
         """
         ...
 
@@ -251,7 +251,7 @@ class ImageBackend(Protocol):
 
     @property
     def collector(self) -> ImageCollector | None:
-        """Return the garbage collector of this node's images, or None if the executor stores none."""
+        """Return the garbage collector of this node's images, or None if the node runs tasks without storing images."""
         ...
 
     async def load_pushed(self, image: PushedImage, /) -> None:
@@ -289,7 +289,9 @@ class Executor(Protocol):
 
     @property
     def data_directories(self) -> tuple[str, ...]:
-        """Return the directories that hold the node's state, images, logs and volumes, whose disks are monitored."""
+        """Return the directories that hold the node's state, images, logs and volumes, so that their disk usage can be
+        monitored.
+        """
         ...
 
     async def start(self) -> None:

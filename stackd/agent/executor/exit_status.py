@@ -1,4 +1,4 @@
-"""The rules by which both executors judge how a task has ended, and the stop signals that end it."""
+"""Exit statuses and stop signals of tasks, interpreted in the same way with and without Docker."""
 
 from __future__ import annotations
 

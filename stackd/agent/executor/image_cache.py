@@ -47,7 +47,9 @@ class ImageCache(Protocol):
 
 
 class UnavailableImages:
-    """The images that their registry recently didn't have or didn't answer for, so that it isn't asked at every collection."""
+    """A cache of the images that recently were missing from their registry, or whose registry didn't answer. It keeps image
+    garbage collection from asking the registry on every run.
+    """
 
     def __init__(self) -> None:
         self._until: dict[str, float] = {}

@@ -1,4 +1,6 @@
-"""The location and format of a task's log files, for reading and keeping them without the executor."""
+"""The location and format of a task's log files, so that they can be read and archived directly, without asking the container
+runtime.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ class LogFiles:
     format: LogFormat
 
     def newest_first(self) -> list[Path]:
-        """Return the files that exist now."""
+        """Return the files of this rotated log that exist now, newest first."""
         pattern = re.compile(rf"{re.escape(self.path.name)}(?:\.(\d+))?")
         try:
             names = os.listdir(self.path.parent)

@@ -58,7 +58,9 @@ PullKey = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class _Pause:
-    """A transient failure of a pull with the credentials `login`, which is reported again until the event loop time `until`."""
+    """A recent transient failure of an image pull with the credentials `login`. Until the event loop time `until`, pulls raise
+    the same error without asking the registry.
+    """
 
     error: StackdError
     login: object
@@ -68,7 +70,7 @@ class _Pause:
 
 class ImagePulls:
     """Deduplicates and schedules a node's image pulls. `start` begins one pull, and `login_of` returns the cluster's login for
-    an image. A new login ends the pause after a failed pull.
+    an image. After a failed pull, a new login is tried without the usual backoff.
     """
 
     def __init__(self, start: Callable[[str, str], Future[None]], login_of: Callable[[str], object] = lambda _: None) -> None:

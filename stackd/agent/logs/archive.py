@@ -116,7 +116,7 @@ class LogArchive:
             self._due.set()
 
     def logs(self, wanted: Callable[[str, str], bool]) -> Iterator[ArchivedLog]:
-        """Yield the logs of the services for whose stack and name `wanted` returns True. Blocks on I/O."""
+        """Yield the archived logs of the services for whose stack and name `wanted` returns True. Blocks on I/O."""
         for folder in _names_in(self._directory):
             stack, is_service, service = map(unquote, folder.partition("@"))
             for name in _names_in(self._directory / folder) if is_service and wanted(stack, service) else ():
@@ -126,7 +126,9 @@ class LogArchive:
                     yield ArchivedLog(task, int(found[3]), files)
 
     def prune(self, retention: LogRetention) -> None:
-        """Delete the logs that exceed `retention`. The archive never takes more space than it leaves free. Blocks on I/O."""
+        """Delete the logs that exceed `retention`. The archive is also kept smaller than the free space on its disk. Blocks on
+        I/O.
+        """
         if not self._directory.exists():
             return
         now, counted = self._clock.now(), self._bytes

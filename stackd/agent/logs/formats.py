@@ -29,7 +29,9 @@ class ParsedLines(NamedTuple):
 
 
 class _Entry(msgspec.Struct, gc=False):
-    """An entry in a `json-file` log. `log` lacks its newline if the line continues in the stream's next entry."""
+    """One entry in a log file of Docker's `json-file` driver. `log` lacks its newline if the line continues in the stream's
+    next entry.
+    """
 
     log: str
     stream: str
@@ -76,7 +78,9 @@ def _parse_json(chunks: Iterable[bytes], newline: str) -> Iterator[ParsedLines]:
 
 
 def _join_split_lines(entries: Iterable[_Entry], unfinished: dict[str, _Entry]) -> Iterator[_Entry]:
-    """Yield an entry for each complete line. The start of each stream's next line is left in `unfinished`."""
+    """Join the Docker log entries that hold parts of one long line, and yield one entry per complete line. The start of each
+    stream's next line is left in `unfinished`.
+    """
     for entry in entries:
         if before := unfinished.pop(entry.stream, None):
             entry.log = before.log + entry.log
@@ -96,7 +100,7 @@ def _decode(chunk: bytes) -> list[_Entry]:
 
 
 def _lines_of(entries: Sequence[_Entry], text: str, newline: str) -> ParsedLines:
-    """Return the lines of `entries`, given their joined `text`, which has one newline for each."""
+    """Convert Docker log `entries` to parsed lines, given their concatenated `text`, which has one newline per entry."""
     *texts, _ = text.replace(newline, "\n").encode().split(b"\n")
 
     def line(index: int) -> LogLine:

@@ -61,7 +61,9 @@ async def in_search_thread(blocks: Scan) -> LineBlocks:
 
 
 def _step(blocks: Scan) -> list[LogLine] | None:
-    """Return the lines that a scan finds next, up to about a chunk's size or STEP_SECONDS, or None at its end."""
+    """Advance a log search and return the next matching lines, or None at the end of the log. One call reads about one chunk,
+    or runs for at most STEP_SECONDS.
+    """
     found: list[LogLine] = []
     size, deadline = 0, time.monotonic() + STEP_SECONDS
     for block in blocks:
@@ -74,7 +76,7 @@ def _step(blocks: Scan) -> list[LogLine] | None:
 
 @contextmanager
 def _opened(files: LogFiles, since: int) -> Iterator[list[_OpenFile]]:
-    """Open the files of a log that were written since a time, and yield them oldest first."""
+    """Open the rotated files of a log that were modified since a given time, and yield them oldest first."""
     by_inode: dict[int, _OpenFile] = {}  # a rotation meanwhile shows a file under two names
     with ExitStack() as closing:
         for path in files.newest_first():

@@ -1,4 +1,4 @@
-"""The choice of the archived logs to delete. Pure."""
+"""Pure functions that choose which archived logs of removed tasks to delete. Pure."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ class StoredLog(NamedTuple):
 def logs_to_delete(logs: Iterable[StoredLog], *, removed_before: int, max_bytes: int) -> list[StoredLog]:
     """Return the logs that have expired, and those that must go for the rest to fit in `max_bytes`.
 
-    Space is taken from the service that uses the most, oldest log first, so a talkative service doesn't evict quiet ones.
+    Space is taken from the service that uses the most, oldest log first, so a service that logs a lot doesn't evict the logs of
+    the others.
     """
     doomed = []
     by_service: defaultdict[Path, deque[StoredLog]] = defaultdict(deque)

@@ -1,4 +1,4 @@
-"""Finds the logs of this node's present and removed tasks, and merges the wanted lines by time."""
+"""Finds the logs of this node's current and removed tasks, and merges the lines that match a request by time."""
 
 from __future__ import annotations
 
@@ -39,14 +39,16 @@ def describe_failure(error: Exception) -> str:
 
 
 class NodeLogs:
-    """All logs on this node. Without an `archive`, only present tasks have logs."""
+    """All logs on this node. Without an `archive`, the logs of removed tasks aren't available."""
 
     def __init__(self, tasks: TaskSet, archive: LogArchive | None) -> None:
         self._tasks = tasks
         self._archive = archive
 
     async def read(self, request: LogRequest) -> LineBlocks:
-        """Yield the wanted lines of one task. Raises StackdError, for example if the task was never on this node."""
+        """Yield the log lines of one task that match the request. Raises StackdError, for example if the task was never on this
+        node.
+        """
         matcher = LineMatcher(LogFilter(since_ns=request.since_ns, until_ns=request.until_ns, grep=request.grep))
         runner = self._tasks.runner(request.task_id)
         if runner is not None and not runner.is_removed:
@@ -62,7 +64,9 @@ class NodeLogs:
                 yield block
 
     async def look_up(self, request: LogLookup) -> AsyncGenerator[LogResults, None]:
-        """Yield the removed tasks that a name may mean. Tasks whose removal is still under way count as removed."""
+        """Yield the removed tasks that match a name: a stack name, a service name or a prefix of a task ID. Tasks whose removal
+        is still under way count as removed.
+        """
         name = request.name
         tasks = [log_task(runner.assignment) for runner in self._tasks.runners()]
         tasks += (one.task for one in await self._archived(None))
@@ -71,7 +75,7 @@ class NodeLogs:
         yield LogResults(request=request.request, tasks=(*named.values(), *by_id.values()))
 
     async def search(self, request: LogSearch) -> AsyncGenerator[LogResults, None]:
-        """Yield the wanted lines of all selected tasks in time order. A log that can't be read gives a warning line."""
+        """Yield the matching log lines of all selected tasks in time order. A log that can't be read gives a warning line."""
         matcher, tail, skip = LineMatcher(request.lines), request.lines.tail, set(request.skip)
         present = {log_task(runner.assignment): runner for runner in self._tasks.runners()}
         removed = await self._archived(request.selector) if request.removed else []
@@ -90,7 +94,7 @@ class NodeLogs:
                     yield _results(request.request, batch)
 
     async def _read_present(self, runner: TaskRunner, matcher: LineMatcher, tail: int, or_archived: bool) -> LineBlocks:
-        """Yield the wanted lines of a task that was present when the search began, and may have been removed since."""
+        """Yield the matching log lines of a task that existed when the search began, and may have been removed since."""
         is_empty = True
         async with aclosing(_read_from_executor(runner, matcher, tail)) as blocks:
             async for block in blocks:
@@ -113,8 +117,8 @@ class NodeLogs:
 
 
 async def _read_from_executor(runner: TaskRunner, matcher: LineMatcher, tail: int) -> LineBlocks:
-    """Yield a present task's wanted lines. Its files are read directly if all lines must be scanned, which is several times
-    faster than Docker's API.
+    """Yield the matching log lines of a task that still exists on this node. Its files are read directly if all lines must be
+    scanned, which is several times faster than Docker's API.
     """
     try:
         async with asyncio.timeout(EXECUTOR_SECONDS):
@@ -135,8 +139,8 @@ async def _read_from_executor(runner: TaskRunner, matcher: LineMatcher, tail: in
 
 
 async def _share_tail(logs: Iterable[ArchivedLog], matcher: LineMatcher, tail: int) -> list[tuple[ArchivedLog, int]]:
-    """Return the archived logs to read, each with its `tail`. The removed tasks of a slot share one tail, newest first, because
-    there may be thousands.
+    """Return the archived logs to read, each with the number of last lines to take from it. The limit `tail` applies to all
+    removed tasks of a replica together, newest first, because there may be thousands of them.
     """
     if tail < 0:
         return [(one, tail) for one in logs]

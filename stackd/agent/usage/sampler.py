@@ -32,7 +32,7 @@ class _Memory(NamedTuple):
 
 
 class UsageSampler:
-    """Answers a manager's requests for the usage of tasks."""
+    """Answers a manager's requests for the CPU, memory and network usage of this node's tasks."""
 
     def __init__(self, proc: Path = PROC, cgroup_root: str = "/sys/fs/cgroup") -> None:
         self._proc = proc
@@ -42,7 +42,7 @@ class UsageSampler:
         self._sampling = asyncio.Lock()
 
     async def report(self, request: UsageRequest, tasks: Iterable[TaskStatus], stream: Stream[FromManager, FromAgent]) -> None:
-        """Send the usage of those `tasks` that have a process."""
+        """Send the manager the resource usage of those `tasks` that have a running process."""
         async with self._sampling:
             try:
                 counters = await asyncio.to_thread(self.sample, [task for task in tasks if task.pid])
@@ -52,7 +52,7 @@ class UsageSampler:
         await stream.send(UsageReport(request=request.request, at_ns=time.monotonic_ns(), tasks=counters))
 
     def sample(self, tasks: Sequence[TaskStatus]) -> tuple[TaskCounters, ...]:
-        """Return the usage of those tasks whose processes are on this host. Blocks on I/O."""
+        """Return the resource usage of those tasks whose processes are on this host. Blocks on I/O."""
         self._earlier_memory, self._memory = self._memory, {}
         table = ProcessTable(self._proc, self._memory_of)
         return tuple(filter(None, (self._measure(table, task) for task in tasks)))
@@ -83,8 +83,8 @@ class UsageSampler:
         return msgspec.structs.replace(counters, received_bytes=received, sent_bytes=sent)
 
     def _memory_of(self, process: Path, resident: int) -> int:
-        """Estimate a process's proportional memory from its resident memory. Measuring it walks the page tables, which takes
-        milliseconds per gigabyte.
+        """Estimate a process's proportional set size (PSS) from its resident set size. Measuring the PSS walks the page tables,
+        which takes milliseconds per gigabyte.
         """
         known, now = self._earlier_memory.get(process), time.monotonic()
         if known is None or now - known.at > MEMORY_SECONDS or abs(resident - known.resident) > known.resident * MEMORY_CHANGE:

@@ -1,4 +1,6 @@
-"""Deletes this node's copies of named volumes at the manager's request, after a user or a preview's end has removed them."""
+"""Deletes this node's copies of named volumes at the manager's request, after a user has removed them or their temporary
+preview stack has expired.
+"""
 
 from __future__ import annotations
 

@@ -258,7 +258,7 @@ def _targets(names: _ServiceNames | None) -> set[DnsTarget]:
 
 
 def _combined(service: NetworkService, tasks: Sequence[DnsEntry]) -> DnsEntry:
-    """Return the entry for a name that resolves to several tasks, given their own entries."""
+    """Return the DNS entry for a name that resolves to several tasks, by combining the entries of those tasks."""
     return DnsEntry(
         service=service.id,
         stack=service.stack,

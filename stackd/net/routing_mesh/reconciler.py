@@ -254,7 +254,8 @@ class RoutingMeshReconciler:
 def stale_flow_test(
     before: Sequence[MeshPort], after: Sequence[MeshPort], hosts: Collection[str], here: str
 ) -> Callable[[UdpFlow], bool]:
-    """Return the test for UDP conntrack entries that lead to no task after the routing mesh's ports have changed.
+    """Return a predicate that selects the UDP conntrack entries that no longer lead to a task after the routing mesh's ports
+    have changed.
 
     Such an entry points to a host that has no task for the port any more. Or it ends at this host, which has none, because the
     client began to send before the port was published.

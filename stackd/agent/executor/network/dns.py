@@ -176,7 +176,9 @@ class TaskResolver:
         return [one for one in record.networks if one.network in self._local_networks] if record else []
 
     def _start_local_table(self, name: str) -> None:
-        """Fill the node's own table of a network with the tasks that are on it, unless that table is maintained already."""
+        """Build the DNS table of a network from the tasks on this node that are attached to it, unless the table has been built
+        already.
+        """
         if name in self._local_networks:
             return
         self._local_networks.add(name)

@@ -154,7 +154,7 @@ class HostsFiles:
             self._write_stale()
 
     def _own_names(self, stack: str) -> set[tuple[str, str]]:
-        """Return the (network, name) pairs that belong to the stack's own services."""
+        """Return the (network, DNS name) pairs of the services in one stack, for the /etc/hosts files of its tasks."""
         own = (member.names for member in self._members.values() if member.stack == stack)
         return {(network, name) for networks in own for network, names in networks.items() for name in names}
 

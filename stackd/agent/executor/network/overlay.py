@@ -76,7 +76,7 @@ class OverlayNetworks:
 
     @property
     def warnings(self) -> tuple[NodeWarning, ...]:
-        """Return a warning if overlay networks are unavailable, or end at this node."""
+        """Return a warning if overlay networks are unavailable on this node, or can't reach other nodes."""
         if self.error:
             effect = "the node's tasks share one bridge, and have no virtual IPs or overlay networks"
             return (NodeWarning(code="net.mode.no_overlay", effect=effect, cause=self.error, hint=KERNEL_HINT),)
