@@ -1,4 +1,4 @@
-"""Dry runs of the engine in which something fails: the tasks of a new release, or a node."""
+"""Simulations that predict what happens to a cluster if the tasks of a new release crash, or if a node is lost."""
 
 from __future__ import annotations
 

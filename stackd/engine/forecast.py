@@ -254,7 +254,9 @@ class ForecastRun:
             self.result.lowest[service] = min(self.result.lowest.get(service, count), self._running[service])
 
     def _expect_verdict(self, rollout: Rollout, now: Instant) -> None:
-        """Queue the end of a canary, assuming that it passes, and that a user then continues the update at once."""
+        """In a simulated deployment, queue the end of a canary. The simulation assumes that the canary passes, and that a user
+        then continues the update at once.
+        """
         canary, service = rollout.canary, self._store.view.services.get(rollout.service_id)
         if canary is not None and canary.phase is CanaryPhase.OBSERVING:
             passed = JudgeCanary(

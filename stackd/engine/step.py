@@ -195,7 +195,9 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
 
 
 def _reconcile_beside_canary(draft: Draft, service: Service, scope: Scope) -> None:
-    """Keep the replicas of a service running with its previous spec, and its canary tasks with the new one."""
+    """Reconcile a service during a canary: its regular replicas keep the previous spec, and its canary tasks run the new
+    one.
+    """
     slots = SlotSet(draft, stable_version(service), scope, hides_canaries=True)
     reconcile_volumes(slots)
     for slot in draft.budgeted(service.id, slots):
@@ -207,7 +209,9 @@ def _reconcile_beside_canary(draft: Draft, service: Service, scope: Scope) -> No
 
 
 def _advance_run(slots: SlotSet, dirty: Dirty) -> None:
-    """Advance the run of a triggered job. After its end, have the job reconciled again if a new version has waited for that."""
+    """Advance the current run of a scheduled or manually started job. When the run ends, reconcile the job again if a new
+    version of it has been waiting.
+    """
     draft, service_id = slots.draft, slots.service.id
     triggered_jobs.reconcile(slots)
     service = draft.services.get(service_id) or slots.service
@@ -281,8 +285,8 @@ def _run_stage(draft: Draft, faults: dict[str, str], stage: str, work: Callable[
 
 
 def _unfreeze(draft: Draft) -> None:
-    """Resume reconciling all services that were frozen after an internal error, because a new leader's version may handle
-    them.
+    """Resume reconciling all services that were halted (frozen) after an internal error, because the new leader may run a
+    stackd version without that bug.
     """
     for service in [row for row in draft.services.values() if row.frozen]:
         draft.put(msgspec.structs.replace(service, frozen=""))

@@ -138,7 +138,9 @@ def _describe_overlap(view: View, subnet: str) -> str:
 
 
 def _free_v4(view: View, taken: UsedRanges) -> str:
-    """Return an unused IPv4 subnet that overlaps no route of any node. If there is none, return one that does."""
+    """Return an unused IPv4 subnet, preferably one that overlaps no entry in any node's routing table. If all unused subnets
+    overlap one, return one of those.
+    """
     default = Cluster(id="", created_at=view.now)
     cluster = view.cluster or default
     routes = UsedRanges(map(_range_of, _node_routes(view)))
@@ -151,7 +153,7 @@ def _free_v4(view: View, taken: UsedRanges) -> str:
 
 
 def _node_routes(view: View) -> dict[IPv4Network, NodeId]:
-    """Return the routes of all nodes, each with one node that has it."""
+    """Return the IP routes that the nodes' hosts have, each with one node that has it."""
     return {route: status.id for status in view.node_statuses.values() for route in reported_routes(status.description)}
 
 
@@ -160,7 +162,9 @@ def _range_of(route: IPv4Network) -> AddressRange:
 
 
 def hidden_routes(view: View) -> Iterator[tuple[Network, str, NodeId, IPv4Network]]:
-    """Yield each network whose subnet stackd has chosen and that overlaps a node's route, with the subnet, node and route."""
+    """Yield each network whose automatically chosen subnet overlaps an IP route of a node's host, with the subnet, node and
+    route.
+    """
     routes = _node_routes(view)
     routed = UsedRanges(map(_range_of, routes))
     for status in view.network_statuses.values() if routes else ():

@@ -1,4 +1,4 @@
-"""The invariant of canaries: until a canary has finished, and so after one has failed, the update replaces no old task."""
+"""Invariant check for canary updates: no old task is replaced until the canary has finished, and none at all if it fails."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from stackd.engine.state.view import View
 
 
 def check_canary(old: View, new: View, service: Service) -> Iterator[str]:
-    """Check that only canary tasks get the spec that a canary tests, and that no replica loses its running task to it.
+    """Check that only canary tasks run the new spec while a canary is in progress, and that no replica's running task is
+    stopped because of the canary.
 
     This covers the transition in which a canary fails and the service is paused or rolled back.
     """
@@ -34,7 +35,9 @@ def check_canary(old: View, new: View, service: Service) -> Iterator[str]:
 
 
 def _was_replaced(view: View, task: Task) -> bool:
-    """Return True if a running task was stopped although it may stay on its node and its slot has no other running task."""
+    """Return True if a running task was stopped although nothing evicted it from its node, and its replica has no other running
+    task.
+    """
     if task.is_canary or task.desired is not TaskState.SHUTDOWN or task_eviction_reason(view, task):
         return False
     tasks = view.tasks_in_slots(task.service_id, {slot_key(task)})

@@ -54,7 +54,9 @@ def _check_job(old: View, new: View, service: Service) -> Iterator[str]:
 
 
 def _check_runs(old: View, new: View, service: Service) -> Iterator[str]:
-    """Check that a triggered job gets tasks only during a run, and that a run starts only for an unserved scheduled time."""
+    """Check that a scheduled or manually started job gets tasks only during a run, and that no scheduled time starts a second
+    run.
+    """
     before = old.services.get(service.id)
     if service.runs is None or before is None or before.runs is None:
         return

@@ -92,13 +92,17 @@ def _maps_ports(requirements: TaskRequirements, info: NodeInfo) -> bool:
 
 
 def _has_executor(requirements: TaskRequirements, info: NodeInfo) -> bool:
-    """Return True if the node has the required executor. Every node can run images, except some with the process executor."""
+    """Return True if the node can run the task in the required way (the executor): with Docker, or as a process. Every node can
+    run images, except some nodes without Docker.
+    """
     executors = info.status.description.executors
     return requirements.executor in executors or (requirements.executor == CONTAINER and PROCESS not in executors)
 
 
 def _follows_assigned_executor(requirements: TaskRequirements, info: NodeInfo) -> bool:
-    """Return False for an older node that would reject the task, or run it on its own files instead of the image."""
+    """Return False for a node whose stackd is too old to be told which executor to use. It would reject the task, or run the
+    command directly on the host instead of in the image.
+    """
     description = info.status.description
     is_affected = requirements.assigned_executor == AUTO or PROCESS in description.executors
     return LEVEL_6_SPECS in description.features or not is_affected

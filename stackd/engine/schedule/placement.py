@@ -117,8 +117,8 @@ class _GroupPlacer:
             self.result.unplaced[task.id] = self._failure_on_all_nodes()
 
     def _old_node_if_as_good(self, task: Task, best: NodeInfo) -> NodeInfo:
-        """Return the node of the task that `task` replaces start-first, if it has room for both and is as good as `best` once
-        the old task has stopped. Otherwise return `best`.
+        """Choose the node for a start-first replacement: the old task's node if it has room for both tasks and ranks as well as
+        `best` once the old task has stopped, otherwise `best`. Otherwise return `best`.
         """
         own = self._nodes.get(self._beside[task.id]) if task.id in self._beside else None
         if own is None or self._failed_filter(own) is not None:

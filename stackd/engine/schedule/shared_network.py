@@ -1,4 +1,5 @@
-"""Schedules the tasks of a service with `network_mode: service:NAME` beside a running task of that service, the owner.
+"""Schedules the tasks of a service with `network_mode: service:NAME` on the node of a running task of the service NAME (the
+owner), whose network namespace they share.
 
 A task stays bound to that one task. Its node stops it when the owner's task ends (`agent.tasks.shared_networks`), and its
 replacement is scheduled here again. The service's `depends_on` names the owner, so each change of the owner causes a retry.
@@ -28,8 +29,8 @@ NO_NETWORK_OWNER = "schedule.network_owner"
 
 @dataclass(slots=True)
 class NetworkOwners:
-    """The result of looking for owners: the `tasks` to place, each bound to its owner's node if it has one in `owners`, and the
-    `blocked` ones, with the reason.
+    """The tasks to schedule for a service with `network_mode: service:NAME`. `owners` has the task whose network namespace each
+    of `tasks` will share, and to whose node it is bound. `blocked` has the tasks that must wait, with the reason.
     """
 
     tasks: list[Task]
@@ -38,14 +39,18 @@ class NetworkOwners:
     blocked: dict[TaskId, PlacementFailure] = field(default_factory=dict)
 
     def explain(self, task: Task, failure: PlacementFailure) -> PlacementFailure:
-        """Extend the scheduling failure of a task that was tried only on its owner's node."""
+        """Extend a scheduling failure's message for a task that could only run on the node of the task whose network namespace
+        it shares.
+        """
         return (
             replace(failure, message=f"must run beside {self.name}: {failure.message}") if task.id in self.owners else failure
         )
 
 
 def find_network_owners(view: View, service: Service, spec: TaskSpec, tasks: Sequence[Task]) -> NetworkOwners:
-    """Choose the task whose network namespace each of `tasks` is to share. A task that is bound to a node needs one there."""
+    """Choose the task whose network namespace each of `tasks` is to share. For a task that is already bound to a node, the
+    chosen task must run on that node.
+    """
     if not spec.network_of:
         return NetworkOwners(list(tasks))
     found = NetworkOwners([], view.full_service_name(service.stack, spec.network_of))
@@ -63,8 +68,9 @@ def find_network_owners(view: View, service: Service, spec: TaskSpec, tasks: Seq
 
 
 def beside_network_users(view: View, service: Service, spec: TaskSpec, tasks: list[Task]) -> tuple[TaskSpec, list[Task]]:
-    """Return the spec to schedule an owner with, and its tasks, narrowed to a node where the services that share its network
-    can run: one with their volumes, that satisfies their constraints. A need that no available node meets is left out.
+    """Restrict the placement of a service whose network namespace other services share (`network_mode: service:NAME`), and
+    return the adjusted spec and tasks. The node must have those services' volumes and satisfy their constraints. A requirement
+    that no available node meets is ignored.
     """
     if service.settings.replicas != 1:
         return spec, tasks
@@ -96,8 +102,9 @@ def _suits(view: View, spec: TaskSpec, node_id: NodeId) -> bool:
 
 
 def _joinable_tasks(view: View, owner: Service) -> list[Task]:
-    """Return the running tasks of `owner`, by slot, except those that an update is about to replace. The host's network is
-    never shared in this way, because that would bypass the host policy.
+    """Return the running tasks of the service `owner` whose network namespace other tasks may join, ordered by slot. Tasks that
+    an update is about to replace are left out. The host's network is never shared in this way, because that would bypass the
+    allowlist for host access.
     """
     wanted, is_updating = DesiredSpec(view, owner), active_rollout(view, owner) is not None
     tasks = [

@@ -3,7 +3,8 @@
 A canary task shares the slot of an old task. While the canary is unfinished, the other stages don't see canary tasks and
 reconcile the service with its previous spec. So no task but a canary has the new spec, even after a crash or a scale-up.
 
-The engine fails a canary whose task ends or doesn't start. It knows nothing of requests: that verdict is an input.
+The engine fails a canary whose task ends or doesn't start. It doesn't see HTTP requests: the leader judges those and submits
+its verdict as a command.
 """
 
 from __future__ import annotations
@@ -36,9 +37,9 @@ from stackd.spec.stack import FailureAction
 
 
 def begin_canary(draft: Draft, service: Service) -> None:
-    """Start a canary for a service that has just been changed, if it asks for one and the change replaces running tasks.
+    """Start the canary phase of an update, if the changed service has canary settings and the change replaces running tasks.
 
-    This is part of the change itself, so that a second change in the same batch can't take the untested spec for the stable
+    This is part of the change itself, so that a second change in the same batch can't mistake the untested spec for the stable
     one.
     """
     if service.settings.canary is None or service.previous is None or service.previous.spec == service.spec:
@@ -85,8 +86,8 @@ def check_canary(draft: Draft, service: Service) -> bool:
 
 
 def fill_canary(draft: Draft, service: Service) -> None:
-    """Create the missing canary tasks, and observe the canary once all of them run. Call this after the orchestrator, which
-    decides which slots exist.
+    """Create the missing canary tasks, and start the observation period once all of them are running. Call this after the
+    orchestrator, which decides which slots exist.
     """
     canary, rollout, settings = unfinished_canary(draft, service), draft.rollouts.get(service.id), service.settings.canary
     if canary is None or not canary.has_tasks or rollout is None or settings is None:
@@ -111,7 +112,7 @@ def fill_canary(draft: Draft, service: Service) -> None:
 
 
 def _free_slots(slots: SlotSet) -> list[Slot]:
-    """Return the slots that can get a canary task, starting with those that run an old task."""
+    """Return the replica slots that have no canary task yet and can get one, starting with those that run an old task."""
     view, wanted = slots.draft, slots.wanted
     free = [
         slot
@@ -124,7 +125,7 @@ def _free_slots(slots: SlotSet) -> list[Slot]:
 
 
 def record_verdict(draft: Draft, service: Service, rollout: Rollout, verdict: CanaryVerdict, result: str) -> Rollout:
-    """Store the verdict on a canary, and emit its event."""
+    """Store the result of a canary (passed, failed or not judged), and emit its event."""
     draft.event(f"canary.{verdict}", service.name, result, stack=service.stack, revision=service.revision)
     return put_canary(draft, rollout, verdict=verdict, result=result)
 
@@ -161,7 +162,9 @@ def put_canary(draft: Draft, rollout: Rollout, **fields: Any) -> Rollout:
 
 
 def restart_observations(draft: Draft) -> None:
-    """Observe each canary for its full time again, because a new leader has no request counts."""
+    """Restart the observation period of each canary, because a new leader has no request counts for the time before its
+    election.
+    """
     for service, rollout, canary in list(running_canaries(draft)):
         if canary.phase is CanaryPhase.OBSERVING and service.settings.canary is not None:
             put_canary(draft, rollout, until=after(draft.now, service.settings.canary.time_ns))

@@ -15,7 +15,9 @@ from stackd.engine.state.view import View
 
 
 def unfinished_canary(view: View, service: Service) -> Canary | None:
-    """Return the canary that keeps the service's update from replacing tasks, or None."""
+    """Return the service's canary if it has not finished, and so still keeps the update from replacing tasks. Otherwise return
+    None.
+    """
     rollout = view.rollouts.get(service.id)
     if rollout is None or rollout.canary is None or rollout.spec_version != service.spec_version:
         return None
@@ -38,7 +40,7 @@ def canary_tasks(view: View, service: Service) -> list[Task]:
 
 
 def stable_version(service: Service) -> Service:
-    """Return the service with the spec that its replicas keep while its canary is unfinished: the previous one."""
+    """Return the service with its previous spec, which its regular replicas keep running until the canary has finished."""
     previous = service.previous
     if previous is None:
         raise LookupError(f"{service.name} has a canary, but no previous spec")

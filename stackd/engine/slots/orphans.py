@@ -20,7 +20,9 @@ ORPHANED_AFTER = Duration(DAY)
 
 
 def orphan_lost(slots: SlotSet) -> None:
-    """Orphan the service's tasks on nodes that have been down for too long, and schedule a wake-up for the others."""
+    """Mark the service's tasks as orphaned if their node has been down for too long, and set a timer for those on nodes that
+    went down more recently.
+    """
     draft = slots.draft
     for task, node in list(_lost_tasks(slots)):
         due = after(node.at, ORPHANED_AFTER)

@@ -1,4 +1,5 @@
-"""Probation of a start-first replacement: the old task keeps running until the new one has stayed up (semantics 8).
+"""The waiting period (probation) of a start-first update: the old task keeps running until the new one has run for a while
+without failing (semantics 8).
 
 A program that crashes at startup is briefly running too, so the running state alone is no reason to stop the old task.
 """
@@ -20,7 +21,7 @@ rolling update waits this long after each new task starts, unless its `monitor` 
 
 def probation_end(view: View, service: Service, slot: Slot, task: Task) -> Instant:
     """Return the time until which the old task of a slot keeps running beside its running replacement `task`. Return 0 if that
-    time has passed, or if the task is no such replacement.
+    time has passed, or if `task` isn't a start-first replacement.
 
     A task without a health check must run for the `monitor` period. One with a health check has already passed a probe, and
     only waits out EARLY_FAILURE_WINDOW.

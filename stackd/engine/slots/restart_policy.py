@@ -18,8 +18,8 @@ def restart_policy_of(view: View, task: Task) -> RestartPolicy:
 def may_restart(view: View, task: Task) -> bool:
     """Return True if the restart policy allows replacing a task that has ended or been evicted.
 
-    Every restart counts as an attempt, including one after an eviction, but restarts after the task ended do not. A completed
-    run of a job is never repeated, regardless of the policy (semantics 7).
+    Every restart counts as an attempt, including one after an eviction. Only the restarts up to the time at which this task
+    ended are counted. A completed run of a job is never repeated, regardless of the policy (semantics 7).
     """
     policy = restart_policy_of(view, task)
     status = view.status_of(task.id)

@@ -141,8 +141,8 @@ def count_failures(slots: SlotSet) -> None:
 
 def progress_deadline(rollout: Rollout, config: UpdateConfig) -> Instant:
     """Return the time by which a rolling update must have replaced another task before it counts as stalled, or 0 if there is
-    no deadline. The `delay` between batches, the probation of start-first tasks, the time for which a canary runs and the
-    final `monitor` period do not count.
+    no deadline. The `delay` between batches, the time for which old and new tasks overlap in a start-first update, the time for
+    which a canary runs and the final `monitor` period do not count.
     """
     if rollout.canary is not None and rollout.canary.phase in (CanaryPhase.OBSERVING, CanaryPhase.WAITING):
         return Instant(0)

@@ -66,7 +66,9 @@ class SlotSet:
         return [slot for slot in self if scope is None or slot.key in scope]
 
     def visible(self, tasks: list[Task]) -> list[Task]:
-        """Return those of the service's `tasks` that this reconciliation is concerned with."""
+        """Return those of the service's `tasks` that this reconciliation handles, which excludes canary tasks if they are
+        hidden from it.
+        """
         return [task for task in tasks if not task.is_canary] if self._hides_canaries else tasks
 
     def get(self, key: SlotKey) -> Slot | None:

@@ -1,4 +1,5 @@
-"""The orchestrator of triggered jobs: it creates tasks only during a run, enforces the timeout, and records the result.
+"""The orchestrator of jobs that run on a schedule or by hand (triggered jobs): it creates tasks only during a run, enforces the
+timeout, and records the result.
 
 A run ends when it has nothing left to start and all its tasks have stopped. Runs are started in `admit.runs`.
 """
@@ -34,7 +35,9 @@ def current_run(service: Service) -> Run | None:
 
 
 def is_mid_run(view: View, service: Service) -> bool:
-    """Return True if a triggered job's run has got its first tasks, so that a new version of the job must wait for its end."""
+    """Return True if a scheduled or manually started run of a job already has tasks. A new version of the job must then wait
+    until the run ends.
+    """
     return current_run(service) is not None and has_started(view, service)
 
 
@@ -45,17 +48,17 @@ def tasks_of_run(view: View, service: Service, iteration: int) -> list[Task]:
 
 
 def put_runs(draft: Draft, service: Service, **fields: Any) -> Service:
-    """Change fields of a job's `Runs`, and return the job."""
+    """Change fields of the record of a job's runs (`Runs`), and return the updated job."""
     changed = replace(service, runs=replace(service.runs or Runs(), **fields))
     draft.put(changed)
     return changed
 
 
 def with_current_schedule(draft: Draft, service: Service) -> Service:
-    """Bring a job's `Runs` in line with its settings, and return the job.
+    """Update the record of a job's runs (`Runs`) to match its schedule settings, and return the job.
 
-    A new schedule counts from now, so that a deployment starts no run. If a job becomes triggered while its tasks run, those
-    are its first run.
+    A new schedule counts from now, so that a deployment starts no run. If an ordinary job becomes a scheduled or manual one
+    while its tasks are running, they count as its first run.
     """
     if not service.is_triggered:
         draft.put(service := replace(service, runs=None))
@@ -72,7 +75,7 @@ def with_current_schedule(draft: Draft, service: Service) -> Service:
 
 
 def reconcile(slots: SlotSet) -> None:
-    """Advance the current run of a triggered job, if it has one."""
+    """Advance the current run of a scheduled or manually started job, if it has one."""
     run = current_run(slots.service)
     if run is None:
         return
@@ -85,7 +88,9 @@ def reconcile(slots: SlotSet) -> None:
 
 
 def _within_deadlines(slots: SlotSet, run: Run) -> Run:
-    """Return the run with a result if a deadline has passed, and otherwise set a timer for it."""
+    """Check the deadlines of a job's run. If one has passed, return the run with its result set; otherwise set a timer for the
+    deadline.
+    """
     draft, service = slots.draft, slots.service
     assert service.settings.run is not None
     if timeout := service.settings.run.timeout_ns:
@@ -103,7 +108,7 @@ def _within_deadlines(slots: SlotSet, run: Run) -> Run:
 
 
 def _may_have_tasks(slots: SlotSet) -> bool:
-    """Return False while a run waits for the job's dependencies."""
+    """Return False while a job's run must not create tasks because it waits for the job's dependencies."""
     draft, service = slots.draft, slots.service
     if has_started(draft, service):
         return True
@@ -114,7 +119,7 @@ def _may_have_tasks(slots: SlotSet) -> bool:
 
 
 def _orchestrate(slots: SlotSet, run: Run) -> Run:
-    """Create the run's missing tasks. Return the run with its result if no task is left to wait for."""
+    """Create the missing tasks of a job's run. Return the run with its result if no task is left to wait for."""
     draft, service = slots.draft, slots.service
     if service.one_off is not None and service.one_off.awaits_client and not draft.has_tasks(service.id):
         slots.create_task(slots.open(jobs.FIRST_SLOT).key, "created, waiting for the client to attach", held=True)
@@ -141,7 +146,9 @@ def _failure_reason(view: View, task: Task) -> str:
 
 
 def _wind_down(slots: SlotSet, run: Run) -> None:
-    """Stop the remaining tasks of a run that has a result, and finish the run once they are down."""
+    """Stop the remaining tasks of a job's run whose result is already known, and mark the run as finished once they have
+    stopped.
+    """
     draft, service = slots.draft, slots.service
     slots.widen()
     unfinished = [task for task in tasks_of_run(draft, service, run.iteration) if not has_completed(draft, task)]

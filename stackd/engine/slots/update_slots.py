@@ -32,7 +32,7 @@ class UpdateSlot:
 
     `new` is the active task with the desired spec, if any, and `old` the other active tasks. `up` is True if an old task is
     starting or running. `clean_end` is True if the last task had the desired spec and needs no restart. `moving` is True if the
-    new task was allowed to start but is not running yet, or is on probation.
+    new task was allowed to start but is not running yet, or has not run long enough for the old task to be stopped.
     """
 
     slot: Slot
@@ -91,8 +91,8 @@ def _is_given_up(slots: SlotSet, update_slot: UpdateSlot) -> bool:
 
 
 def _is_in_transition(slots: SlotSet, slot: Slot) -> bool:
-    """Return True if a replica's replacement task has been allowed to start but is not running yet or on probation, so that
-    it counts against the update's parallelism.
+    """Return True if a replica counts against a rolling update's parallelism: its new task has been allowed to start, but is
+    not running yet or has not run long enough for the old task to be stopped.
 
     A task of an update that a newer one has superseded counts only once it is starting.
     """

@@ -97,7 +97,9 @@ def _update(slots: SlotSet) -> bool:
 
 
 def suspend_update(slots: SlotSet) -> None:
-    """Leave each replica of an interrupted update with one task, because the canary of a newer update is in progress."""
+    """Put a rolling update on hold while the canary of a newer update runs: remove each replica's surplus tasks, so that it
+    keeps one.
+    """
     update_slots = [update_slot for slot in slots if (update_slot := _prune_slot(slots, slot)) is not None]
     _remove_new_tasks(slots, update_slots)
 
@@ -113,9 +115,9 @@ def _is_open(view: View, service: Service) -> bool:
 def _prune_slot(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
     """Stop the tasks of a replica that a rolling update has made redundant, and return the replica's progress in the update.
 
-    All old tasks are redundant once the new one is running and has ended its probation. Before that, only the newest running
-    old task that is not on probation itself is kept, with its replacement if it is moving to another node.
-    Replacements created in advance for an outdated spec are removed.
+    All old tasks are redundant once the new one has run long enough to be trusted (its probation). Before that, only the newest
+    running old task that is not on probation itself is kept, with its replacement if it is moving to another node. Replacements
+    created in advance for an outdated spec are removed.
     """
     update_slot = update_slot_of(slots, slot)
     if update_slot is None or not update_slot.old:
@@ -143,7 +145,9 @@ def _runs(view: View, task: Task) -> bool:
 
 
 def _has_stayed_up(slots: SlotSet, slot: Slot, task: Task) -> bool:
-    """Return True if the task is running and not on probation. If it is on probation, set a timer for the end."""
+    """Return True if a new task is running and has run long enough for the task that it replaces to be stopped. If it hasn't
+    run that long yet, set a timer for that time.
+    """
     end = probation_end(slots.draft, slots.service, slot, task)
     slots.draft.wake(end, slots.service.id)
     return not end and _runs(slots.draft, task)
@@ -423,7 +427,7 @@ _CANARY_MESSAGES = {
 
 
 def _canary_note(rollout: Rollout) -> str:
-    """Return the suffix of a rollout's message that says that its canary has not passed, or ""."""
+    """Return a note to append to a rolling update's status message if its canary did not pass, or ""."""
     canary = rollout.canary
     if canary is None or canary.verdict in (None, CanaryVerdict.PASSED):
         return ""

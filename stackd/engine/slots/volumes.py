@@ -238,7 +238,7 @@ def release_copy(draft: Draft, copy: Volume, *holders: Holder) -> None:
 
 def _holder(service: Service, task: Task) -> Holder:
     """Return the record that names a task's slot as a user of a volume. It has the service's name, so a redeployed stack finds
-    its data. A one-off command stands for a replica of the service whose settings it has.
+    its data. A one-off command (`stackd run`) counts as a replica of the service whose settings it uses.
     """
     if service.one_off is not None:
         return Holder(service=service.one_off.service, slot=service.one_off.slot)

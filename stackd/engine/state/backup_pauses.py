@@ -1,4 +1,4 @@
-"""Pauses of a volume's scheduled backups after its data was replaced by a restore or given up by a release.
+"""Pauses of a volume's scheduled backups after its data was replaced by a restore, or abandoned with `stackd volume release`.
 
 The next backup would overwrite the restored dump, or store an empty volume in place of the day's snapshot. A pause belongs to
 the volume's name and is stored with the cluster, because it must outlive each copy. Only a user ends it.
@@ -22,14 +22,18 @@ def backup_pause(view: View, volume: str) -> BackupPause | None:
 
 
 def pause_backups(draft: Draft, volume: str, reason: PauseReason) -> None:
-    """Pause a volume's scheduled backups. An existing pause stays, unless it is that of a restore in progress."""
+    """Pause a volume's scheduled backups. An existing pause is kept, unless it belongs to a restore that is still in
+    progress.
+    """
     known = backup_pause(draft, volume)
     if known is None or known.reason is PauseReason.RESTORING:
         _replace_pause(draft, volume, (BackupPause(volume=volume, reason=reason, at=draft.now),))
 
 
 def pause_after_release(draft: Draft, copy: Volume) -> None:
-    """Pause the scheduled backups of a volume whose `copy` is given up, if it was or is to be backed up."""
+    """Pause a volume's scheduled backups after its data on one node (`copy`) was abandoned, if the volume has a backup or a
+    backup schedule.
+    """
     services: list[Service | None] = [draft.service_named(holder.service) for holder in copy.holders]
     if copy.backup is not None or any(one is not None and one.settings.backup is not None for one in services):
         pause_backups(draft, copy.name, PauseReason.RELEASED)

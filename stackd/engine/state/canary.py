@@ -26,7 +26,9 @@ class CanaryVerdict(enum.StrEnum):
 
 
 class Canary(Record):
-    """The canary of one rollout. `until` is the end of its observation. `result` explains the `verdict`."""
+    """The stored state of the canary phase of one rolling update. `until` is the end of the observation period. `result`
+    explains the `verdict`.
+    """
 
     needs_level: ClassVar[int] = 6
 

@@ -1,7 +1,7 @@
 """Comparison of stored services with their definitions in a deployment. No I/O.
 
-A stored task spec differs from the deployed one in ways that are no change of its definition: the counter of forced updates,
-and what the engine fills in, which is the content of external configs and secrets and the default Docker socket.
+A stored task spec differs from the deployed one in ways that don't count as a change: the counter of forced updates, and the
+values that stackd fills in (the content of external configs and secrets, and the default Docker socket).
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ def has_definition(view: View, service: Service, wanted: ServiceManifest) -> boo
 
 
 def is_same_spec(stored: TaskSpec, wanted: TaskSpec) -> bool:
-    """Return True if a service's stored task spec is the one that a deployment of `wanted` results in, whatever digest
-    its image tag is resolved to.
+    """Return True if deploying the definition `wanted` would give the task spec that the service already has, ignoring the
+    digest that its image tag was pinned to.
     """
     defined = as_defined(stored, wanted)
     container = msgspec.structs.replace(defined.container, digest=wanted.container.digest)
@@ -38,7 +38,9 @@ def is_same_spec(stored: TaskSpec, wanted: TaskSpec) -> bool:
 
 
 def as_defined(stored: TaskSpec, wanted: TaskSpec) -> TaskSpec:
-    """Return a service's stored task spec without the differences from `wanted` that are no change of its definition."""
+    """Return a service's stored task spec without the values that stackd has filled in itself, so that it can be compared with
+    the stack file's definition `wanted`.
+    """
     here, there = stored.container, wanted.container
     container = msgspec.structs.replace(here, configs=_unfilled(here.configs, there), secrets=_unfilled(here.secrets, there))
     socket = stored.docker_socket if wanted.docker_socket else ""

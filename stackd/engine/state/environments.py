@@ -7,12 +7,14 @@ from stackd.base.time import Duration, Instant
 
 
 class DeployEnvironment(Record):
-    """The environment that a deployment's stacks were loaded for. `name` is "" if there is none.
+    """The target environment of a deployment, such as staging, which selects the overlay files of its stacks. `name` is "" if
+    there is none.
 
-    - `external_volumes`: the volumes that the files mark `external`, and so share on purpose.
+    - `external_volumes`: the volumes that the files mark `external`, which other environments may therefore use too.
     - `preview_id`, `preview_ns`: set if the stacks are previews, which are removed after that time. Existing previews keep
       their own ID.
-    - `suffix`: what was appended to the stacks' names. Two suffixes are two environments, even with the same `name`.
+    - `suffix`: what was appended to the stacks' names. Deployments with different suffixes count as different environments,
+      even with the same `name`.
     """
 
     name: str = ""
@@ -24,7 +26,7 @@ class DeployEnvironment(Record):
 
 class Preview(Record):
     """A temporary stack, which is removed at `expires_at`. `volumes` are all that it has created, and are deleted with it.
-    Their names end with `id`, so none of them can be a volume that a node had before.
+    Their names end with `id`, so they can't collide with a volume that already exists on a node.
     """
 
     id: str

@@ -1,7 +1,7 @@
-"""Selection of what a service's tasks run: its image, or its command on a node's own files.
+"""Selection of how a service's tasks run: in its image, or directly on the host without an image.
 
 A spec may name the executor. Otherwise `Service.default_executor` applies, which `admit.default_executor` sets once, so that
-neither later commits nor new nodes change what a service means.
+neither later commits nor new nodes change how an existing service runs.
 """
 
 from __future__ import annotations
@@ -11,11 +11,13 @@ from stackd.engine.state.model import Service
 from stackd.spec.stack import AUTO, CONTAINER, TaskSpec
 
 PER_NODE = ""
-"""The choice with which a node with Docker runs the image, and a node without Docker runs the command on its own files."""
+"""The choice that each node decides: one with Docker runs the image, and one without runs the command directly on the host."""
 
 
 def chosen_executor(service: Service, spec: TaskSpec) -> str:
-    """Return `container`, `docker`, `process` or PER_NODE for the tasks of `service` that have the given spec."""
+    """Return how the tasks of `service` with the given spec are run (their executor): `container`, `docker`, `process`, or
+    PER_NODE if each node decides.
+    """
     if spec.executor not in ("", AUTO):
         return spec.executor
     if not has_command(spec):
@@ -26,5 +28,5 @@ def chosen_executor(service: Service, spec: TaskSpec) -> str:
 
 
 def has_command(spec: TaskSpec) -> bool:
-    """Return True if a task spec says what to run without the help of an image."""
+    """Return True if a task spec has its own command to run, and so doesn't depend on an image's default command."""
     return bool(spec.container.entrypoint or spec.container.command)

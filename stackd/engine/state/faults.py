@@ -1,5 +1,5 @@
-"""Containment of unexpected exceptions in the engine. The engine does no I/O and cannot log, so it stores or returns them as
-text.
+"""Isolation of unexpected exceptions in the orchestration engine, so that each affects only one object. The engine does no I/O
+and cannot log, so it stores or returns them as text.
 """
 
 from __future__ import annotations

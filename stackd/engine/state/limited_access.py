@@ -19,13 +19,15 @@ NamedObject = Network | Config | Secret
 
 
 def limit_of(view: View, principal: Principal) -> StackLimit | None:
-    """Return the stacks that a caller is limited to, or None if there is no such limit."""
+    """Return the stacks that a user's access is restricted to, or None if the caller may access all stacks."""
     user = view.users.get(principal.name) if principal.kind is PrincipalKind.CERTIFICATE else None
     return user.limit if user is not None else None
 
 
 class LimitedAccess:
-    """Answers what belongs to a limited user, for one state of the cluster."""
+    """Determines which objects belong to a user whose access is restricted to some stacks, for one version of the cluster
+    state.
+    """
 
     def __init__(self, view: View, limit: StackLimit) -> None:
         self.view = view
@@ -67,7 +69,9 @@ class LimitedAccess:
         return bool(name and stacks) and all(map(self.limit.covers, stacks))
 
     def has_pushed(self, image: PushedImage) -> bool:
-        """Return True if an image was pushed for all of the user's stacks, by this user or one with a wider limit."""
+        """Return True if an image was uploaded to the cluster for use by all of the user's stacks, either by this user or by
+        one who may access more stacks.
+        """
         return set(self.limit.stacks) <= set(image.stacks)
 
     @cached_property
@@ -77,7 +81,9 @@ class LimitedAccess:
 
     @cached_property
     def other_services(self) -> list[Service]:
-        """Return all versions of the services outside the user's stacks that run or may run without a new command."""
+        """Return the services outside the user's stacks, once for each version that they run or may switch to automatically:
+        the current one, a queued update or a rollback target.
+        """
         others = (service for service in self.view.services.values() if not self.limit.covers(service.stack))
         return [version for service in others for version in versions_of(self.view, service)]
 

@@ -10,7 +10,9 @@ MAX_AGE = Duration(3650 * DAY)
 
 
 class LogRetention(Record):
-    """The time for which a node keeps a removed task's log (0: not at all), and its space for all such logs."""
+    """The retention settings for the logs of removed tasks: how long a node keeps them (0: not at all), and how much disk space
+    they may use in total.
+    """
 
     age_ns: Duration = Duration(7 * DAY)
     max_bytes: int = 1 << 30

@@ -182,8 +182,8 @@ COMPOSE_KEYS_LEVEL = 6
 class Stack(Record, tag="stack"):
     """A deployed stack, identified by its name.
 
-    `ignored_keys` are the keys in its file that are not in effect. None means that it was deployed by a release or a client
-    that ignores keys such as `network_mode` without recording them.
+    `ignored_keys` are the keys in its file that are not in effect. None means that it was deployed by an older stackd or
+    client, which ignores keys such as `network_mode` without recording them.
     """
 
     name: str
@@ -244,12 +244,14 @@ class Service(Record, tag="service"):
 
     @property
     def is_triggered(self) -> bool:
-        """Return True for a job that runs on a schedule or by hand, and never because it was deployed."""
+        """Return True for a job that runs only on a schedule or when started by hand, and not when it is deployed."""
         return self.settings.run is not None
 
     @property
     def is_shutting_down(self) -> bool:
-        """Return True if the service was removed and no longer serves."""
+        """Return True if the service was removed and its tasks should stop. A removed service may first keep serving until its
+        replacement is ready.
+        """
         return self.removing and not self.keeps_serving
 
     @property

@@ -1,7 +1,7 @@
-"""The IPv4 routes that a node reports, so that new subnets don't hide the machines that its host reaches.
+"""The IPv4 routes that a node reports, so that a new network's subnet doesn't overlap addresses that the node's host can reach.
 
-They are one of the node's feature strings. Those are stored at every feature level, so a new cluster knows them before it
-allocates its first subnet.
+The routes are sent as one of the node's feature strings. Those are stored at every feature level, so a new cluster knows the
+routes before it allocates its first subnet.
 """
 
 from __future__ import annotations

@@ -64,13 +64,15 @@ def source_of(view: View, stack: str) -> str:
 
 
 def environment_of(view: View, stack: str) -> tuple[str, str]:
-    """Return the name and the suffix of a stack's environment. Either may be ""."""
+    """Return the name of the environment (such as staging) that a stack was deployed for, and the suffix appended to the
+    stack's name. Either may be "".
+    """
     row = view.stacks.get(stack)
     return (row.environment, row.suffix) if row is not None else ("", "")
 
 
 def is_preview(view: View, stack: str) -> bool:
-    """Return True if a stack exists and is a preview."""
+    """Return True if a stack exists and is a preview, that is, a temporary copy of another stack."""
     row = view.stacks.get(stack)
     return row is not None and row.preview is not None
 
@@ -136,9 +138,10 @@ def expand_volume_name(template: str, service: str, service_id: str = "") -> str
 
 
 def may_reach_volume(name: str, used: str) -> bool:
-    """Return True if a new mount of the volume `name` may get the volume that a service uses as `used`. Both may be templates.
+    """Return True if a new mount of the volume `name` could refer to the same volume as a service's existing mount `used`. Both
+    names may be templates.
 
-    A `used` template without a fixed beginning matches only itself, or it would block all names.
+    A `used` template without a literal prefix matches only itself, because it would otherwise match every name.
     """
     return name == used or (not used.startswith("{{") and _may_be_equal(name, used))
 
@@ -178,7 +181,9 @@ class Claims:
         return [claim for claim in self._hosts.get(route.host, ()) if claim.route.path == route.path]
 
     def on_host(self, host: str) -> list[RouteClaim]:
-        """Return the services' HTTP routes on a host name, on the wildcard that covers it, or on the names that it covers."""
+        """Return the services' HTTP routes whose host name overlaps the given one: the same name, a wildcard that matches it,
+        or, for a wildcard, the names that it matches.
+        """
         wildcard = _wildcard(host)
         if host == wildcard:
             return list(self._below.get(host, ()))

@@ -1,4 +1,5 @@
-"""Promotion: which commit a source with `after` may deploy, given the history of the source that it follows (design/031).
+"""Promotion of commits between git sources, such as from staging to production: which commit a source may deploy, given the
+history of the source that it follows with `after` (design/031).
 
 Nothing is queued. The answer is derived from the revisions of both sources, so a new leader finds the same one.
 """
@@ -16,7 +17,8 @@ _FAILURES = (RevisionState.FAILED, RevisionState.ROLLED_BACK)
 
 
 class Promotion(NamedTuple):
-    """The position of a source behind the one that it follows, its upstream.
+    """The commits that a git source (such as production) may deploy from the source that it follows, its upstream (such as
+    staging).
 
     - `commit`: the commit to deploy, which may be deployed already; "" if there is none yet.
     - `tested`: the upstream's revision of that commit, if it is still known.
@@ -29,15 +31,15 @@ class Promotion(NamedTuple):
 
 
 class _Trial(NamedTuple):
-    """A converged revision of the upstream, which ran until `ended_at`."""
+    """A successful deployment of a commit in the upstream git source (such as staging), which ran until `ended_at`."""
 
     revision: Revision
     ended_at: Instant
 
 
 def promotion_of(view: View, source: Source, now: Instant) -> Promotion:
-    """Return the commit that `source` may deploy at `now`: the newest one that has been healthy upstream for long enough. It
-    is never older than the source's current commit.
+    """Return the commit that the git source `source` may deploy at `now`: the newest one that has been healthy for long enough
+    in the source that it follows, such as staging. It is never older than the source's current commit.
     """
     history, own = revisions_of(view, source.after), revisions_of(view, source.name)
     order, trials = _replay(history, now)
@@ -60,12 +62,14 @@ def promotion_of(view: View, source: Source, now: Instant) -> Promotion:
 
 
 def revisions_of(view: View, source: str) -> list[Revision]:
-    """Return the revisions of a source, oldest first."""
+    """Return the deployment records (revisions) of a git source, oldest first."""
     return sorted((row for row in view.revisions.values() if row.source == source), key=lambda row: (row.created_at, row.id))
 
 
 def revisions_in_promotion(view: View) -> set[str]:
-    """Return the IDs of the revisions that promotions depend on. They must outlive the limits of the history."""
+    """Return the IDs of the deployment records (revisions) that are needed to decide which commits to promote from one git
+    source to another. They must be kept when the deployment history is trimmed.
+    """
     needed: set[str] = set()
     for source in (one for one in view.sources.values() if one.after):
         _, tested, pending = promotion_of(view, source, view.now)
@@ -75,8 +79,8 @@ def revisions_in_promotion(view: View) -> set[str]:
 
 
 def _replay(history: list[Revision], now: Instant) -> tuple[dict[str, int], list[_Trial]]:
-    """Return the time at which each commit arrived in a source, and the last trial of those that didn't fail and weren't undone
-    by a rollback.
+    """Go through a git source's deployment history. Return the time at which each commit arrived, and the last successful
+    deployment of each commit that has neither failed nor been rolled back.
     """
     order: dict[str, int] = {}
     trials: dict[str, _Trial] = {}
@@ -94,7 +98,9 @@ def _replay(history: list[Revision], now: Instant) -> tuple[dict[str, int], list
 
 
 def _ends(history: list[Revision], now: Instant) -> list[Instant]:
-    """Return the time until which each revision ran. A commit that changes no stack doesn't end the one before it."""
+    """Return the time until which each deployment in a git source's history was the one running. A commit that changes no stack
+    doesn't end the deployment before it.
+    """
     ends = [now] if history else []
     for row, following in zip(reversed(history[:-1]), reversed(history), strict=False):
         continues = following.manifests == row.manifests and following.healthy_since == following.created_at
@@ -109,7 +115,9 @@ def _has_passed(source: Source, trial: _Trial) -> bool:
 
 
 def _is_waived(source: Source, revision: Revision) -> bool:
-    """Return True if a user has let the commit of the upstream's latest revision through, knowing its result."""
+    """Return True if a user has approved promoting a commit at once, after its deployment in the upstream git source had
+    finished and its result was known.
+    """
     approval = source.approval
     if approval is None or not approval.at_once or approval.commit != revision.label:
         return False

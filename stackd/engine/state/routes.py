@@ -43,15 +43,15 @@ def has_ingress_node(view: View) -> bool:
 def routes_of(view: View, service: Service) -> tuple[Route, ...]:
     """Return the host names and paths of a service: those in its stack file, or else those derived from its labels.
 
-    Labels beyond the basic ones count only once the service has been deployed or changed by a release that reads them
-    (`Service.reads_label_rules`), so that an upgrade alone serves no new host name.
+    Advanced Traefik and Caddy labels, such as middlewares, count only once the service has been deployed or changed by a stackd
+    version that supports them (`Service.reads_label_rules`), so that an upgrade alone serves no new host name.
     """
     from_labels = label_routing if service.reads_label_rules else routes_from_labels
     return service.settings.routes or from_labels(view, service).routes
 
 
 def routers_of(view: View, service: Service) -> tuple[Router, ...]:
-    """Return the HTTP routes of a service with their rules."""
+    """Return the HTTP routes of a service with their rules, such as redirects and authentication."""
     if service.reads_label_rules and not service.settings.routes:
         return label_routing(view, service).routers
     return tuple(map(router_of, routes_of(view, service)))
@@ -67,7 +67,7 @@ def label_routing(view: View, service: Service) -> Routing:
 
 
 def cluster_middlewares(view: View) -> Mapping[str, Middleware]:
-    """Return the middlewares in the cluster's settings, by lower-case name."""
+    """Return the Traefik-style middlewares that the cluster's settings define for all HTTP routes, by lower-case name."""
     return dict(_read_all(view.cluster.ingress.middlewares).middlewares) if view.cluster is not None else {}
 
 
@@ -82,8 +82,8 @@ def _read_all(labels: Pairs) -> Routing:
 
 
 def routes_from_labels(view: View, service: Service) -> LabelRoutes:
-    """Return the routes in the basic Traefik and Caddy labels: from the service's labels, or else from its
-    container labels.
+    """Return the HTTP routes that a service's Traefik and Caddy labels define, without advanced settings such as middlewares.
+    Container labels are used only if the service's labels define no route.
     """
     found = _read(service.settings.labels)
     if found != _NOTHING:

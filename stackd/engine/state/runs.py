@@ -40,10 +40,10 @@ class Run(Record):
 
 
 class Runs(Record):
-    """The runs of a triggered job.
+    """The record of the runs of a job that starts on a schedule or by hand.
 
     - `current`, `last`: the run in progress, and the latest finished one.
-    - `served_until`: no scheduled time up to this one starts a run any more. It never decreases.
+    - `served_until`: scheduled times up to this one have been handled, and start no further run. It never decreases.
     - `schedule`, `time_zone`: the schedule that `served_until` belongs to.
     - `skipped`: the number of scheduled times that were skipped because of the current run.
     - `paused_at`, `paused_by`: set while the schedule is paused.
@@ -60,7 +60,7 @@ class Runs(Record):
 
 
 class OneOff(Record):
-    """The origin of a job that runs one command with the settings of the service named `service`.
+    """Marks a job as a one-off command (`stackd run`) that uses the settings of the service named `service`.
 
     `slot` is the replica of that service whose volumes it uses. With `awaits_client`, its task is prepared but not started.
     """

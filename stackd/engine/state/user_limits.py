@@ -15,7 +15,7 @@ _SECURE_URL = re.compile(
 
 
 class StackLimit(Record):
-    """The part of a cluster that a user is limited to. In a pattern, `*` matches any text.
+    """The restrictions of a user who may access only some stacks. In a pattern, `*` matches any text.
 
     - `stacks`: patterns of the names of the user's stacks.
     - `hosts`: patterns of the host names that those stacks may start to serve.

@@ -70,7 +70,8 @@ class NodeState(enum.StrEnum):
 
 
 class NodeWarning(Record):
-    """A reduced mode or a fault of a node that still runs tasks, such as published ports that use the userspace relay.
+    """A warning about a node that still runs tasks but lacks a feature or has a fault, such as published ports that go through
+    a userspace proxy.
 
     `effect` is a clause about the node that says what is lost, and `hint` says how to remove the `cause`. `is_outage` is True
     if traffic is lost.
@@ -84,10 +85,10 @@ class NodeWarning(Record):
 
 
 class PathReport(Record):
-    """The result of a node's probes on one path between nodes, such as "overlay" (`net.probes`).
+    """The result of a node's connectivity probes for one kind of traffic between nodes, such as "overlay" (`net.probes`).
 
-    It exists once the node has been sending probes on that path for a while. `silent` are the addresses of the nodes from which
-    none arrive.
+    It exists once the node has been sending those probes for a while. `silent` are the addresses of the nodes from which no
+    probes arrive.
     """
 
     path: str
@@ -343,8 +344,8 @@ class SentNotification(Record):
 
 
 class SkippedFile(Record):
-    """A file of a source that is not deployed, and why. `stack` is set if it is a stack with an error, not another kind of
-    file.
+    """A file in a git source that was not deployed, with the reason. `stack` is set if it is a stack file with an error, and is
+    empty for other kinds of files.
     """
 
     path: str
@@ -456,7 +457,9 @@ class PauseReason(enum.StrEnum):
 
 
 class BackupPause(Record):
-    """The pause of a volume's scheduled backups (`backup_pauses`)."""
+    """The record that a volume's scheduled backups are paused until a user resumes them, for example after a restore (see
+    `backup_pauses`).
+    """
 
     needs_level: ClassVar[int] = 6
 
@@ -468,7 +471,7 @@ class BackupPause(Record):
 class IngressSettings(Record):
     """The settings of the ingress proxies.
 
-    - `trusted_proxies`: the networks whose forwarded headers are believed.
+    - `trusted_proxies`: the networks whose X-Forwarded-* headers are trusted.
     - `header_limit`: the largest size of a request's or response's headers, in bytes.
     - `middlewares`: definitions that every route may name, in the form of Traefik labels.
     """
@@ -506,7 +509,8 @@ class PushedImage(Record):
     """An image that a user pushed directly to the cluster's managers instead of a registry.
 
     `content` identifies the stored image archive, and `ids` are its image IDs per platform. `renamed` is True if the archive
-    does not contain this name. `stacks` is set if a limited user pushed it, and has the patterns of the stacks that may run it.
+    does not contain this name. `stacks` is set if a user who is restricted to some stacks pushed it, and has the patterns of
+    the stacks that may run it.
     """
 
     needs_level: ClassVar[int] = 4
@@ -547,7 +551,7 @@ class IgnoredKey(Record):
 
 
 class StackKeys(Record):
-    """The keys that stay ignored when `stack` is deployed."""
+    """The keys in a stack file that stackd continues to ignore when `stack` is deployed."""
 
     stack: str
     ignored: tuple[IgnoredKey, ...] = ()

@@ -305,7 +305,7 @@ class View:
         return self._rows(Service, f"stack:{stack}")
 
     def one_offs_of_stack(self, stack: str) -> list[Service]:
-        """Return the jobs that run one-off commands with the settings of a stack's services."""
+        """Return the jobs that run one-off commands (`stackd run`) with the settings of a stack's services."""
         return self._rows(Service, f"one-offs:{stack}")
 
     def removed_services(self) -> list[Service]:
