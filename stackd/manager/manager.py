@@ -67,8 +67,8 @@ class ManagerDeps:
 
 class Manager:
     """Creates and connects all components of a manager; `run` starts them. `controllers` are background control loops to run on
-    the leader in addition to the built-in ones. `tags` and `previews` are what plans of commits need. `polls_usage` is off in
-    simulations, whose tasks have no processes to measure.
+    the leader in addition to the built-in ones. `tags` and `previews` are needed to compute the plan of a git commit without
+    deploying it. `polls_usage` is off in simulations, whose tasks have no processes to measure.
     """
 
     def __init__(

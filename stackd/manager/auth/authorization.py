@@ -94,7 +94,9 @@ class Authorizer:
             raise _expired(caller)
 
     def check_request(self, caller: Caller, method: AnyMethod, request: Any) -> None:
-        """Raise Refused("api.access.denied") or NotFound if a limited user's request names something outside the limit."""
+        """Raise Refused("api.access.denied") or NotFound if a user who is restricted to some stacks names an object outside
+        those stacks.
+        """
         if caller.limit is None or method.scope is None:
             return
         access, targets = LimitedAccess(self._view(), caller.limit), method.scope.targets(request)
@@ -103,9 +105,10 @@ class Authorizer:
         check_services_exist(access, targets)
 
     def filter_response(self, caller: Caller, method: AnyMethod, request: Any, response: Any) -> Any:
-        """Return the part of a response that the caller may see, or None if there is none.
+        """Return the part of an RPC response that the caller may see, or None if there is none.
 
-        The services that a stream names are checked again, because a name can pass to another stack while it is open.
+        The services that a streaming request names are checked again, because another stack may take over a service name while
+        the stream is open.
         """
         if caller.limit is None or method.scope is None:
             return response
@@ -191,8 +194,9 @@ class Authorizer:
         return role.within(user.role) if user is not None else role
 
     def _current_limit(self, principal: Principal, *, was_limited: bool) -> StackLimit | None:
-        """Return the stacks that a user is limited to now. A credential that was issued with a limit never becomes unlimited,
-        even if the user's record has lost the limit, for example in the snapshot of an older manager.
+        """Return the stacks that a user's access is currently restricted to. A credential that was issued to a restricted user
+        never grants access to all stacks, even if the user's record has lost the restriction, for example in a snapshot written
+        by an older stackd.
         """
         return limit_of(self._view(), principal) or (StackLimit(stacks=()) if was_limited else None)
 
@@ -283,7 +287,9 @@ def _too_many_streams(message: str) -> Refused:
 
 
 def _expired(caller: Caller) -> Unavailable:
-    """Return the error for an expired certificate. It is temporary for a client that logs in again."""
+    """Return the error for an expired client certificate. The error is retryable, because a client that uses OIDC can log in
+    again.
+    """
     message = f"the certificate of {caller.principal.name} has expired"
     return Unavailable("api.certificate.expired", message, hint="ask a cluster admin for a new certificate")
 

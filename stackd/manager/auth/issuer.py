@@ -108,8 +108,8 @@ class Issuer:
         return self._current_signer(row).issue(request, identity, self._clock.now(), life_ns)
 
     def issue_login(self, request: bytes, user: User, life_ns: Duration) -> bytes:
-        """Issue the certificate of a user who has logged in with an OIDC token. Unlike others, it may be valid for less than an
-        hour.
+        """Issue the certificate of a user who has logged in with an OIDC token. Unlike other certificates, it may be valid for
+        less than an hour.
         """
         row = self.row
         identity = UserIdentity(user.name, user.role, row.cluster, generation_of(user), user.limit is not None)

@@ -60,13 +60,13 @@ class IssuerKeys:
         self._fetches: defaultdict[str, _LastFetch] = defaultdict(_LastFetch)
 
     def cached(self, issuer: str) -> Keys:
-        """Return the keys of an issuer if they were fetched recently, or none."""
+        """Return an OIDC issuer's signing keys if they were fetched recently, and otherwise no keys."""
         last = self._fetches[issuer]
         is_recent = asyncio.get_running_loop().time() < last.started_at + MAX_AGE_SECONDS
         return last.result if is_recent and isinstance(last.result, tuple) else ()
 
     async def fetch(self, issuer: str) -> Keys:
-        """Return the keys that an issuer has now. Raises StackdError("login.issuer.unreachable")."""
+        """Fetch the current signing keys of an OIDC issuer. Raises StackdError("login.issuer.unreachable")."""
         time, last = asyncio.get_running_loop().time, self._fetches[issuer]
         asked_at = time()
         async with last.lock:
@@ -92,7 +92,9 @@ async def _try_fetch(issuer: str) -> Keys | StackdError:
 
 @cache
 def _trusted_cas() -> ssl.SSLContext:
-    """Return the TLS settings for all issuers. Loading the system's CAs takes longer than a fetch."""
+    """Return the TLS context that is shared by the requests to all OIDC issuers. It is cached, because loading the system's CAs
+    takes longer than a request.
+    """
     return tls_context()
 
 

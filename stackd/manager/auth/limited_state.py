@@ -1,4 +1,4 @@
-"""A copy of the cluster state without the objects of other stacks, from which the Docker API answers a limited user."""
+"""Filtered copies of the cluster state, from which the Docker API answers users who are restricted to some stacks."""
 
 from __future__ import annotations
 
@@ -10,14 +10,18 @@ from stackd.engine.state.view import TABLE_OF, View
 
 
 class LimitedStates:
-    """Builds the copies for limited users, and keeps them until the state changes. Clients poll while they wait."""
+    """Builds copies of the cluster state that hold only a restricted user's stacks. They are cached until the state changes,
+    because Docker clients poll.
+    """
 
     def __init__(self) -> None:
         self._index = -1
         self._copies: dict[StackLimit, View] = {}
 
     def view(self, store: Store, limit: StackLimit) -> View:
-        """Return the state with only the services, tasks, networks, configs and secrets that the limit covers."""
+        """Return a copy of the cluster state with only the services, tasks, networks, configs and secrets of the stacks that a
+        user may access.
+        """
         if store.index != self._index:
             self._index, self._copies = store.index, {}
         if limit not in self._copies:

@@ -48,8 +48,8 @@ class OidcLogin:
         self._refusals: Counter[tuple[str, bool]] = Counter()
 
     async def log_in(self, request: OidcLoginRequest) -> OidcLoginResponse:
-        """Issue a certificate for a valid token. Raises Refused("login.refused"), or StackdError with login.issuer.unreachable
-        or security.request.bad.
+        """Issue a user certificate in exchange for a valid OIDC token. Raises Refused("login.refused"), or StackdError with
+        login.issuer.unreachable or security.request.bad.
         """
         from stackd.security.id_tokens import InvalidToken, describe_job  # lazy: most managers never need it
 
@@ -70,7 +70,9 @@ class OidcLogin:
         return OidcLoginResponse(certificate=certificate, roots=self._issuer.roots, life_seconds=CERTIFICATE_LIFETIME // SECOND)
 
     async def _verify(self, token: str, binding: OidcBinding) -> Claims:
-        """Return the claims of a valid token. If no cached key has signed it, the issuer may have rotated its keys."""
+        """Verify an OIDC token and return its claims. If no cached key has signed it, fetch the issuer's keys again, because
+        they may have been rotated.
+        """
         from stackd.security.id_tokens import InvalidToken, check_issuer, verify_token
 
         audience = self._issuer.row.cluster

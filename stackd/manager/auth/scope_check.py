@@ -1,4 +1,4 @@
-"""Check that a request of a user who is limited to some stacks names only things of those stacks (`api.rpc.scope`)."""
+"""Checks that a user who is restricted to some stacks names only objects of those stacks in a request (`api.rpc.scope`)."""
 
 from __future__ import annotations
 
@@ -14,13 +14,15 @@ from stackd.spec.stack import ExternalKind
 
 
 def outside_limit(user: str, limit: StackLimit, action: str, hint: str = "") -> Refused:
-    """Return the error for an action that a user's limit doesn't cover."""
+    """Return the access-denied error for an action outside the stacks that a user is restricted to."""
     message = f"{user} may not {action}: the user is limited to the stacks {limit}"
     return Refused("api.access.denied", message, hint=hint or "use another token, or ask a cluster admin for access")
 
 
 def check_targets(access: LimitedAccess, user: str, targets: Targets) -> None:
-    """Raise Refused("api.access.denied") unless everything that a request names belongs to the limited user."""
+    """Raise Refused("api.access.denied") unless everything that a request names belongs to the stacks that the user is
+    restricted to.
+    """
     if targets.decrypts and not access.limit.decrypts:
         hint = "ask a cluster admin to add `--decrypt` to the user, which lets it read the encrypted files of all stacks"
         raise outside_limit(user, access.limit, "use files that are encrypted for the cluster", hint)
@@ -55,7 +57,7 @@ def _refused_actions(access: LimitedAccess, targets: Targets) -> Iterator[str]:
 
 
 def _services_meant_by(view: View, name: str) -> list[Service]:
-    """Return every service that any handler could take `name` for: by its name or ID, by a prefix of its ID, or by the name or
+    """Return every service that `name` could refer to in any RPC: by its name or ID, by a prefix of its ID, or by the name or
     ID prefix of one of its tasks.
     """
     if exact := [service for service in (view.service_named(name), view.services.get(name)) if service is not None]:
@@ -69,7 +71,7 @@ def _services_meant_by(view: View, name: str) -> list[Service]:
 
 
 def _objects_meant_by(view: View, kind: ExternalKind, name: str) -> list[NamedObject]:
-    """Return every network, config or secret that any handler could take `name` for."""
+    """Return every network, config or secret that `name` could refer to in any RPC."""
     files = view.configs if kind is ExternalKind.CONFIG else view.secrets
     rows: list[NamedObject] = [*view.networks.values()] if kind is ExternalKind.NETWORK else [*files.values()]
     exact = [row for row in rows if name.lower() in (row.name.lower(), row.id)]

@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 def filter_response(access: LimitedAccess, response: Any) -> Any:
-    """Return the part of a response that the limited user may see, or None if there is none."""
+    """Return the part of an RPC response that a user who is restricted to some stacks may see, or None if there is none."""
     if isinstance(response, StatusView):
         return _filter_status(access, response)
     if isinstance(getattr(response, "items", None), tuple):
@@ -27,14 +27,16 @@ def filter_response(access: LimitedAccess, response: Any) -> Any:
 
 
 def filter_dashboard(access: LimitedAccess, snapshot: DashboardSnapshot, before: DashboardSnapshot) -> DashboardSnapshot:
-    """Return the part of a dashboard snapshot that the limited user may see. `before` is the previous such part."""
+    """Return the part of a dashboard snapshot that a user who is restricted to some stacks may see. `before` is the result for
+    the previous snapshot.
+    """
     statuses = [filter_response(access, status) for status in snapshot.get("clusters", {}).values()]
     rows = {name: _visible(access, table.values()) for name, table in snapshot.items() if name in KEYS}
     return {name: build_table(name, views, before) for name, views in {**rows, "clusters": statuses}.items()}
 
 
 def is_visible(access: LimitedAccess, item: object) -> bool:
-    """Return True if the limited user may see one item of a response."""
+    """Return True if a user who is restricted to some stacks may see one item of an RPC response."""
     view, covers = access.view, access.limit.covers
     row: NamedObject | None
     match item:
@@ -65,7 +67,9 @@ def _visible(access: LimitedAccess, items: Iterable[T]) -> tuple[T, ...]:
 
 
 def _filter_status(access: LimitedAccess, status: StatusView) -> StatusView:
-    """Return the status of the user's stacks alone. It is built field by field, so that a new field is left out."""
+    """Return the cluster status reduced to the user's own stacks. It is built field by field, so that a field added in the
+    future is hidden by default.
+    """
     stacks, sources = _visible(access, status.stacks), _visible(access, status.sources)
     source_names = {source.name for source in sources}
     problems = tuple(

@@ -18,7 +18,7 @@ RECENT_NS = 30 * SECOND
 
 
 class Tally(NamedTuple):
-    """The number of requests, and of those among them that failed with 5xx or got no response."""
+    """A count of HTTP requests, and of how many of them failed with 5xx or got no response."""
 
     requests: int = 0
     errors: int = 0
@@ -28,7 +28,7 @@ class Tally(NamedTuple):
 
 
 class Comparison(NamedTuple):
-    """The responses of a canary and of the old tasks in the same period."""
+    """The request and error counts of a canary and of the old tasks over the same period."""
 
     new: Tally = Tally()
     old: Tally = Tally()
@@ -38,7 +38,7 @@ class Comparison(NamedTuple):
 
 
 class CanaryTraffic:
-    """The responses during one canary.
+    """The request and error counts collected during one canary.
 
     `total` and `recent` begin with the canary's first response. Otherwise an outage of a shared dependency would look worse
     for a canary that was slow to start. `missed` counts the responses of the old tasks until then.
@@ -61,7 +61,9 @@ class CanaryTraffic:
 
 
 class CanaryCounts:
-    """The traffic of all canaries. `changed` is set by each report that concerns one."""
+    """The request and error counts of all running canaries. `changed` is set whenever a node reports requests for one of
+    them.
+    """
 
     def __init__(self) -> None:
         self.changed = asyncio.Event()
@@ -72,7 +74,9 @@ class CanaryCounts:
         return found if found is not None and found.generation == rollout.generation else CanaryTraffic(rollout.generation)
 
     def record(self, now: Instant, responses: Iterable[tuple[TaskId, Counts]], view: View) -> None:
-        """Add one node's responses by task. Those of services without a canary and of earlier canaries are left out."""
+        """Add one node's request counts per task to the totals of the running canaries. Counts for services without a canary,
+        and for earlier canaries, are ignored.
+        """
         reports: dict[ServiceId, Comparison] = {}
         for task_id, counts in responses:
             task = view.tasks.get(task_id)
@@ -89,5 +93,5 @@ class CanaryCounts:
             self.changed.set()
 
     def retain(self, services: Iterable[ServiceId]) -> None:
-        """Forget the counts of all but these services."""
+        """Forget the canary request counts of all services except these."""
         self._traffic = {service: self._traffic[service] for service in services if service in self._traffic}

@@ -22,14 +22,14 @@ SAMPLE_NS = 5 * SECOND
 
 
 class Sample(NamedTuple):
-    """The responses that were reported from the time `at` until the next sample."""
+    """The counts of the HTTP responses that ingress proxies reported from the time `at` until the next sample."""
 
     at: Instant
     counts: Counts
 
 
 class Series:
-    """The responses of one route or task: their `total`, and the `samples` of the last HISTORY_NS, oldest first."""
+    """The HTTP response counts of one route or task: their `total`, and the `samples` of the last HISTORY_NS, oldest first."""
 
     def __init__(self) -> None:
         self.total: Counts = ()
@@ -43,7 +43,7 @@ class Series:
             self.samples.append(Sample(now, counts))
 
     def since(self, start: int) -> Counts:
-        """Return the sum of the samples that began at or after the time `start`."""
+        """Return the sum of the HTTP response counts in the samples that began at or after the time `start`."""
         return total_of(sample.counts for sample in self.samples if sample.at >= start)
 
 
@@ -65,7 +65,9 @@ class IngressActivity:
         self.canaries = CanaryCounts()
 
     def record(self, report: TrafficReport, routes: Container[str], view: View) -> None:
-        """Add a node's report, leaving out the counts of anything that isn't among `routes` or the cluster's tasks."""
+        """Add the HTTP request counts that a node has reported, ignoring those for routes that aren't in `routes` and for
+        unknown tasks.
+        """
         now = self._now()
         for name, counts in report.routes:
             if name in routes:
@@ -77,7 +79,9 @@ class IngressActivity:
 
     @property
     def has_full_history(self) -> bool:
-        """True once requests have been counted for HISTORY_NS. Until then, a lack of errors may only be a lack of data."""
+        """Return True once HTTP requests have been counted for HISTORY_NS. Until then, a lack of errors may only be a lack of
+        data.
+        """
         return self._now() - self._cleared_at >= HISTORY_NS
 
     def clear(self) -> None:

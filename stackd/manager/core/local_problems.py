@@ -16,7 +16,9 @@ MAX_SENDERS_SHOWN = 3
 
 
 def local_problems(description: NodeDescription) -> Iterator[ProblemView]:
-    """Yield the network problems that a node knows of without a manager. It can't tell a blocked path from a stopped peer."""
+    """Yield the network problems that a node knows of without a manager. The node can't tell whether a firewall blocks another
+    node's traffic or that node is down.
+    """
     name, firewall = description.hostname, Firewall(description.firewall, description.firewall_chain)
     yield from (warning_problem(name, warning) for warning in description.warnings)
     silent = (host for report in description.paths if report.path == OVERLAY for host in report.silent)

@@ -1,5 +1,5 @@
-"""The leader's part in keeping disks from filling with images: it tells the nodes which images they must keep, and removes old
-pushed images if the cluster has a retention period for them.
+"""The leader's side of image garbage collection: it tells the nodes which images they must keep, and removes old images that
+users pushed to the cluster, if a retention period is set.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ def retained_images(view: View) -> tuple[str, ...]:
 
 
 def expired_images(view: View, now: Instant) -> tuple[str, ...]:
-    """Return the pushed images that have outlived the cluster's retention period. A pushed image may be the only copy, so it
-    stays for as long as any task, service or revision that can be rolled back to names it.
+    """Return the images that users pushed to the cluster and that are older than its retention period. A pushed image may be
+    the only copy, so it is kept while a task, a service or a possible rollback target uses it.
     """
     cluster = view.cluster
     if cluster is None or not cluster.pushed_image_retention_ns:
@@ -79,7 +79,9 @@ def _names_of(image: str, digest: str) -> tuple[str, ...]:
 
 
 class ImageRetention:
-    """The controller for image retention. `announce` sends the names of the retained images to all connected nodes."""
+    """The leader's control loop that tells nodes which images to keep, and removes expired images that users pushed to the
+    cluster. `announce` sends the names of the retained images to all connected nodes.
+    """
 
     def __init__(self, writer: Writer, announce: Callable[[tuple[str, ...]], None]) -> None:
         self._writer = writer

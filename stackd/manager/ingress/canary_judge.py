@@ -1,4 +1,6 @@
-"""The controller that judges canaries by the requests that the ingress proxies report, and submits its verdicts."""
+"""The leader's control loop that decides whether each canary has passed or failed, from the request counts that the ingress
+proxies report.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,9 @@ CHECK_SECONDS = 0.5
 
 
 class CanaryJudge:
-    """Submits a verdict as soon as a canary answers clearly worse than the old tasks, or else when its time is up."""
+    """Decides whether each canary has passed: it fails as soon as its error rate is clearly higher than that of the old tasks,
+    and is otherwise judged at the end of its observation period.
+    """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
@@ -26,7 +30,7 @@ class CanaryJudge:
         self.controller = Controller("canaries", self._follow, (Rollout,))
 
     async def _follow(self) -> None:
-        """Judge the running canaries after each report of requests, until there are none."""
+        """Evaluate the running canaries each time that a node reports request counts, until no canary is running."""
         while True:
             self._counts.changed.clear()
             running = list(running_canaries(self._writer.view))

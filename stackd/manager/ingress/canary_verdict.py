@@ -1,4 +1,6 @@
-"""The verdict on a canary, from its responses and those of the old tasks (design/034). Pure."""
+"""Decides whether a canary has passed or failed, by comparing its HTTP error rate with that of the old tasks (design/034).
+Pure.
+"""
 
 from __future__ import annotations
 
@@ -22,8 +24,8 @@ MIN_REQUESTS = 20
 
 
 def judge(traffic: CanaryTraffic, *, old_tasks: int, is_due: bool) -> tuple[CanaryVerdict, str] | None:
-    """Return the verdict on a canary with its explanation. Before its time is up (`is_due`), return None unless it has
-    failed.
+    """Return whether a canary has passed, has failed or can't be judged, with an explanation. Until its observation period has
+    ended (`is_due`), return None unless it has failed.
     """
     for counts, chance, period in ((traffic.total, MAX_CHANCE, ""), (traffic.recent, MAX_RECENT_CHANCE, "the last ")):
         if is_worse(counts, chance):

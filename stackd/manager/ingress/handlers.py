@@ -28,7 +28,9 @@ from stackd.manager.ingress.key_labels import ACCOUNT, EXTERNAL_ACCOUNT
 
 
 def ingress_changes(request: IngressRequest | None) -> IngressChanges | None:
-    """Convert the ingress options of a `cluster update` request to the engine's input."""
+    """Convert the ingress options of a `cluster update` request to the fields of the command that changes the cluster's
+    settings.
+    """
     if request is None:
         return None
     middlewares = None if request.middlewares is None else pairs(request.middlewares)
@@ -95,8 +97,8 @@ def _updated_account(request: ClusterRequest, known: Acme | None, sealer: Secret
 
 
 def _with_external_account(acme: Acme, request: ClusterRequest, sealer: SecretSealer) -> Acme:
-    """Add the request's external account binding, if any. A CA binds only new accounts, so another key ID replaces the account
-    key.
+    """Add the request's external account binding (EAB) credentials, if any, to the ACME settings. A CA binds only new accounts,
+    so a different key ID also replaces the ACME account key.
     """
     key_id, text = request.acme_eab_kid, request.acme_eab_key.rstrip("=")
     if not key_id and not text:

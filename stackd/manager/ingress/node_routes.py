@@ -21,7 +21,9 @@ from stackd.spec.stack import TLS_OFF
 
 
 def ingress_route(view: View, resolved: ResolvedRoute, open_blob: OpenBlob) -> IngressRoute:
-    """Return a route for ingress nodes, without its tasks. Raises StackdError if its secret has no valid users."""
+    """Convert an HTTP route to the record that ingress nodes receive, without its backend tasks. Raises StackdError if the
+    secret for its basic authentication has no valid users.
+    """
     if resolved.problem is not None:
         return fixed_response(resolved, 503)
     rules, auth = resolved.rules, resolved.auth
@@ -39,7 +41,7 @@ def ingress_route(view: View, resolved: ResolvedRoute, open_blob: OpenBlob) -> I
 
 
 def fixed_response(resolved: ResolvedRoute, status: int) -> IngressRoute:
-    """Return a route that leads to no task, and for which the proxy answers `status`."""
+    """Return an HTTP route without backends, for which the ingress proxy always answers with the code `status`."""
     route, match = resolved.router.route, resolved.router.match
     return IngressRoute(
         host=route.host, path=route.path, service=resolved.service.name, secure=route.tls != TLS_OFF, match=match, status=status
@@ -47,7 +49,9 @@ def fixed_response(resolved: ResolvedRoute, status: int) -> IngressRoute:
 
 
 def excluded_routes(resolved: ResolvedRoute, served: Sequence[ResolvedRoute]) -> Iterator[IngressRoute]:
-    """Yield a route that answers 404 for each path that a router excludes, unless one of the `served` routes has that path."""
+    """Yield an HTTP route that answers 404 for each path that a Traefik router's rule excludes, unless one of the `served`
+    routes has that path.
+    """
     for path in resolved.router.excluded:
         is_taken = any(one.router.route.path == path and one.router.match is not PathMatch.EXACT for one in served)
         if path.startswith(resolved.router.route.path) and not is_taken:

@@ -1,4 +1,5 @@
-"""Completes the routers of services with what they refer to: middlewares, ports, secrets and authentication services. Pure.
+"""Resolves the references in services' HTTP routes and Traefik routers: middlewares, ports, secrets and authentication
+services. Pure.
 
 A route whose rules cannot all be resolved is kept with a `problem` and answers 503. Dropping it would hand its requests to the
 route for a shorter path, without the rules.
@@ -34,7 +35,7 @@ _REDIRECT_NAME = re.compile(r"(?!.*(auth|sso|allow|list)).*(redir|to.?https|http
 
 
 class AuthTarget(NamedTuple):
-    """The service and port that a route's forward authentication asks."""
+    """The service and port to which the ingress proxy sends a route's forward authentication requests."""
 
     service: Service
     port: int
@@ -42,7 +43,9 @@ class AuthTarget(NamedTuple):
 
 
 class ResolvedRoute(NamedTuple):
-    """A router of `service` with all of its rules. `secret` holds its users. `skipped` lists ignored settings."""
+    """An HTTP route of `service` with all of its rules, such as redirects and authentication, resolved. `secret` holds the
+    users for basic authentication. `skipped` lists ignored settings.
+    """
 
     service: Service
     router: Router
@@ -68,7 +71,7 @@ class ResolvedRoute(NamedTuple):
 
     @property
     def needs_rules(self) -> bool:
-        """Return True if a node that runs a release without rules cannot serve the route."""
+        """Return True if the HTTP route has rules, such as authentication, that a node with an older stackd cannot apply."""
         router = self.router
         is_plain = router.match is PathMatch.SEGMENTS and not router.https and not router.excluded
         return not is_plain or self.rules != NO_RULES or self.problem is not None
@@ -113,7 +116,9 @@ class RouteResolver:
         return list(best.values())
 
     def _guards(self, service: Service, router: Router, served: Sequence[ResolvedRoute]) -> Iterator[ResolvedRoute]:
-        """Yield blocked routes for the requests that an unusable router may restrict, but that another would serve."""
+        """Yield routes that block the requests meant for an unsupported Traefik router, if it may restrict access and one of
+        the `served` routes would otherwise let those requests through.
+        """
         for host in dict.fromkeys(one.host for one in served if router.route.host in ("", one.host)):
             route = msgspec.structs.replace(router.route, host=host, port=served[0].port or 80)
             guard = self._resolve(service, router._replace(route=route))
@@ -154,7 +159,9 @@ class RouteResolver:
         return found
 
     def _default_port(self, service: Service) -> int:
-        """Return the port for labels that give none, or 0: the lowest in `expose`, in the image, or in `ports`."""
+        """Return the backend port for a route whose labels set none: the lowest port in `expose`, else in the image, else in
+        `ports`, or 0.
+        """
         if service.settings.exposed_ports:
             return min(service.settings.exposed_ports)
         view = self._view
@@ -212,7 +219,9 @@ class RouteResolver:
 
     @cached_property
     def _definitions(self) -> dict[tuple[str, str], list[tuple[str, Middleware]]]:
-        """Return the middlewares in all services' labels, each with its stack, by source and name."""
+        """Return the Traefik middlewares that the services' labels define, each with its stack, keyed by git source and
+        name.
+        """
         found = defaultdict(list)
         for service in self._services:
             for name, middleware in label_routing(self._view, service).middlewares:
@@ -262,7 +271,9 @@ class RouteResolver:
 
     @cached_property
     def _auth_targets(self) -> dict[str, list[AuthTarget]]:
-        """Return the services by each of their DNS names (with port 0), and by the host names that are routed to them."""
+        """Return an index of the services that a forward authentication URL may refer to: by DNS name (with port 0), and by
+        routed host name.
+        """
         found = defaultdict(list)
         for service in self._services:
             row = self._view.specs.get(service.spec)
@@ -279,13 +290,16 @@ class RouteResolver:
         return found
 
     def _providers(self, user: Service, stacks: set[str]) -> set[str]:
-        """Return the `stacks` whose definition of a name counts for a service: those in its environment, if any are."""
+        """Return those of `stacks` whose middleware or authentication service a service may use. Stacks in the same
+        environment, such as staging, are preferred.
+        """
         view, usable = self._view, {stack for stack in stacks if self._may_provide(stack, user)}
         return {stack for stack in usable if environment_of(view, stack) == environment_of(view, user.stack)} or usable
 
     def _may_provide(self, stack: str, user: Service) -> bool:
-        """Return True if a service may use a stack's middlewares and authentication services. A preview has copies of its
-        original's, which must not replace those for ordinary stacks or make their names ambiguous.
+        """Return True if a service may use a stack's middlewares and authentication services. A temporary preview stack has
+        copies of those of its original stack. Ordinary stacks must not use the copies, and the copies must not make names
+        ambiguous.
         """
         return is_preview(self._view, user.stack) or not is_preview(self._view, stack)
 
@@ -317,7 +331,9 @@ def _outranks(one: Router, other: Router) -> bool:
 
 
 def _stricter(one: ResolvedRoute, other: ResolvedRoute) -> ResolvedRoute:
-    """Return the route to serve of two that one service has for a path, with a note if that loses the other's access rules."""
+    """Choose between two routes that one service defines for the same path. If the other route has different access rules, add
+    a warning that they are ignored.
+    """
     winner, loser = (one, other) if _replaces(one, other) else (other, one)
     if not loser.rules.restricts_access or loser.rules.access == winner.rules.access:
         return winner
@@ -342,9 +358,11 @@ def _replaces(one: ResolvedRoute, other: ResolvedRoute) -> bool:
 
 
 def choose_routes(routes: Sequence[ResolvedRoute]) -> dict[tuple[ServiceId, str], ResolvedRoute]:
-    """Given all routes of one host name, return the route that gets the requests of each, by service ID and route key.
+    """Given all HTTP routes of one host name, return for each the route that actually receives its requests, keyed by service
+    ID and route key.
 
-    That is the route itself, unless one with a higher priority covers it, or an older service has the same path.
+    That is the route itself, unless a route with a higher priority matches all its requests, or a service that was created
+    earlier has the same path.
     """
     ordered = sorted(routes, key=lambda one: (one.service.created_at, one.service.id))
     with_priority = [one for one in ordered if one.router.priority]
@@ -360,7 +378,9 @@ def choose_routes(routes: Sequence[ResolvedRoute]) -> dict[tuple[ServiceId, str]
 
 
 def resolve_all(view: View) -> list[tuple[ResolvedRoute, ResolvedRoute]]:
-    """Return every route in the cluster, each with the route that gets its requests, sorted by name."""
+    """Return every HTTP route in the cluster, sorted by name. Each is paired with the route that actually receives its
+    requests, which differs if another route takes precedence.
+    """
     resolver, by_host = RouteResolver(view), defaultdict(list)
     for service in view.services.values():
         for route in resolver.routes(service) if not service.removing else ():

@@ -52,7 +52,9 @@ _NO_SERVICE = "(needs a newer stackd)"
 
 
 class _Entry(NamedTuple):
-    """A route as ingress nodes are sent it, without its tasks, and the route of the service that it comes from."""
+    """An entry in the HTTP route table: the route in the form sent to ingress nodes, without backend tasks, and the service's
+    route that it was built from.
+    """
 
     site: IngressRoute
     source: ResolvedRoute
@@ -159,7 +161,9 @@ class RouteTable:
         return changed
 
     def _without_port(self, tasks: Iterable[TaskId]) -> set[ServiceId]:
-        """Return the services of these tasks whose labels give no port, so that it may come from a task's image."""
+        """Return the services of these tasks that have a route without a port. That port may then come from the ports that a
+        task's image exposes.
+        """
         services = {task.service_id for task in map(self._view.tasks.get, tasks) if task is not None}
         return {id for id in services if any(not one.router.route.port for one in self._resolved.get(id, ()))}
 
@@ -167,7 +171,8 @@ class RouteTable:
         """Yield the messages that configure a node's HTTP ingress proxy with the routes and certificates in `names` (by default
         all), split to fit the message size limit.
 
-        A node that doesn't enforce rules (`has_rules`) gets no task for any path of a host name that has one.
+        If the node's stackd is too old to enforce route rules such as authentication (`has_rules` is False), it gets no
+        backends for any path of a host name that uses such a rule.
         """
         ports = ingress_ports(self._view.nodes.get(node_id))
         if ports is None:
@@ -224,7 +229,7 @@ class RouteTable:
             return b""
 
     def _route(self, key: str, node_id: NodeId) -> IngressRoute:
-        """Return a route with the tasks that a node can reach, or the instruction to delete it."""
+        """Return an HTTP route with the backend tasks that an ingress node can reach, or an instruction to delete the route."""
         entry = self._entries.get(_host_of(key), {}).get(key)
         if entry is None:
             host, slash, path = key.removesuffix("?").partition("/")
@@ -288,7 +293,9 @@ class RouteTable:
         return self._faults.attempt(work, lambda: resolver.routes(service), blocked)
 
     def _update_host(self, host: str) -> set[str]:
-        """Choose the routes that are served for a host name. If any has changed, return the keys of all former and new ones."""
+        """Recompute which HTTP routes are served for a host name. If any has changed, return the keys of all its previous and
+        current routes.
+        """
         claims = [one for routes in self._claims[host].values() for one in routes]
         before = self._entries.pop(host, {})
         for key, (site, source) in before.items():
@@ -315,7 +322,7 @@ class RouteTable:
         return set() if _summary(before) == _summary(entries) else before.keys() | entries.keys()
 
     def _site(self, route: ResolvedRoute) -> IngressRoute:
-        """Return what ingress nodes are sent for a route, without its tasks."""
+        """Return an HTTP route in the form that is sent to ingress nodes, without its backend tasks."""
 
         def build() -> IngressRoute:
             try:
@@ -364,7 +371,7 @@ class RouteTable:
 
 
 def _pieces(routes: Iterable[tuple[str, IngressRoute | None]]) -> Iterator[dict[str, IngressRoute | None]]:
-    """Split routes, by key, into at least one message's worth."""
+    """Split HTTP routes into groups that each fit into one message. Yield at least one group, even if it is empty."""
     piece: dict[str, IngressRoute | None] = {}
     size = 0
     for key, route in routes:
@@ -385,7 +392,9 @@ def _services_behind(route: ResolvedRoute) -> set[ServiceId]:
 
 
 def _summary(entries: Mapping[str, _Entry]) -> object:
-    """Return what decides whether the routes of a host name have to be sent again."""
+    """Return a summary of a host name's HTTP routes, which is compared to decide whether they must be sent to the ingress nodes
+    again.
+    """
     return {key: (site, _services_behind(source), source.router.route.tls) for key, (site, source) in entries.items()}
 
 

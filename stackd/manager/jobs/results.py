@@ -1,4 +1,4 @@
-"""The result of a run as `stackd run` reports it. Pure."""
+"""Computes the result of a job's run, as `stackd run` reports it. Pure."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ _EXEC_ERRORS = {"permission denied": 126, "not found": 127, "no such file": 127}
 
 
 class Outcome(NamedTuple):
-    """The exit code of a finished run. `error` says why it did not complete, unless the exit code says it all."""
+    """The exit code of a job's finished run. `error` says why it did not complete, unless the exit code is explanation
+    enough.
+    """
 
     exit_code: int
     error: str = ""
@@ -48,7 +50,9 @@ def _of_run(run: Run) -> Outcome:
 
 
 def _of_tasks(view: View, job: Service) -> Outcome | None:
-    """Return the outcome of a job that deployments run. One that is retried without limit has it at its first failure."""
+    """Return the outcome of an ordinary job, which runs when it is deployed, or None while it is in progress. A job that is
+    retried without limit counts as failed at its first failure.
+    """
     runs = runs_of(view, job)
     if runs.number_completed >= max(wanted_completions(view, job), 1):
         return Outcome(0)
@@ -64,6 +68,8 @@ def _of_tasks(view: View, job: Service) -> Outcome | None:
 
 
 def _code(exit_code: int | None, error: str) -> int:
-    """Return the non-zero exit code for a task that did not complete. A program that couldn't be executed gets a shell's."""
+    """Return the non-zero exit code for a task that did not complete. If the program couldn't be executed, use the code that a
+    shell would return.
+    """
     causes = (code for words, code in _EXEC_ERRORS.items() if "exec" in error and words in error.lower())
     return exit_code or next(causes, EXIT_NO_CODE)

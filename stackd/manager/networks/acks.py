@@ -110,8 +110,9 @@ class AckTracker:
         return math.inf if self._slowest is None else behind[self._slowest]
 
     def may_advance(self, node_id: NodeId) -> bool:
-        """Return False if an acknowledgement from this node can't raise `settled`, because another node is still as far behind.
-        Otherwise each of the N acknowledgements of a change would cost a pass over all N nodes.
+        """Return False if an acknowledgement from this node can't raise the log index that all nodes have acknowledged
+        (`settled`), because another node is at least as far behind. Without this shortcut, each of the N acknowledgements of a
+        change would cost a pass over all N nodes.
         """
         return self._slowest in (None, node_id) or node_id in self._late
 
@@ -127,7 +128,7 @@ class AckTracker:
 
 def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
     """Return those of the `stopping` tasks whose connections are worth draining: they have a network or a published port, and
-    another running task of their service, or the service that has its host name now, can take over the clients.
+    another running task of their service, or another service that now serves the same host name, can take over the clients.
     """
     has_replacement: dict[ServiceId, bool] = {}
     found = []

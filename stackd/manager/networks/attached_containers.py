@@ -35,7 +35,9 @@ class AttachedContainerHandlers:
         return cluster.FoundNetwork(id=network.id, name=network.name, attachable=spec.attachable, internal=spec.internal)
 
     def _name_of(self, word: str) -> str:
-        """Return the name of the only network whose ID starts with `word`, unless `word` is a name already."""
+        """Return the name of the network that `word` refers to: `word` itself if it is a network's name, or else the name of
+        the only network whose ID starts with it.
+        """
         networks = self._writer.view.networks
         found = [] if not word or word in networks else [one.name for one in networks.values() if one.id.startswith(word)]
         return found[0] if len(found) == 1 else word

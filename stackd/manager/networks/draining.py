@@ -113,7 +113,7 @@ class ConnectionDrainer:
         return self._latencies.percentile(share)
 
     def acknowledged(self, node_id: NodeId) -> None:
-        """Release the tasks that waited only for the acknowledgement that a node has just sent."""
+        """Allow draining tasks to stop if they were waiting only for the routing acknowledgement that a node has just sent."""
         if self._tracker.may_advance(node_id):
             self.release_drained()
 

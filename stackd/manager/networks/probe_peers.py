@@ -1,4 +1,4 @@
-"""The nodes that exchange probes, and the paths between them on which none arrive. No I/O."""
+"""Connectivity probes between nodes: which nodes probe each other, and where probes fail to arrive. No I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from stackd.net.probes.paths import PATH_NAMES, PROBES_FEATURE, ProbePeers, choo
 
 
 class ProbeRing:
-    """Index of the addresses of the nodes that take part in probes."""
+    """Index of the addresses of the nodes that send each other connectivity probes."""
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -23,7 +23,9 @@ class ProbeRing:
         self._sorted = sorted(set(self._hosts.values()))
 
     def notice(self, changes: Changes) -> bool:
-        """Update the index from an applied Raft log entry. Return True if any node's peers may have changed."""
+        """Update the index of the nodes that send connectivity probes from an applied Raft log entry. Return True if any node's
+        peers may have changed.
+        """
         nodes = [row.id for row in changes.puts if isinstance(row, NodeStatus)]
         nodes += [NodeId(key) for table, key in changes.deletes if table == "node_statuses"]
         hosts = {node: _probing_host(self._view.node_statuses.get(node)) for node in nodes}
@@ -34,13 +36,15 @@ class ProbeRing:
         return True
 
     def peers_of(self, node: NodeId) -> ProbePeers:
-        """Return the nodes with which a node exchanges probes."""
+        """Return the nodes with which a node exchanges connectivity probes."""
         return choose_peers(self._hosts.get(node, ""), self._sorted)
 
 
 @dataclass(frozen=True, slots=True)
 class BlockedPath:
-    """A path on which the probes of `senders` don't arrive at `receiver`."""
+    """A kind of traffic between nodes, such as VXLAN, for which the connectivity probes of `senders` don't arrive at
+    `receiver`.
+    """
 
     path: str
     receiver: NodeStatus
@@ -48,9 +52,9 @@ class BlockedPath:
 
 
 def blocked_paths(view: View) -> Iterator[BlockedPath]:
-    """Yield the paths on which a node misses the probes of others.
+    """Yield each kind of traffic for which a node doesn't receive the connectivity probes of other nodes.
 
-    A sender counts only if it is ready and reports that it sends on the path. Otherwise its silence says nothing about the
+    A sender counts only if it is ready and reports that it sends those probes. Otherwise its silence says nothing about the
     network.
     """
     ready = [status for status in view.node_statuses.values() if status.state is NodeState.READY]

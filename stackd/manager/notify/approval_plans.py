@@ -1,4 +1,4 @@
-"""Adds the plan of a waiting commit to the notifications that ask for its approval."""
+"""Adds the deployment plan of a git commit to the notifications that ask a user to approve that commit."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ News = tuple[Notification, SentNotification]
 
 
 async def with_plans(due: Sequence[News], planner: SourcePlanner | None) -> Sequence[News]:
-    """Return the notifications, with the plan as a viewer sees it in those about approvals."""
+    """Return the notifications, adding the deployment plan to those that ask for an approval. The plan shows only what a user
+    with the viewer role may see.
+    """
     if planner is None:
         return due
     sources = {news.subject for news, _ in due if news.kind == "approval"}

@@ -23,7 +23,9 @@ MAX_LINE_LENGTH = 500
 
 
 class PlanReport(NamedTuple):
-    """The status and comment of a pull request. `summary` has no user's text. Only `lines` add a comment."""
+    """The commit status and comment that report a pull request's deployment plan. `summary` contains no user-supplied text. A
+    comment is posted only if there are `lines`.
+    """
 
     outcome: Outcome
     summary: str
@@ -34,7 +36,9 @@ FORK_REPORT = PlanReport(Outcome.SUPERSEDED, "Not planned: the pull request come
 
 
 def plan_report(plan: PlanView) -> PlanReport:
-    """Report a plan. It fails if any part of the merge could not be deployed."""
+    """Build the commit status and comment for a pull request's deployment plan. The status is a failure if any part of the
+    change could not be deployed.
+    """
     if plan.refused:
         return PlanReport(Outcome.FAILED, "The cluster would refuse this change", plan.outline)
     if not (plan.changes or plan.held_prune or plan.skipped):
@@ -50,8 +54,8 @@ def plan_report(plan: PlanView) -> PlanReport:
 
 
 def error_report(error: StackdError) -> PlanReport:
-    """Report a plan that could not be made. Unless the pull request is at fault, the status stays pending, and the message,
-    which may describe the cluster's hosts, is left out.
+    """Build the commit status and comment for a pull request whose deployment plan could not be computed. Unless the pull
+    request is at fault, the status stays pending, and the message, which may describe the cluster's hosts, is left out.
     """
     if isinstance(error, SpecErrors):
         lines = tuple(f"error: {one.position or 'stack files'}: {one.message}" for one in error.problems)
@@ -62,7 +66,9 @@ def error_report(error: StackdError) -> PlanReport:
 
 
 def comment_text(marker: str, source: str, report: PlanReport, hostnames: Iterable[str]) -> str:
-    """Return the Markdown of a comment. It starts with `marker`, and names none of the nodes."""
+    """Return the Markdown of the pull request comment that shows a deployment plan. It starts with `marker`, and contains no
+    host names of nodes.
+    """
     names = "|".join(map(re.escape, sorted(filter(None, hostnames), key=len, reverse=True)))
     lines = masked(report.lines, {rf"(?<![\w-])(?:{names})(?![\w-])": "a node"} if names else {})
     kept: list[str] = []

@@ -42,7 +42,9 @@ REPLAN_INTERVAL = 15 * MINUTE
 
 @dataclass(slots=True)
 class _Progress:
-    """The inputs and the report of the last plan of one source's pull requests, by number, and when to list them again."""
+    """The state of planning one git source's pull requests: the inputs and the report of each one's last plan, by number, and
+    when to list the pull requests again.
+    """
 
     not_before: Instant = Instant(0)
     inputs: dict[int, object] = field(default_factory=dict)
@@ -50,8 +52,8 @@ class _Progress:
 
 
 class PullRequestPlans:
-    """Plans a pull request again when it, its target branch or the cluster has changed. `on_result` gets the name of
-    the source and the error, or None, after each attempt.
+    """Posts a deployment plan on each open pull request, and computes it again when the pull request, its target branch or the
+    cluster has changed. `on_result` gets the name of the source and the error, or None, after each attempt.
     """
 
     def __init__(
@@ -82,7 +84,9 @@ class PullRequestPlans:
                 self.controller.start_job(source.name, partial(self.update, source, status.outlets))
 
     async def update(self, source: Source, settings: NotificationSettings) -> None:
-        """Bring the plans on a source's pull requests up to date. Raises the first StackdError of the forge."""
+        """Bring the deployment plans that are posted on a git source's pull requests up to date. Raises the first StackdError
+        from the git host's API.
+        """
         progress, delay = self._progress[source.name], min(source.interval_ns or DEFAULT_INTERVAL, MAX_INTERVAL)
         try:
             await self._update_all(source, settings, progress)
@@ -145,7 +149,9 @@ class PullRequestPlans:
             return error_report(error)
 
     async def _put_comment(self, client: ForgeClient, source: Source, pull: PullRequest, report: PlanReport) -> None:
-        """Add or edit the comment. Its marker is keyed, so that no one can post a comment with that marker first."""
+        """Add or edit the pull request comment that shows the deployment plan. The marker that identifies the comment is
+        derived from a secret key, so that no one else can post a comment with that marker first.
+        """
         key = self._keys.secret_digest(f"plan comment {source.name} {pull.number}".encode())
         marker = f"<!-- stackd plan {key[-16:]} -->"
         hostnames = [one.description.hostname for one in self._writer.view.node_statuses.values()]

@@ -39,8 +39,8 @@ class DueNotifications(NamedTuple):
 
 
 class NotificationSchedule:
-    """Decides which notifications are due on one channel. It remembers only when problems appeared and disappeared; losing that
-    on a change of leader delays a message, but doesn't drop one.
+    """Decides which notifications are due for one set of targets: those of a git source, or the cluster-wide ones. It remembers
+    only when problems appeared and disappeared; losing that on a change of leader delays a message, but doesn't drop one.
     """
 
     def __init__(self) -> None:
@@ -50,7 +50,9 @@ class NotificationSchedule:
     def due(
         self, topics: Iterable[Topic], unsettled: Container[str], sent: Iterable[SentNotification], now: Instant
     ) -> DueNotifications:
-        """Compare the current `topics` with the notifications already `sent`. Groups in `unsettled` are not resolved yet."""
+        """Return the notifications to send now, by comparing the current problems (`topics`) with the notifications already
+        `sent`. The groups of related problems in `unsettled` are not reported as resolved yet.
+        """
         current: defaultdict[str, dict[str, Topic]] = defaultdict(dict)
         for topic in topics:
             current[topic.group].setdefault(topic.key, topic)
@@ -76,7 +78,9 @@ class NotificationSchedule:
         return DueNotifications(tuple(news), tuple(kept))
 
     def _while_present(self, topics: Sequence[Topic], reported: Sequence[SentNotification], now: Instant) -> DueNotifications:
-        """Return what is due for a group that has problems. A warning is left out if the group was reported as urgent."""
+        """Return the notifications that are due for a group of related problems that still exist. A warning is left out if the
+        group was reported as urgent.
+        """
         known = {one.key: one for one in reported}
         has_lasted = now - self._present_since[topics[0].group] >= WARNING_DELAY_NS
         was_urgent = any(not key.startswith("warning:") for key in known)
@@ -100,7 +104,9 @@ def _record(topic: Topic, now: Instant) -> SentNotification:
 
 
 def _recovery(reported: Sequence[SentNotification], now: Instant) -> DueNotifications:
-    """Return the notification that a group has no problem left, unless it only waited for a user's decision."""
+    """Return the recovery notification for a group of related problems that have all ended. There is none if they only asked a
+    user for a decision, such as an approval.
+    """
     last = max((one for one in reported if not one.key.startswith(DECISIONS)), key=lambda one: one.at, default=None)
     if last is None:
         return DueNotifications((), ())

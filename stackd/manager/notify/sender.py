@@ -68,7 +68,9 @@ class Keys(Protocol):
 
 
 class _Attempts:
-    """Notification delivery attempts on one channel. `not_before` is the time of the next retry."""
+    """The attempts to deliver notifications to one set of targets: those of a git source, or the cluster-wide ones.
+    `not_before` is the time of the next retry.
+    """
 
     def __init__(self) -> None:
         self.not_before = Instant(0)
@@ -154,8 +156,8 @@ class NotificationSender:
                 await self._notify_channel(channel, topics, unsettled)
 
     def report_plan_error(self, source: str, error: StackdError | None) -> None:
-        """Set or clear the failure to post plans on a source's pull requests. The next pass stores it as the source's delivery
-        error, unless there is another.
+        """Record or clear the error from posting deployment plans on a git source's pull requests. The next reconcile pass
+        stores it in the source's status, unless the source also has a notification delivery error.
         """
         text = f"{_PLAN_ERROR}{_error_text(error)}" if error is not None else ""
         if self._plan_errors.get(source) != text:
@@ -211,8 +213,8 @@ class NotificationSender:
                 log.info("failed to store sent notifications: source=%s reason=%s", label_of(channel), error.message)
 
     async def _notify_targets(self, channel: str, found: DueNotifications, attempts: _Attempts) -> dict[str, StackdError]:
-        """Send a channel's due notifications, combined into one message per target. Return the delivery errors by notification
-        key.
+        """Send the due notifications of one git source, or of the whole cluster (`channel`), combined into one message per
+        target. Return the delivery errors by notification key.
         """
         wanted: defaultdict[str, list[tuple[Notification, str]]] = defaultdict(list)
         for news, record in await with_plans(found.news, self._planner):
@@ -258,7 +260,7 @@ class NotificationSender:
 
 
 def forge_token(view: View, keys: Keys, source: Source, outlets: NotificationSettings) -> str:
-    """Return the token for the forge of a git source. Raises StackdError if there is none."""
+    """Return the API token for the host of a git source, such as GitHub. Raises StackdError if there is none."""
     token = read_secret(view, keys, source.name, outlets.token) if outlets.token else unseal_credentials(source, keys).token
     if not token:
         hint = "store the git host's API token in a secret, and set commit_status: {token: NAME}"
@@ -269,7 +271,9 @@ def forge_token(view: View, keys: Keys, source: Source, outlets: NotificationSet
 
 
 def stored_notifications(view: View, channel: str) -> tuple[tuple[SentNotification, ...], str]:
-    """Return the records of a channel's sent notifications, and its last delivery error."""
+    """Return the records of the notifications sent for one git source, or for the whole cluster (`channel`), and the last
+    delivery error.
+    """
     if channel == CLUSTER and view.cluster is not None:
         return view.cluster.notified, view.cluster.notify_error
     status = view.source_statuses.get(channel)
@@ -277,7 +281,7 @@ def stored_notifications(view: View, channel: str) -> tuple[tuple[SentNotificati
 
 
 def label_of(channel: str) -> str:
-    """Return the name under which a channel's messages appear."""
+    """Return the name that labels the notifications of a git source, or of the whole cluster (`channel`)."""
     return channel or "cluster"
 
 

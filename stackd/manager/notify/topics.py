@@ -68,20 +68,25 @@ def unsettled_groups(view: View, troubles: Troubles, activity: IngressActivity) 
 
 
 def channels_of(view: View) -> list[str]:
-    """Return the channels that have notification targets, in the order in which they claim a target that several list."""
+    """Return the owners of notification targets (channels): the git sources that list some, then the cluster itself if it does.
+    A target that several of them list belongs to the first.
+    """
     sources = sorted(status.name for status in view.source_statuses.values() if status.outlets.recipients)
     return [*sources, CLUSTER] if view.cluster is not None and view.cluster.notify else sources
 
 
 def is_for_channel(view: View, channel: str, topic: Topic) -> bool:
-    """Return True if a channel has targets for a topic. Its own delivery failures are left to the other channels."""
+    """Return True if a git source, or the cluster itself (`channel`), has notification targets for a problem. A failure to
+    deliver to those targets is reported only to other targets.
+    """
     is_own_failure = topic.news.kind == "news" and topic.source == channel
     return not is_own_failure and bool(targets_of(view, channel, topic.news.stack, topic.source))
 
 
 def targets_of(view: View, channel: str, stack: str, source: str = "") -> tuple[str, ...]:
-    """Return the names of the secrets to which a channel sends a problem of `stack` or of the git source `source`. Both are ""
-    for a problem of the whole cluster.
+    """Return the notification targets, as names of secrets, that get a problem of `stack` or of the git source `source`.
+    `channel` is the git source that lists the targets, or CLUSTER. `stack` and `source` are both "" for a problem of the whole
+    cluster.
 
     A git source gets its own problems and those of the whole cluster, but not those of other stacks, whose notifications
     contain log lines. The cluster-wide targets get everything. A target that an earlier channel serves is left out.
@@ -107,7 +112,9 @@ def _listed_targets(view: View, channel: str, stack: str, source: str) -> tuple[
 
 
 def _per_stack(view: View, problem: ProblemView) -> Iterator[ProblemView]:
-    """Yield a problem as it is notified. One about approval is split by stack, because each stack has its own targets."""
+    """Yield a problem once, or once per stack if it asks for an approval, because each stack has its own notification
+    targets.
+    """
     status = view.source_statuses.get(problem.source) if problem.kind == "approval" else None
     waiting = [wait.stack for wait in status.waits if wait.reason is WaitReason.APPROVAL] if status is not None else []
     for stack in waiting or ("",):
@@ -139,7 +146,9 @@ def _topic(problem: ProblemView) -> Topic:
 
 
 def _identity(problem: ProblemView) -> tuple[str, str]:
-    """Return the key and the group of a problem. Keys are stored, so a change of their form repeats notifications."""
+    """Return the key that identifies a problem in notifications, and the group of related problems that are reported as
+    resolved together. Keys are stored, so changing their format would send notifications again.
+    """
     if problem.kind in _SERVICE_KINDS:
         return f"{problem.kind}:{problem.subject}:{problem.revision}", problem.subject
     if problem.level == ACT and problem.kind in _SOURCE_KINDS:
@@ -152,7 +161,9 @@ def _identity(problem: ProblemView) -> tuple[str, str]:
 
 
 def _group(kind: str, code: str, subject: str) -> str:
-    """Return the group of a problem that is resolved by itself, whatever other problems its subject has."""
+    """Return the notification group for a problem whose recovery is reported separately from other problems of the same service
+    or node.
+    """
     return f"{kind}:{code}:{subject}"
 
 

@@ -28,7 +28,7 @@ _WIDTH = len(Point._fields)
 
 
 class TaskSample(NamedTuple):
-    """A task's counters, and those of `seconds` earlier if they are known."""
+    """A task's resource usage counters, and their values from `seconds` earlier if those are known."""
 
     now: TaskCounters
     before: TaskCounters | None
@@ -49,7 +49,7 @@ class Totals:
 
 
 class ServiceHistory:
-    """The `totals` of a service, and a point for each of the last intervals."""
+    """A service's resource usage over time: its `totals`, and one data point for each recent polling interval."""
 
     def __init__(self) -> None:
         self.totals = Totals()
@@ -57,7 +57,9 @@ class ServiceHistory:
         self._recorded_restarts = 0
 
     def record(self, samples: Sequence[TaskSample], *, has_tasks: bool, keep: int) -> None:
-        """Add the point for an interval in which `samples` were taken, and forget all but the last `keep` points."""
+        """Add a data point to a service's resource usage history from the `samples` of one polling interval, and keep only the
+        last `keep` points.
+        """
         totals, cpus, received, sent = self.totals, 0.0, 0.0, 0.0
         for now, before, seconds in samples:
             if before is not None:  # a counter goes down when a process or an interface goes away
@@ -80,7 +82,7 @@ class ServiceHistory:
 
     @property
     def recent_restarts(self) -> int:
-        """Return the number of restarts during and after the intervals that are kept."""
+        """Return how often the service's tasks have restarted since the start of its retained resource usage history."""
         return round(sum(self._values[_WIDTH - 1 :: _WIDTH])) + self.totals.restarts - self._recorded_restarts
 
     def newest_first(self) -> Iterator[Point]:
@@ -88,6 +90,8 @@ class ServiceHistory:
 
 
 def add_points(points: Iterable[Point]) -> Point:
-    """Return the sum of several services' points. A value is unknown only if all are."""
+    """Return the sum of several services' resource usage in one interval. A value is unknown only if it is unknown for every
+    service.
+    """
     known = ([value for value in values if not math.isnan(value)] for values in zip(*points, strict=True))
     return Point(*(sum(values) if values else UNKNOWN for values in known))

@@ -45,7 +45,7 @@ class UsageMonitor:
         writer.listen(self._count_restarts)
 
     async def poll(self) -> None:
-        """Add a point to the history of every service."""
+        """Poll the nodes for their tasks' resource usage, and add a data point to the history of every service."""
         view = self._writer.view
         samples: defaultdict[ServiceId, list[TaskSample]] = defaultdict(list)
 
@@ -78,7 +78,9 @@ class UsageMonitor:
         self._reports = {node_id: report for node_id, report in self._reports.items() if node_id in view.nodes}
 
     async def measure(self, node_id: NodeId) -> dict[TaskId, TaskSample]:
-        """Measure a node's tasks for MEASURE_SECONDS. The result is empty for an older node. Raises Unavailable."""
+        """Measure the resource usage of a node's tasks for MEASURE_SECONDS. The result is empty if the node's stackd is too old
+        to report it. Raises Unavailable.
+        """
         if (first := await self._query(node_id)) is None:
             return {}
         await asyncio.sleep(MEASURE_SECONDS)
@@ -86,7 +88,7 @@ class UsageMonitor:
         return {sample.now.id: sample for sample in _samples(second, first)}
 
     def history(self, services: Iterable[ServiceId]) -> list[tuple[Instant, Point]]:
-        """Return the summed usage of services at each poll since the oldest of them exists, oldest first."""
+        """Return the total resource usage of these services at each poll since the oldest of them was created, oldest first."""
         columns = zip_longest(*(self.services[one].newest_first() for one in services if one in self.services))
         return [(at, add_points(filter(None, points))) for at, points in zip(reversed(self._times), columns, strict=False)][
             ::-1
@@ -98,7 +100,9 @@ class UsageMonitor:
         return await session.query_usage() if status is not None and LEVEL_6_SPECS in status.description.features else None
 
     def _from_start_if_new(self, sample: TaskSample) -> TaskSample:
-        """Count all usage of a task that has started since the last poll. For any other task, a first sample is only a base."""
+        """Count a task's resource usage from zero if it has started since the last poll. For any other task, the first sample
+        only serves as the baseline for the next.
+        """
         status = self._writer.view.statuses.get(sample.now.id)
         if sample.before is None and self._times and status is not None and status.running_at >= self._times[-1]:
             return TaskSample(sample.now, TaskCounters(id=sample.now.id), INTERVAL_SECONDS)
@@ -113,7 +117,9 @@ class UsageMonitor:
 
 
 def _samples(report: UsageReport, earlier: UsageReport | None) -> Iterator[TaskSample]:
-    """Pair the counters in a node's report with those in an earlier one, unless the node's clock has restarted meanwhile."""
+    """Pair each task's resource usage counters in a node's report with those in an earlier report, unless the node's clock was
+    reset in between.
+    """
     seconds = (report.at_ns - earlier.at_ns) / SECOND if earlier is not None else 0.0
     before = {one.id: one for one in earlier.tasks} if earlier is not None and seconds > 0 else {}
     return (TaskSample(one, before.get(one.id), seconds) for one in report.tasks)

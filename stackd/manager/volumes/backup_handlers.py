@@ -234,7 +234,8 @@ class BackupHandlers:
         yield backups.MoveProgress(moved=backups.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
 
     def _dump_in(self, snapshot: Snapshot, copy: Volume | None) -> str | None:
-        """Return the path of the dump in a snapshot, "" if it is unknown, or None if it has none.
+        """Return the path of the database dump that the pre-backup command wrote into a backup snapshot: "" if the path is
+        unknown, or None if there is no dump.
 
         Earlier releases recorded no dump, so a scheduled snapshot without that tag is judged by the service's current settings.
         """

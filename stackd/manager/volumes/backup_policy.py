@@ -57,7 +57,7 @@ def settings_of(view: View, copy: Volume) -> BackupSettings | None:
 
 
 def pause_of(view: View, backup: ScheduledBackup) -> BackupPause | None:
-    """Return the pause that keeps a scheduled backup from running, or None.
+    """Return the record that pauses a volume's scheduled backup, or None if it isn't paused.
 
     The pause of any volume of the service counts, because the pre-backup command may write its dump into that one.
     """
@@ -67,8 +67,8 @@ def pause_of(view: View, backup: ScheduledBackup) -> BackupPause | None:
 
 
 def paused_schedules(view: View) -> dict[str, tuple[BackupPause, Service]]:
-    """Return the pause of each volume that a service with a backup schedule mounts, and that service, by volume name. The
-    volume need not have a copy, as after a release.
+    """Return the volumes whose scheduled backups are paused, by name, each with the pause record and the service that has the
+    schedule. The volume may not exist on any node, for example after `stackd volume release`.
     """
     found = {}
     for service in view.services.values() if view.cluster is not None and view.cluster.paused_backups else ():

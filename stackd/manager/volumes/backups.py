@@ -66,7 +66,7 @@ class VolumeBackups:
         return self._get_view()
 
     def operations(self, node_id: NodeId) -> VolumeOperations:
-        """Return the channel for running backups and restores on a node. Raises Refused if the node lacks restic, or
+        """Return the interface for running backups and restores on a node. Raises Refused if the node lacks restic, or
         Unavailable if it is not connected.
         """
         status = self._view.node_statuses.get(node_id)

@@ -1,4 +1,5 @@
-"""Pure functions that find the dump which a pre-backup command writes, so that a restore can name it.
+"""Pure functions that find the path of the database dump that a pre-backup command writes, so that a restore can show it to the
+user.
 
 The path is read from the command, which is any shell line, so it may be unknown. It is stored as a tag of the snapshot.
 """
@@ -18,15 +19,18 @@ _OUTPUT_WORDS = (">", ">>", "-f", "-o", "--file", "--out", "--output", "--result
 
 
 def dump_of(view: View, copy: Volume, command: str) -> str:
-    """Return the path inside the tasks to which `command` writes a dump in the volume `copy`, or "" if it is unknown."""
+    """Return the container path at which the pre-backup `command` writes its database dump into the volume `copy`, or "" if it
+    is unknown.
+    """
     services = filter(None, (view.service_named(holder.service) for holder in copy.holders))
     rows = filter(None, (view.specs.get(service.spec) for service in services))
     return next(filter(None, (dump_path(command, row.spec.container, copy.name) for row in rows)), "")
 
 
 def dump_path(command: str, container: ContainerSpec, volume: str) -> str:
-    """Return the last path in `command` that is inside the container's mount of `volume`. If there is none, return the last
-    word that follows a redirection or an output option and is no path elsewhere, as it is written. Otherwise return "".
+    """Guess the path of the database dump that a shell `command` writes: the last path in it that is inside the container's
+    mount of `volume`. If there is none, return the last target of a redirection or an output option as it is written, unless it
+    is an absolute path. Otherwise return "".
     """
     words = _words(command)
     roots = tuple(f"{mount.target.rstrip('/')}/" for mount in container.mounts if mount.source == volume)
