@@ -16,7 +16,7 @@ def test_every_lasting_problem_and_every_recovery_is_notified(seed: int) -> None
     assert run(simulate_alerts(seed), grain=1.0) > 0
 
 
-def test_simulation_notices_a_kind_of_problem_that_is_not_notified(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_simulation_fails_if_one_kind_of_problem_is_never_notified(monkeypatch: pytest.MonkeyPatch) -> None:
     topics_of = sender.topics_of
     monkeypatch.setattr(sender, "topics_of", lambda view, found: topics_of(view, [one for one in found if one.kind != "node"]))
     with pytest.raises(ExceptionGroup) as caught:

@@ -17,7 +17,7 @@ def test_each_scheduled_time_starts_at_most_one_run_during_faults(seed: int) -> 
     assert run(simulate_schedules(seed), grain=1.0) > 0
 
 
-def test_simulation_notices_a_scheduled_time_that_is_not_marked_as_served(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_simulation_fails_if_a_jobs_scheduled_time_is_not_recorded_as_handled(monkeypatch: pytest.MonkeyPatch) -> None:
     put_runs = runs.put_runs
 
     def forgetful(draft: Any, service: Any, **fields: Any) -> Any:

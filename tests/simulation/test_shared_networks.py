@@ -29,7 +29,7 @@ async def settled(cluster):
 
 
 @pytest.mark.parametrize("order", list(UpdateOrder))
-def test_update_of_both_services_succeeds_and_the_owner_stops_last(order):
+def test_update_of_two_services_that_share_a_network_namespace_succeeds_and_the_namespace_owner_stops_last(order):
     async def scenario(cluster):
         await cluster.deploy(home(order=order))
         old, (app,) = await settled(cluster), running(cluster, "home_app")
@@ -44,7 +44,7 @@ def test_update_of_both_services_succeeds_and_the_owner_stops_last(order):
     play(scenario)
 
 
-def test_service_follows_the_owner_to_another_node_and_stops_with_it_without_a_manager():
+def test_service_follows_the_owner_of_its_network_namespace_to_another_node_and_stops_with_it_without_a_manager():
     async def scenario(cluster):
         await cluster.deploy(home())
         first = await settled(cluster)
@@ -63,7 +63,7 @@ def test_service_follows_the_owner_to_another_node_and_stops_with_it_without_a_m
 
 
 @pytest.mark.parametrize("hostname", ["host-1", "host-3"])
-def test_owner_is_placed_by_the_constraints_and_then_the_volume_of_the_service(hostname):
+def test_owner_of_a_network_namespace_is_placed_by_the_constraints_and_then_the_volume_of_the_service_that_shares_it(hostname):
     async def scenario(cluster):
         mounts = (Mount(type=MountType.VOLUME, source="downloads", target="/data"),)
         await cluster.deploy(home(mounts=mounts, placement=Placement(constraints=(f"node.hostname == {hostname}",))))
@@ -74,7 +74,7 @@ def test_owner_is_placed_by_the_constraints_and_then_the_volume_of_the_service(h
     play(scenario)
 
 
-def test_task_waits_with_the_reason_while_the_owner_has_no_task():
+def test_task_waits_with_a_reason_while_the_service_whose_network_namespace_it_shares_has_no_task():
     async def scenario(cluster):
         user = next(one for one in home().services if one.name == "app")
         await cluster.deploy(a_stack("home", user, a_service("vpn", replicas=0)))

@@ -73,7 +73,7 @@ def test_leaving_node_removes_its_tasks_and_can_join_again(cluster: Cluster) -> 
     cluster.until_ready(1)
 
 
-def test_join_with_a_wrong_token_leaves_the_node_idle(cluster: Cluster) -> None:
+def test_join_with_a_wrong_token_leaves_the_node_outside_any_cluster(cluster: Cluster) -> None:
     manager, worker = cluster.nodes
     manager.init()
     token = cluster.token(Role.WORKER)
@@ -118,7 +118,7 @@ def test_cluster_init_on_a_single_node_does_not_restart_its_tasks() -> None:
         assert {(task.id, task.pid) for task in node.tasks("shop_sleeper")} == before
 
 
-def test_prometheus_metrics_cover_raft_agents_the_decision_engine_tasks_and_rpcs() -> None:
+def test_prometheus_metrics_cover_raft_agents_orchestration_tasks_and_rpcs() -> None:
     with cluster_of(1, started=False) as cluster:
         node = cluster[0]
         node.options = ("--metrics-addr", "127.0.0.1:9323")

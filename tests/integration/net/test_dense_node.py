@@ -64,7 +64,7 @@ def backends_of(testbed: OverlayTestbed, task: str) -> set[str]:
 
 
 @pytest.mark.parametrize("clients", [2, 20])
-def test_change_of_backends_costs_the_same_number_of_transactions_with_any_number_of_idle_tasks(
+def test_change_of_load_balancer_backends_takes_the_same_number_of_nftables_transactions_with_any_number_of_idle_tasks(
     testbed: OverlayTestbed, monkeypatch: pytest.MonkeyPatch, clients: int
 ) -> None:
     reconciler = a_node(testbed, clients)
@@ -78,7 +78,7 @@ def test_change_of_backends_costs_the_same_number_of_transactions_with_any_numbe
 
 
 @pytest.mark.parametrize(("vip", "listen"), [(VIP, "0.0.0.0"), (VIP6, "::")])
-def test_first_connection_of_a_task_with_outdated_rules_reaches_a_current_backend(
+def test_first_connection_of_a_task_with_outdated_load_balancing_rules_reaches_a_current_backend(
     testbed: OverlayTestbed, vip: str, listen: str
 ) -> None:
     reconciler = a_node(testbed, 1)
@@ -89,13 +89,15 @@ def test_first_connection_of_a_task_with_outdated_rules_reaches_a_current_backen
     assert testbed.connect("c0", vip, 3) == ["b"] * 3
 
 
-def test_server_sees_the_address_of_a_client_whose_first_packet_was_held(testbed: OverlayTestbed) -> None:
+def test_server_sees_the_address_of_a_client_whose_first_packet_was_queued_for_a_rule_update(testbed: OverlayTestbed) -> None:
     a_node(testbed, 1)
     testbed.run("a", PEER_SERVER)
     assert testbed.connect("c0", VIP) == ["10.9.0.10"]
 
 
-def test_udp_client_whose_first_datagram_was_held_follows_later_changes(testbed: OverlayTestbed) -> None:
+def test_udp_client_whose_first_datagram_was_queued_for_a_rule_update_follows_later_backend_changes(
+    testbed: OverlayTestbed,
+) -> None:
     reconciler = a_node(testbed, 1)
     for name in SERVERS:
         testbed.run(name, UDP_SERVER, name)
@@ -120,13 +122,15 @@ def test_idle_task_reaches_a_service_that_was_created_after_it(testbed: OverlayT
     assert testbed.connect("c0", "10.9.0.101") == ["b"]
 
 
-def test_idle_tasks_catch_up_in_the_background(testbed: OverlayTestbed, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_load_balancing_rules_of_idle_tasks_are_updated_in_the_background(
+    testbed: OverlayTestbed, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(balancer, "CATCH_UP_SECONDS", 0.01)
     replace_a_with_b(a_node(testbed, 2))
     until(lambda: backends_of(testbed, "c0") == backends_of(testbed, "c1") == {"b"}, "the idle tasks have the new backend")
 
 
-def test_stopped_daemon_leaves_current_rules_and_holds_no_packet(testbed: OverlayTestbed) -> None:
+def test_stopped_daemon_leaves_up_to_date_load_balancing_rules_and_no_queued_packets(testbed: OverlayTestbed) -> None:
     reconciler = a_node(testbed, 1)
     testbed.serve("b", "0.0.0.0")
     replace_a_with_b(reconciler)
@@ -134,7 +138,9 @@ def test_stopped_daemon_leaves_current_rules_and_holds_no_packet(testbed: Overla
     assert testbed.connect("c0", VIP) == ["b"]
 
 
-def test_packets_are_held_again_after_another_program_has_flushed_a_tasks_rules(testbed: OverlayTestbed) -> None:
+def test_packet_queueing_rules_are_restored_after_another_program_has_flushed_a_tasks_nftables_rules(
+    testbed: OverlayTestbed,
+) -> None:
     reconciler = a_node(testbed, 1)
     testbed.serve("b", "0.0.0.0")
     testbed.inside("c0", "nft", "flush", "ruleset")
@@ -144,7 +150,7 @@ def test_packets_are_held_again_after_another_program_has_flushed_a_tasks_rules(
     assert testbed.connect("c0", VIP) == ["b"]
 
 
-def test_every_task_gets_every_change_on_a_kernel_without_queues(
+def test_every_task_gets_every_load_balancing_change_on_a_kernel_without_nfqueue(
     testbed: OverlayTestbed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(balancer, "queue_expression", lambda: b"")
@@ -152,7 +158,7 @@ def test_every_task_gets_every_change_on_a_kernel_without_queues(
     assert backends_of(testbed, "c0") == backends_of(testbed, "c1") == {"b"}
 
 
-def test_packets_are_held_beside_a_tasks_own_firewall_which_is_left_alone(testbed: OverlayTestbed) -> None:
+def test_packet_queueing_works_beside_a_tasks_own_firewall_rules_and_leaves_them_unchanged(testbed: OverlayTestbed) -> None:
     reconciler = a_node(testbed, 1)
     testbed.serve("b", "0.0.0.0")
     own = "table inet own { chain out { type filter hook output priority raw; tcp dport 81 reject with tcp reset; }; }"
@@ -164,7 +170,7 @@ def test_packets_are_held_beside_a_tasks_own_firewall_which_is_left_alone(testbe
     assert reconciler.repairs == 0
 
 
-def test_restarted_daemon_holds_packets_again_and_moves_an_earlier_udp_flow(testbed: OverlayTestbed) -> None:
+def test_restarted_daemon_queues_packets_again_and_moves_an_existing_udp_flow_to_a_new_backend(testbed: OverlayTestbed) -> None:
     first = a_node(testbed, 1)
     for name in SERVERS:
         testbed.run(name, UDP_SERVER, name)

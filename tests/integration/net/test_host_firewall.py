@@ -190,7 +190,7 @@ def test_nftables_chain_that_admits_only_some_clients_is_not_opened_to_all(site:
     assert site.passes("outbound")
 
 
-def test_documented_rule_restricts_a_published_port_before_nat(site: Site, tmp_path: Path) -> None:
+def test_firewall_rule_from_the_documentation_restricts_a_published_port_before_nat(site: Site, tmp_path: Path) -> None:
     page = (Path(__file__).parents[3] / "docs/operations/firewalls.md").read_text()
     rules = next(block for block in page.split("```") if "table inet published_ports {" in block).replace("5432", "8080")
     for allowed, is_open in (("198.51.100.0/24", False), (site.client.address, True)):
@@ -201,7 +201,7 @@ def test_documented_rule_restricts_a_published_port_before_nat(site: Site, tmp_p
 
 
 @pytest.mark.needs("ufw")
-def test_tasks_work_beside_ufw_and_its_route_rules_hold(site: Site, tmp_path: Path) -> None:
+def test_tasks_work_with_ufw_enabled_and_its_route_rules_still_apply(site: Site, tmp_path: Path) -> None:
     ufw = Ufw(site.node, tmp_path)
     site.sync()
     ufw.shell("ufw --force enable")

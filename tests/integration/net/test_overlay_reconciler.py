@@ -46,7 +46,9 @@ def test_overlay_networks_of_two_daemons_can_use_the_same_subnet(testbed: Overla
     assert testbed.connect("two1", "10.9.0.3") == ["two2"]
 
 
-def test_task_marked_for_shutdown_is_a_serving_sibling_until_it_drains(testbed: OverlayTestbed) -> None:
+def test_task_marked_for_shutdown_counts_as_a_serving_replica_until_its_connections_are_drained(
+    testbed: OverlayTestbed,
+) -> None:
     """A replacement learns its ports from such a task. Without them, it would get connections before it listens."""
     reconciler = testbed.reconciler()
     reconciler.open([])

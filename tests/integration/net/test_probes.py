@@ -42,7 +42,9 @@ def repair_mesh(host: Host) -> bool:
         return routes.repair_device(host.address, 1450)
 
 
-def test_probes_report_each_blocked_path_at_its_receiver_until_it_is_open_again(probers: dict[Host, Prober]) -> None:
+def test_connectivity_probes_report_blocked_traffic_at_the_receiving_node_until_it_is_allowed_again(
+    probers: dict[Host, Prober],
+) -> None:
     sender, receiver = probers
 
     def expect(*blocked: str) -> None:
@@ -66,7 +68,7 @@ def test_probes_report_each_blocked_path_at_its_receiver_until_it_is_open_again(
     expect()
 
 
-def test_probes_stop_on_a_path_whose_device_is_gone(probers: dict[Host, Prober]) -> None:
+def test_connectivity_probes_stop_when_their_network_device_is_gone(probers: dict[Host, Prober]) -> None:
     host, prober = next(iter(probers.items()))
     poll_until(lambda: len(prober.reports) == 3, "all paths are probed", 30, str)
     host.run("ip", "link", "delete", "stackd-mesh")

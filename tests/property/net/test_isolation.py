@@ -14,7 +14,7 @@ NETWORKS = st.frozensets(st.sampled_from(("back", "front", "third")))
 
 
 @given(st.lists(st.tuples(NETWORKS, NETWORKS), max_size=5))
-def test_tasks_may_talk_over_the_node_bridge_only_if_one_has_no_address_on_a_shared_network(
+def test_tasks_may_talk_over_the_node_bridge_only_if_one_of_them_has_no_overlay_address_on_their_shared_network(
     tasks: list[tuple[frozenset[str], frozenset[str]]],
 ) -> None:
     filters = {

@@ -24,7 +24,9 @@ def test_each_file_system_is_measured_once_and_missing_directories_are_skipped(t
 
 
 @pytest.mark.parametrize(("before", "after", "is_reported"), [(500, 509, False), (500, 490, True), (849, 850, True)])
-def test_usage_is_reported_when_it_moves_a_point_or_crosses_the_threshold(before: int, after: int, is_reported: bool) -> None:
+def test_disk_usage_is_reported_when_it_changes_by_a_percentage_point_or_crosses_the_alert_threshold(
+    before: int, after: int, is_reported: bool
+) -> None:
     reported, measured = ([DiskUsage(path="/", used_bytes=used, free_bytes=1000 - used)] for used in (before, after))
     assert is_worth_reporting(reported, measured) == is_reported
 
@@ -38,7 +40,7 @@ class FailingCache:
         raise StackdError("agent.docker.image", "no answer")
 
 
-def test_collection_waits_for_the_leaders_list_and_hurries_when_the_disk_fills() -> None:
+def test_image_garbage_collection_waits_for_the_leaders_list_of_images_to_keep_and_runs_sooner_when_the_disk_fills() -> None:
     async def scenario() -> None:
         cache, percent = FailingCache(), 99.0
         collector = ImageCollector(cache)

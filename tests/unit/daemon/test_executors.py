@@ -85,7 +85,9 @@ def test_executor_autodetection_selects_a_docker_that_has_yet_to_answer(tmp_path
         assert {choose_executor(options(tmp_path), None, tasks_known=False) for _ in range(3)} == {"docker"}
 
 
-def test_node_that_fell_back_to_processes_keeps_them_and_names_the_steps_to_docker(tmp_path: Path, usual_socket: Path) -> None:
+def test_node_that_fell_back_to_the_process_executor_keeps_it_and_explains_how_to_switch_to_docker(
+    tmp_path: Path, usual_socket: Path
+) -> None:
     assert executor_warnings(options(tmp_path), identity("process")) == ()
     with fake_engine(usual_socket):
         assert choose_executor(options(tmp_path), identity("process"), tasks_known=False) == "process"

@@ -72,7 +72,7 @@ def set_spec(cluster, spec, config):
 
 @pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.GLOBAL])
 @pytest.mark.parametrize(("tasks", "count"), [(1, 1), (2, 2), (9, 3)])
-def test_canary_runs_beside_the_old_tasks_and_is_adopted_once_it_has_passed(mode, tasks, count):
+def test_canary_task_runs_beside_the_old_tasks_and_becomes_a_regular_task_once_it_has_passed(mode, tasks, count):
     cluster = observing(wanted(tasks=tasks, mode=mode))
     tested = {task.id for task in canaries(cluster)}
     assert not judge(cluster, PASSED).changed  # its time is not up
@@ -85,7 +85,7 @@ def test_canary_runs_beside_the_old_tasks_and_is_adopted_once_it_has_passed(mode
     assert (rollout(cluster).done, rollout(cluster).total, rollout(cluster).message) == (3, 3, "update completed")
 
 
-def test_update_says_until_its_end_that_the_canary_was_not_judged():
+def test_update_status_says_until_the_update_ends_that_the_canary_could_not_be_judged():
     cluster = observing()
     cluster.round(SECOND)
     judge(cluster, UNJUDGED, "4 requests")
@@ -129,7 +129,7 @@ def test_restarted_and_added_replicas_get_the_old_spec_until_the_canary_has_pass
     assert sorted(cluster.images()) == ["v1"] * 4 + ["v2"] * (not has_failed)
 
 
-def test_canary_that_waits_continues_only_on_resume():
+def test_canary_that_waits_for_approval_continues_only_on_resume():
     cluster = observing(wanted(waits=True))
     cluster.round(SECOND)
     judge(cluster, PASSED)
@@ -142,7 +142,7 @@ def test_canary_that_waits_continues_only_on_resume():
 
 
 @pytest.mark.parametrize("end", ["errors", "crash", "abort"])
-def test_canary_that_waits_can_still_fail_or_be_aborted(end):
+def test_canary_that_waits_for_approval_can_still_fail_or_be_aborted(end):
     cluster = observing(wanted(waits=True))
     before = old(cluster)
     cluster.round(SECOND)
@@ -215,7 +215,7 @@ def test_update_that_waited_for_a_dependency_begins_with_its_canary():
     assert sorted(cluster.images()) == ["v1", "v1", "v1", "v2"]
 
 
-def test_canary_on_a_lost_node_is_replaced_and_not_blamed():
+def test_canary_task_on_a_lost_node_is_replaced_without_failing_the_canary():
     cluster = observing()
     (first,) = canaries(cluster)
     cluster.crash(int(first.node_id[-1]))
@@ -233,7 +233,7 @@ def test_new_leader_observes_the_canary_for_its_full_time():
     assert judge(cluster, UNJUDGED).changed
 
 
-def test_canary_without_room_fails_at_the_progress_deadline_and_the_forecast_says_so():
+def test_canary_that_fits_on_no_node_fails_at_the_progress_deadline_and_the_plan_predicts_it():
     one_per_node = Placement(max_per_node=1)
     cluster = running(spec=a_spec("v1", placement=one_per_node))
     before, update = cluster.live(), set_spec(cluster, a_spec("v2", placement=one_per_node), wanted(FailureAction.PAUSE))
@@ -257,7 +257,7 @@ def test_forecasts_assume_that_a_canary_passes_unless_it_crashes(waits):
     assert working_tasks(crashed, service.id, crashing=(update.spec,)) == 3
 
 
-def test_canary_is_refused_with_fence_and_with_an_old_entry_node():
+def test_canary_is_refused_for_an_at_most_once_service_and_with_an_outdated_ingress_node():
     cluster = running(settings(3))
     assert cluster.submit(set_spec(cluster, a_spec("v2", fence=True), wanted())).code == "spec.canary.conflict"
     cluster.submit(UpdateNode(id="node1", labels=((ENTRY_LABEL, "on"),), principal=TEST_USER))
@@ -265,7 +265,7 @@ def test_canary_is_refused_with_fence_and_with_an_old_entry_node():
 
 
 @pytest.mark.parametrize(("is_canary", "finding"), [(True, "has the spec of a canary"), (False, "was stopped for a canary")])
-def test_checker_finds_a_replacement_during_a_canary(is_canary, finding):
+def test_invariant_checker_detects_a_task_replaced_during_a_canary(is_canary, finding):
     cluster = observing()
     before = cluster.store.freeze().view
     task, change = (

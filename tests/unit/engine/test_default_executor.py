@@ -67,7 +67,7 @@ def test_new_service_runs_its_image(nodes, options):
     assert (choice(cluster), hints(cluster)) == ("container", "")
 
 
-def test_command_of_an_admin_runs_on_node_files_without_docker_and_warns_until_it_says_so():
+def test_admins_command_runs_directly_on_a_host_without_docker_and_warns_until_the_executor_is_set_explicitly():
     deploy(cluster := a_cluster(PROCESS))
     assert choice(cluster) == "process"
     assert "x-stackd: {executor: process}" in hints(cluster)
@@ -76,13 +76,13 @@ def test_command_of_an_admin_runs_on_node_files_without_docker_and_warns_until_i
 
 
 @pytest.mark.parametrize(("executors", "expected"), [(PROCESS, "process"), (DOCKER, "container")])
-def test_first_node_decides_for_a_service_deployed_before_it_registered(executors, expected):
+def test_first_node_determines_the_executor_of_a_service_deployed_before_that_node_registered(executors, expected):
     deploy(cluster := a_cluster())
     join(cluster, executors)
     assert choice(cluster) == expected
 
 
-def test_service_on_node_files_stays_off_a_docker_node_that_joins_even_after_commits():
+def test_service_that_runs_directly_on_the_host_is_not_scheduled_on_a_new_docker_node_even_after_updates():
     deploy(cluster := a_cluster(PROCESS))
     join(cluster, DOCKER)
     deploy(cluster, image="v2", replicas=4)
@@ -94,7 +94,7 @@ def test_service_on_node_files_stays_off_a_docker_node_that_joins_even_after_com
 @pytest.mark.parametrize(
     ("nodes", "expected"), [((PROCESS,), "process"), ((DOCKER,), "container"), ((PROCESS, DOCKER), PER_NODE)]
 )
-def test_upgrade_keeps_the_meaning_and_the_tasks_of_a_deployed_service(nodes, expected):
+def test_upgrade_keeps_the_executor_and_the_tasks_of_a_deployed_service(nodes, expected):
     deploy(cluster := a_cluster(*nodes, level=5), owner=ANN, replicas=2)
     cluster.settle()
     tasks = dict(cluster.view.tasks)
@@ -107,7 +107,7 @@ def test_upgrade_keeps_the_meaning_and_the_tasks_of_a_deployed_service(nodes, ex
     assert bool(hints(cluster)) == (expected != "container")
 
 
-def test_deployer_cannot_move_a_new_or_existing_service_to_node_files():
+def test_deployer_cannot_make_a_new_or_existing_service_run_directly_on_the_host():
     cluster = a_cluster(PROCESS)
     refusal = deploy(cluster, owner=ANN, executor="process")
     assert isinstance(refusal, Rejected)
@@ -119,14 +119,14 @@ def test_deployer_cannot_move_a_new_or_existing_service_to_node_files():
     assert choice(cluster) == "container"
 
 
-def test_reverting_an_explicit_executor_restores_the_earlier_meaning():
+def test_removing_an_explicit_executor_setting_restores_the_services_earlier_executor():
     deploy(cluster := a_cluster(PROCESS))
     deploy(cluster, executor="container")
     deploy(cluster)
     assert choice(cluster) == "process"
 
 
-def test_older_node_without_docker_gets_no_task_that_it_would_run_on_its_own_files():
+def test_older_node_without_docker_gets_no_task_that_it_would_run_on_the_host_instead_of_in_the_image():
     cluster = a_cluster(PROCESS)
     join(cluster, PROCESS, features=())
     join(cluster, DOCKER, features=())

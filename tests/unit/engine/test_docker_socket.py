@@ -31,7 +31,7 @@ def socket_of(cluster):
 @pytest.mark.parametrize(
     ("source", "socket"), [("/var/run/docker.sock", "cluster"), ("/run//docker.sock", "cluster"), ("/a", "")]
 )
-def test_new_service_gets_the_clusters_socket_and_redeploying_changes_nothing(source, socket):
+def test_new_service_that_mounts_docker_sock_gets_the_clusters_api_socket_and_redeploying_changes_nothing(source, socket):
     cluster = upgraded(ToyCluster())
     cluster.run(a_proxy(source=source))
     before = cluster.service()
@@ -39,7 +39,7 @@ def test_new_service_gets_the_clusters_socket_and_redeploying_changes_nothing(so
     assert (socket_of(cluster), cluster.service()) == (socket, before)
 
 
-def test_service_from_before_the_upgrade_keeps_the_engines_socket_until_it_asks():
+def test_service_deployed_before_the_upgrade_keeps_docker_engines_socket_until_it_requests_the_clusters():
     cluster = ToyCluster()
     cluster.run(a_proxy())
     upgraded(cluster).run(a_proxy("v2"))
@@ -48,7 +48,7 @@ def test_service_from_before_the_upgrade_keeps_the_engines_socket_until_it_asks(
     assert socket_of(cluster) == "cluster"
 
 
-def test_label_selects_the_socket_and_removing_it_restores_the_default():
+def test_label_selects_which_docker_socket_is_mounted_and_removing_it_restores_the_default():
     cluster = upgraded(ToyCluster())
     cluster.run(a_proxy(), settings(labels=(("stackd.docker_socket", "engine"),)))
     assert socket_of(cluster) == "engine"
@@ -58,14 +58,14 @@ def test_label_selects_the_socket_and_removing_it_restores_the_default():
     assert socket_of(cluster) == "cluster"
 
 
-def test_task_that_needs_the_clusters_socket_waits_for_a_node_that_provides_it():
+def test_task_that_mounts_the_clusters_docker_api_socket_waits_for_a_node_that_provides_it():
     cluster = ToyCluster()
     cluster.run(a_proxy(docker_socket="cluster"))
     assert [task.node_id for task in cluster.tasks()] == [""]
     assert [task.node_id for task in upgraded(cluster).tasks()] == ["node1"]
 
 
-def test_deployer_without_the_socket_cannot_reach_it_through_a_services_settings():
+def test_deployer_without_access_to_the_docker_socket_cannot_gain_it_by_changing_a_services_settings():
     cluster = upgraded(ToyCluster())
     cluster.submit(UpdateCluster(principal=TEST_USER, allow=("/srv",), disallow=("host",)))
     cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=TEST_USER))

@@ -141,7 +141,7 @@ def test_deployer_role_may_change_a_service_that_uses_no_host_paths_or_privilege
 
 @pytest.mark.parametrize("name", ["hook", "config"])
 @pytest.mark.parametrize(("owner", "expected"), [(ROOT, Rejected), (ANN, Applied)])
-def test_deployer_may_change_a_service_run_without_docker_unless_it_reads_all_node_files(
+def test_deployer_may_change_a_service_run_without_docker_unless_it_can_read_the_hosts_whole_file_system(
     cluster: ToyCluster, name: str, owner: Principal, expected: type
 ) -> None:
     cluster.describe_node(1, executors=("process",))
@@ -209,7 +209,9 @@ def test_privilege_checked_only_by_managers_is_refused_if_new_and_warned_about_i
 
 
 @pytest.mark.parametrize(("network", "is_allowed"), [("host", False), ("lan", False), ("bridge", True)])
-def test_sharing_the_network_of_a_service_needs_its_rights(cluster: ToyCluster, network: str, is_allowed: bool) -> None:
+def test_sharing_the_network_namespace_of_a_service_needs_the_permissions_for_that_services_networks(
+    cluster: ToyCluster, network: str, is_allowed: bool
+) -> None:
     cluster.submit(CreateNetwork(spec=LAN, principal=ROOT))
     owner = "vpn", plain(networks=(NetworkAttachment(network=network),)), ServiceSettings()
     sidecar = "web", msgspec.structs.replace(plain(), network_of="vpn"), ServiceSettings()

@@ -42,7 +42,7 @@ def timeline(cluster, rounds=20):
     return seen
 
 
-def test_renamed_service_runs_until_its_successor_has_converged():
+def test_renamed_service_keeps_running_under_its_old_name_until_the_new_one_has_converged():
     cluster = serving(("proxy", a_spec(), ROUTED))
     cluster.deploy(("nginx", a_spec(), ROUTED))
     seen = timeline(cluster)
@@ -50,7 +50,7 @@ def test_renamed_service_runs_until_its_successor_has_converged():
     assert [row.name for row in cluster.services()] == ["shop_nginx"]
 
 
-def test_services_behind_the_host_name_of_a_renamed_stack_stop_last():
+def test_old_services_that_serve_the_host_name_of_a_renamed_stack_stop_last():
     services = ("proxy", a_spec(), ROUTED), ("app", a_spec(), settings())
     cluster = serving(*services, source="git")
     cluster.deploy(*services, stack="store", source="git", prune=("shop",))
@@ -61,7 +61,7 @@ def test_services_behind_the_host_name_of_a_renamed_stack_stop_last():
     ]
 
 
-def test_old_service_keeps_serving_if_its_successor_fails_and_a_rollback_restores_it():
+def test_renamed_service_keeps_serving_under_its_old_name_if_the_new_one_fails_and_a_rollback_restores_it():
     cluster = serving(("proxy", a_spec(), ROUTED))
     (task,) = cluster.running("shop_proxy")
     cluster.deploy(("nginx", a_spec(BAD), ROUTED))
@@ -72,7 +72,7 @@ def test_old_service_keeps_serving_if_its_successor_fails_and_a_rollback_restore
     assert (cluster.running("shop_proxy"), cluster.health("shop_proxy").converged) == ([task], True)
 
 
-def test_removing_the_stack_ends_a_handover():
+def test_removing_the_stack_stops_a_renamed_service_that_was_still_serving_under_its_old_name():
     cluster = serving(("proxy", a_spec(), ROUTED))
     cluster.deploy(("nginx", a_spec(BAD), ROUTED))
     cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
@@ -89,13 +89,13 @@ def test_removing_the_stack_ends_a_handover():
     ],
     ids=["volume", "port", "fence", "no-room"],
 )
-def test_old_service_stops_at_once_if_both_cannot_run_side_by_side(spec):
+def test_old_service_stops_at_once_if_it_cannot_run_beside_its_renamed_replacement(spec):
     cluster = serving(("proxy", spec, ROUTED))
     cluster.deploy(("nginx", spec, ROUTED))
     assert timeline(cluster) == [[], ["shop_nginx"]]
 
 
-def test_removed_service_whose_host_name_nobody_takes_stops_at_once():
+def test_removed_service_stops_at_once_if_no_other_service_takes_over_its_host_name():
     cluster = serving(("proxy", a_spec(), ROUTED))
     cluster.deploy(("worker", a_spec(), settings()))
     assert live(cluster) == []

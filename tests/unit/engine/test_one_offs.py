@@ -51,7 +51,7 @@ def outcome(cluster: ToyCluster, name: str = NAME) -> Outcome | None:
     return outcome_of(cluster.view, cluster.service(name).id, 1)
 
 
-def test_command_runs_the_services_image_without_its_ports_and_routes() -> None:
+def test_one_off_command_runs_the_services_image_without_its_ports_and_routes() -> None:
     labels = (("team", "a"), ("traefik.http.routers.r.rule", "Host(`a.test`)"))
     cluster = with_service(a_spec(ports=(Port(target=80, published=8080),)), labels=labels)
     start(cluster, env=("A=1",))
@@ -69,14 +69,14 @@ def test_command_runs_the_services_image_without_its_ports_and_routes() -> None:
         with_mount(MountType.BIND, "/srv"),
     ],
 )
-def test_command_runs_where_the_services_data_is(spec: TaskSpec) -> None:
+def test_one_off_command_runs_on_the_node_that_has_the_services_volume(spec: TaskSpec) -> None:
     cluster = with_service(spec, nodes=3)
     start(cluster)
     assert cluster.tasks(NAME)[0].node_id == cluster.tasks()[0].node_id
     assert {holder.service for copy in cluster.view.volumes.values() for holder in copy.holders} <= {"shop_web"}
 
 
-def test_service_follows_the_data_that_a_command_has_written_first() -> None:
+def test_service_is_scheduled_on_the_node_where_a_one_off_command_first_wrote_to_its_volume() -> None:
     cluster = with_service(with_mount(MountType.VOLUME, "data"), replicas=0, nodes=3)
     start(cluster)
     cluster.until(lambda: bool(cluster.running(NAME)))
@@ -84,7 +84,7 @@ def test_service_follows_the_data_that_a_command_has_written_first() -> None:
     assert cluster.tasks()[0].node_id == cluster.tasks(NAME)[0].node_id
 
 
-def test_restore_of_its_volume_stops_a_command_instead_of_repeating_it() -> None:
+def test_restoring_its_volume_stops_a_one_off_command_instead_of_rerunning_it() -> None:
     cluster = with_service(with_mount(MountType.VOLUME, "data"))
     start(cluster)
     cluster.until(lambda: bool(cluster.running(NAME)))
@@ -93,7 +93,7 @@ def test_restore_of_its_volume_stops_a_command_instead_of_repeating_it() -> None
     assert (outcome(cluster).error, len(cluster.tasks(NAME))) == ("restored", 1)
 
 
-def test_attached_command_starts_only_after_its_release_and_ends_with_the_leader() -> None:
+def test_attached_one_off_command_waits_for_its_client_to_start_it_and_ends_on_a_leader_change() -> None:
     cluster = with_service()
     start(cluster, attached=True)
     cluster.rounds(10)
@@ -107,7 +107,7 @@ def test_attached_command_starts_only_after_its_release_and_ends_with_the_leader
     cluster.until(lambda: bool(cluster.running("detached")))
 
 
-def test_command_survives_deployments_but_not_the_removal_of_its_stack() -> None:
+def test_one_off_command_survives_deployments_but_not_the_removal_of_its_stack() -> None:
     cluster = with_service()
     start(cluster)
     cluster.run(a_spec("v2"))
@@ -117,7 +117,7 @@ def test_command_survives_deployments_but_not_the_removal_of_its_stack() -> None
     cluster.until(lambda: not cluster.services())
 
 
-def test_command_is_removed_an_hour_after_its_end() -> None:
+def test_one_off_command_is_removed_an_hour_after_it_ends() -> None:
     cluster = with_service(a_spec(ENDING), replicas=0)
     start(cluster)
     cluster.until(lambda: outcome(cluster) == Outcome(0))
@@ -127,7 +127,7 @@ def test_command_is_removed_an_hour_after_its_end() -> None:
     cluster.until(lambda: len(cluster.services()) == 1, limit=3)
 
 
-def test_command_that_no_node_can_take_fails_with_the_reason() -> None:
+def test_one_off_command_that_no_node_can_run_fails_with_the_reason() -> None:
     cluster = with_service(a_spec(placement=on("node.labels.disk == tape")), replicas=0)
     start(cluster)
     cluster.round(MINUTE)
@@ -135,7 +135,7 @@ def test_command_that_no_node_can_take_fails_with_the_reason() -> None:
     assert "constraints" in outcome(cluster).error
 
 
-def test_finished_commands_make_room_for_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_finished_one_off_commands_are_removed_to_make_room_for_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(one_offs, "PER_STACK_MAX", 1)
     cluster = with_service(a_spec(ENDING), replicas=0)
     start(cluster)
@@ -155,17 +155,17 @@ def test_finished_commands_make_room_for_new_ones(monkeypatch: pytest.MonkeyPatc
         ({"service": "web"}, "service.unknown"),
     ],
 )
-def test_invalid_command_is_refused(fields: dict[str, Any], code: str) -> None:
+def test_invalid_one_off_command_is_refused(fields: dict[str, Any], code: str) -> None:
     assert code_of(start(with_service(), **fields)) == code
 
 
-def test_command_cannot_be_scaled() -> None:
+def test_one_off_command_cannot_be_scaled() -> None:
     cluster = with_service()
     start(cluster)
     assert code_of(cluster.submit(ScaleService(name=NAME, replicas=2, principal=TEST_USER))) == "run.not_job"
 
 
-def test_only_a_running_command_keeps_its_network_in_use() -> None:
+def test_one_off_command_keeps_its_network_in_use_only_while_it_runs() -> None:
     objects = {"networks": (NetworkSpec(name="back"),)}
     cluster = with_service()
     cluster.run(a_spec(networks=(NetworkAttachment(network="back"),)), settings(0), objects=objects)
@@ -179,7 +179,7 @@ def test_only_a_running_command_keeps_its_network_in_use() -> None:
     assert outcome(cluster) == Outcome(0)
 
 
-def test_command_can_be_removed_from_a_stack_of_a_git_source() -> None:
+def test_one_off_command_can_be_removed_from_a_stack_that_is_synced_from_git() -> None:
     cluster = with_service()
     cluster.put(Source(name="ops", kind=SourceKind.GIT, location="/repo"))
     cluster.run(a_spec(), source="ops", adopt=True)
@@ -188,14 +188,14 @@ def test_command_can_be_removed_from_a_stack_of_a_git_source() -> None:
     assert code_of(cluster.submit(RemoveService(name=NAME, principal=TEST_USER))) == ""
 
 
-def test_command_does_not_make_a_plan_stale() -> None:
+def test_one_off_command_does_not_invalidate_a_deployment_plan() -> None:
     cluster = with_service()
     planned = base_version(cluster.view)
     start(cluster)
     assert base_version(cluster.view) == planned
 
 
-def test_command_has_the_version_of_the_replicas_during_a_canary() -> None:
+def test_one_off_command_uses_the_spec_of_the_regular_replicas_during_a_canary() -> None:
     cluster = with_service()
     cluster.run(a_spec("v2"), settings(canary=CanarySettings()))
     start(cluster)
@@ -203,7 +203,7 @@ def test_command_has_the_version_of_the_replicas_during_a_canary() -> None:
     assert cluster.images(NAME) == ["v1"]
 
 
-def test_log_of_a_command_is_found_by_its_name_and_by_its_stack() -> None:
+def test_log_of_a_one_off_command_is_found_by_its_name_and_by_its_stack() -> None:
     cluster = with_service(replicas=0)
     start(cluster)
     for name in (NAME, "shop"):

@@ -26,7 +26,7 @@ def running(wanted, nodes=1):
 @pytest.mark.parametrize("image", [FLAPPING, ENDING])
 @pytest.mark.parametrize("action", list(FailureAction))
 @pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.GLOBAL])
-def test_old_task_stays_if_the_new_one_ends_at_once(image, action, mode):
+def test_start_first_update_keeps_the_old_task_if_the_new_one_exits_at_once(image, action, mode):
     wanted = start_first(mode=mode, failure_action=action)
     cluster = running(wanted)
     (old,) = cluster.running()
@@ -46,7 +46,7 @@ def test_old_task_stays_if_the_new_one_fails_late_in_the_monitor_period():
     assert (cluster.live(), cluster.view.rollouts.get(old.service_id).state) == ([old], RolloutState.PAUSED)
 
 
-def test_slot_on_probation_counts_against_the_parallelism_but_not_the_progress_deadline():
+def test_replica_whose_old_and_new_tasks_overlap_counts_against_the_parallelism_but_not_the_progress_deadline():
     wanted = start_first(3, progress_deadline_ns=SECOND)
     cluster = running(wanted)
     cluster.run(a_spec("v2"), wanted)
@@ -58,7 +58,7 @@ def test_slot_on_probation_counts_against_the_parallelism_but_not_the_progress_d
 
 
 @pytest.mark.parametrize(("test", "remaining"), [(("CMD", "true"), ["v2"]), (("NONE",), ["v1", "v2"])])
-def test_passed_health_check_shortens_the_probation(test, remaining):
+def test_passed_health_check_shortens_the_overlap_of_the_old_and_the_new_task(test, remaining):
     cluster = running(start_first())
     spec = a_spec("v2")
     container = msgspec.structs.replace(spec.container, healthcheck=Healthcheck(test=test))
@@ -68,7 +68,7 @@ def test_passed_health_check_shortens_the_probation(test, remaining):
     assert cluster.images() == remaining
 
 
-def test_newer_update_keeps_the_proven_task_and_not_the_one_on_probation():
+def test_newer_update_keeps_the_old_running_task_and_not_its_recently_started_replacement():
     cluster = running(start_first())
     (old,) = cluster.running()
     cluster.run(a_spec("v2"), start_first())
@@ -78,7 +78,7 @@ def test_newer_update_keeps_the_proven_task_and_not_the_one_on_probation():
     assert cluster.running() == [old]
 
 
-def test_new_leader_ends_the_probation():
+def test_new_leader_stops_the_old_task_once_its_replacement_has_run_long_enough():
     cluster = running(start_first())
     cluster.run(a_spec("v2"), start_first())
     cluster.until(lambda: cluster.images() == ["v1", "v2"])

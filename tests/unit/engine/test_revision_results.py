@@ -34,7 +34,7 @@ def states(cluster):
     return [state for _, state, _ in results(cluster)]
 
 
-def test_commit_after_a_failed_migration_has_failed_too_and_is_no_rollback_target():
+def test_commit_that_follows_a_failed_migration_also_fails_and_is_not_a_rollback_target():
     cluster = ToyCluster()
     release(cluster, "one", "v1")
     release(cluster, "two", "v2", migration=FLAPPING)
@@ -46,7 +46,7 @@ def test_commit_after_a_failed_migration_has_failed_too_and_is_no_rollback_targe
     assert last_good_revision(cluster.view, "infra").label == "one"
 
 
-def test_commit_that_changes_nothing_has_the_result_of_the_state_it_describes():
+def test_commit_that_changes_nothing_succeeds_or_fails_according_to_the_current_state_of_its_services():
     cluster = ToyCluster()
     release(cluster, "one", "v1")
     release(cluster, "readme", "v1")
@@ -55,7 +55,7 @@ def test_commit_that_changes_nothing_has_the_result_of_the_state_it_describes():
     assert states(cluster) == ["converged", "converged", "failed", "failed"]
 
 
-def test_rollback_to_a_commit_that_never_ran_still_waits_for_its_migration():
+def test_rollback_to_a_commit_whose_migration_never_completed_still_waits_for_that_migration():
     cluster = ToyCluster()
     release(cluster, "one", "v1")
     release(cluster, "two", "v2", migration=FLAPPING)
@@ -65,7 +65,7 @@ def test_rollback_to_a_commit_that_never_ran_still_waits_for_its_migration():
     assert states(cluster)[-1] == "failed"
 
 
-def test_rollback_converges_although_the_failed_job_stays():
+def test_rollback_converges_although_a_failed_job_remains():
     cluster = ToyCluster()
     release(cluster, "one", "v1")
     release(cluster, "two", "v2", migration=FLAPPING)
@@ -82,7 +82,7 @@ def test_commit_is_superseded_if_any_of_its_services_is_replaced_before_running(
     assert states(cluster) == ["superseded", "converged"]
 
 
-def test_commit_does_not_converge_beside_a_crash_loop_from_an_earlier_one():
+def test_commit_does_not_converge_while_a_service_from_an_earlier_commit_is_crash_looping():
     cluster = a_cluster_with_source()
     looping = ("worker", a_spec(FLAPPING), settings(update=UpdateConfig(monitor_ns=SECOND)))
     for version in ("v1", "v2"):
@@ -135,7 +135,7 @@ def test_commit_during_an_update_that_is_rolled_back_is_rolled_back_too():
     assert states(cluster) == ["converged", "rolled_back", "rolled_back"]
 
 
-def test_automatic_revert_covers_a_bad_commit_that_another_one_followed_at_once():
+def test_bad_commit_is_reverted_automatically_even_if_another_commit_followed_it_at_once():
     cluster = a_cluster_with_source()
     commit(cluster, "good", "v1", "v1")
     cluster.settle()
@@ -146,7 +146,7 @@ def test_automatic_revert_covers_a_bad_commit_that_another_one_followed_at_once(
     assert results(cluster)[-1] == ("good", "converged", "unrelated")
 
 
-def test_commit_is_not_reverted_for_a_service_that_failed_by_itself():
+def test_commit_is_not_reverted_for_a_service_failure_that_it_did_not_cause():
     cluster = a_cluster_with_source()
     cache = ("cache", a_spec(restart=once()), settings())
     cluster.deploy(("web", a_spec("v1"), settings()), cache, source="infra", principal=INFRA, label="one")
@@ -173,7 +173,7 @@ def record_as_earlier_releases_did(cluster, label):
     cluster.put(msgspec.structs.replace(row, state=RevisionState.CONVERGED, message="", covers_all_services=False))
 
 
-def test_commit_that_an_earlier_release_called_converged_after_a_failed_migration_is_no_rollback_target():
+def test_commit_that_an_older_stackd_marked_converged_despite_a_failed_migration_is_not_a_rollback_target():
     cluster = ToyCluster()
     release(cluster, "one", "v1")
     release(cluster, "two", "v2", migration=FLAPPING)

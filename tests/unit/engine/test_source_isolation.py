@@ -138,7 +138,7 @@ def test_only_the_git_source_that_owns_a_host_name_may_route_paths_below_it(clus
 
 
 @pytest.mark.parametrize("first", [routed("shop.test"), settings(1, labels=CADDY)])
-def test_older_service_cannot_take_a_routed_host_name_by_a_label_even_for_an_admin(
+def test_service_cannot_take_over_a_newer_services_host_name_with_a_proxy_label_even_for_an_admin(
     cluster: ToyCluster, first: ServiceSettings
 ) -> None:
     push(cluster, "", "blog")
@@ -220,7 +220,9 @@ def test_network_from_another_git_source_can_be_joined_as_external_but_not_defin
 
 
 @pytest.mark.parametrize("name", ["shop_data", "shop_{{.Node.Hostname}}"])
-def test_data_of_a_removed_stack_stays_with_its_source_until_that_is_removed(cluster: ToyCluster, name: str) -> None:
+def test_volume_of_a_removed_stack_belongs_to_its_git_source_until_that_source_is_removed(
+    cluster: ToyCluster, name: str
+) -> None:
     push(cluster, "a", "shop", a_task("shop_data"))
     cluster.settle()
     push(cluster, "a", "blog", prune=("shop",))

@@ -24,7 +24,7 @@ def revision_states(cluster: ToyCluster) -> set[RevisionState]:
     return {row.state for row in cluster.view.revisions.values()}
 
 
-def test_deployment_of_a_triggered_job_converges_without_a_run() -> None:
+def test_deploying_a_scheduled_job_converges_without_starting_a_run() -> None:
     cluster = with_job()
     cluster.run(a_spec("v2"), scheduled())
     cluster.rounds(3)
@@ -42,13 +42,13 @@ def test_scheduled_time_starts_one_run_however_often_it_is_reported() -> None:
 
 
 @pytest.mark.parametrize("offset", [-MINUTE, MINUTE], ids=["before the deployment", "in the future"])
-def test_scheduled_time_that_is_not_due_starts_nothing(offset: int) -> None:
+def test_scheduled_job_does_not_run_before_its_time_is_due(offset: int) -> None:
     cluster = with_job()
     cluster.submit(ScheduledTime(service=cluster.service().id, due=Instant(cluster.now + offset)))
     assert cluster.tasks() == []
 
 
-def test_changed_schedule_does_not_make_up_for_earlier_times() -> None:
+def test_changing_a_jobs_schedule_starts_no_runs_for_past_times() -> None:
     cluster = with_job(wanted=scheduled("@monthly"))
     cluster.round(5 * MINUTE)
     cluster.run(a_spec(ENDING, restart=once()), scheduled())
@@ -56,7 +56,7 @@ def test_changed_schedule_does_not_make_up_for_earlier_times() -> None:
     assert cluster.tasks() == []
 
 
-def test_overlapping_times_are_skipped_with_an_event() -> None:
+def test_scheduled_times_during_a_jobs_run_are_skipped_with_an_event() -> None:
     cluster = with_job("slow")
     for _ in range(3):
         next_minute(cluster)
@@ -80,7 +80,7 @@ def test_deployment_during_a_run_converges_at_once_and_applies_to_the_next_run()
     cluster.until(lambda: cluster.images() == ["v2", "v2"])
 
 
-def test_failed_run_keeps_its_evidence_and_does_not_fail_a_later_deployment() -> None:
+def test_failed_job_run_keeps_its_exit_code_and_log_lines_and_does_not_fail_a_later_deployment() -> None:
     cluster = with_job("slow")
     next_minute(cluster)
     cluster.until(lambda: bool(cluster.running()))
@@ -93,7 +93,7 @@ def test_failed_run_keeps_its_evidence_and_does_not_fail_a_later_deployment() ->
     assert revision_states(cluster) == {RevisionState.CONVERGED}
 
 
-def test_run_is_retried_as_its_restart_policy_says() -> None:
+def test_job_run_is_retried_according_to_its_restart_policy() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(FLAPPING, restart=RestartPolicy(delay_ns=0, max_attempts=2)), scheduled())
     cluster.submit(BY_HAND)
@@ -101,7 +101,7 @@ def test_run_is_retried_as_its_restart_policy_says() -> None:
     assert len(cluster.tasks()) == 3
 
 
-def test_timeout_stops_a_run_after_a_change_of_leader_and_nothing_retries_it() -> None:
+def test_timeout_stops_a_job_run_after_a_leader_change_and_the_run_is_not_retried() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("slow"), scheduled(timeout_ns=5 * SECOND))
     cluster.submit(BY_HAND)
@@ -112,7 +112,7 @@ def test_timeout_stops_a_run_after_a_change_of_leader_and_nothing_retries_it() -
     assert [cluster.state(task) for task in cluster.tasks()] == [TaskState.SHUTDOWN]
 
 
-def test_stopped_run_lasts_until_its_task_is_down() -> None:
+def test_stopped_job_run_is_not_finished_until_its_task_has_stopped() -> None:
     cluster = with_job("slow")
     cluster.submit(BY_HAND)
     cluster.until(lambda: bool(cluster.running()))
@@ -122,7 +122,7 @@ def test_stopped_run_lasts_until_its_task_is_down() -> None:
     assert (finished(cluster).result, finished(cluster).message) == (RunResult.STOPPED, "stopped by somebody")
 
 
-def test_run_fails_if_its_node_is_lost() -> None:
+def test_job_run_fails_if_its_node_is_lost() -> None:
     cluster = with_job("slow")
     cluster.submit(BY_HAND)
     cluster.until(lambda: bool(cluster.running()))
@@ -130,7 +130,7 @@ def test_run_fails_if_its_node_is_lost() -> None:
     assert (finished(cluster).result, finished(cluster).message) == (RunResult.FAILED, "the node is down")
 
 
-def test_paused_schedule_starts_nothing_and_makes_up_for_nothing() -> None:
+def test_paused_schedule_starts_no_runs_and_does_not_catch_up_when_resumed() -> None:
     cluster = with_job()
     cluster.submit(PauseService(name=JOB, principal=TEST_USER))
     missed = next_minute(cluster)
@@ -140,7 +140,7 @@ def test_paused_schedule_starts_nothing_and_makes_up_for_nothing() -> None:
     assert len(cluster.tasks()) == 1
 
 
-def test_run_waits_for_a_migration_and_then_has_the_newest_spec() -> None:
+def test_job_run_waits_for_a_migration_and_then_uses_the_newest_spec() -> None:
     cluster = ToyCluster()
     after_migration = scheduled(depends_on=(Dependency(service="migrate", condition=DependencyCondition.COMPLETED),))
     migration = ("migrate", a_spec("slow"), settings(mode=ServiceMode.REPLICATED_JOB))
@@ -158,7 +158,7 @@ def test_dependency_on_a_triggered_job_is_refused() -> None:
     assert code_of(ToyCluster().deploy(("web", a_spec(), scheduled()), dependent)) == "spec.dependency.triggered"
 
 
-def test_global_run_waits_for_the_nodes_to_register_with_a_new_leader() -> None:
+def test_run_of_a_global_job_waits_for_the_nodes_to_register_with_a_new_leader() -> None:
     cluster = with_job(wanted=scheduled(mode=ServiceMode.GLOBAL_JOB), nodes=2)
     cluster.submit(FullPass(), BY_HAND)
     cluster.join(1)
@@ -170,7 +170,7 @@ def test_global_run_waits_for_the_nodes_to_register_with_a_new_leader() -> None:
     assert len(cluster.tasks()) == 2
 
 
-def test_global_run_without_an_eligible_node_fails() -> None:
+def test_run_of_a_global_job_fails_without_an_eligible_node() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(placement=on("node.labels.disk == tape")), scheduled(mode=ServiceMode.GLOBAL_JOB))
     cluster.submit(BY_HAND)
@@ -210,7 +210,7 @@ def test_ordinary_job_can_be_run_again_by_hand() -> None:
         (scheduled(""), PauseService(name=JOB, principal=TEST_USER), "service.pause.none"),
     ],
 )
-def test_command_that_does_not_fit_the_service_is_refused(wanted: ServiceSettings, command: Any, code: str) -> None:
+def test_job_command_is_refused_for_the_wrong_kind_of_service(wanted: ServiceSettings, command: Any, code: str) -> None:
     assert code_of(with_job(wanted=wanted).submit(command)) == code
 
 
@@ -228,7 +228,7 @@ def test_rollback_of_a_job_waits_for_the_end_of_its_run() -> None:
     cluster.until(lambda: not cluster.service().is_triggered)
 
 
-def test_scaling_back_during_a_run_undoes_the_queued_scaling() -> None:
+def test_scaling_a_job_back_during_its_run_cancels_the_queued_scaling() -> None:
     cluster = with_job("slow")
     cluster.submit(BY_HAND)
     cluster.until(lambda: bool(cluster.running()))

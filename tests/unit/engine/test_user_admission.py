@@ -37,7 +37,7 @@ def put(cluster: ToyCluster, role: UserRole = UserRole.DEPLOYER, **fields: Any) 
     ],
     ids=str,
 )
-def test_invalid_restriction_is_refused(fields: dict[str, Any]) -> None:
+def test_invalid_user_restriction_is_refused(fields: dict[str, Any]) -> None:
     cluster = ToyCluster()
     assert put(cluster, **fields) == (
         "cluster.user.oidc" if "oidc" in fields and "role" not in fields else "cluster.user.limit"
@@ -45,7 +45,7 @@ def test_invalid_restriction_is_refused(fields: dict[str, Any]) -> None:
     assert "ci" not in cluster.view.users
 
 
-def test_restrictions_are_refused_while_a_manager_cannot_enforce_them() -> None:
+def test_user_restrictions_are_refused_while_a_manager_is_too_old_to_enforce_them() -> None:
     cluster = ToyCluster(level=5)
     assert [put(cluster, limit=SHOP), put(cluster, oidc=binding()), put(cluster)] == [
         "cluster.upgrading",
@@ -54,7 +54,7 @@ def test_restrictions_are_refused_while_a_manager_cannot_enforce_them() -> None:
     ]
 
 
-def test_forgotten_option_does_not_lift_a_restriction() -> None:
+def test_updating_a_user_without_repeating_its_stack_limit_or_oidc_login_is_refused() -> None:
     cluster = ToyCluster()
     assert put(cluster, limit=SHOP, oidc=binding()) == ""
     assert [put(cluster, oidc=binding()), put(cluster, limit=SHOP)] == ["cluster.user.limit", "cluster.user.oidc"]
@@ -62,7 +62,7 @@ def test_forgotten_option_does_not_lift_a_restriction() -> None:
     assert put(cluster) == ""
 
 
-def test_new_way_to_log_in_revokes_earlier_certificates_and_a_new_limit_does_not() -> None:
+def test_changing_a_users_oidc_login_revokes_its_certificates_but_changing_its_stack_limit_does_not() -> None:
     cluster, generations = ToyCluster(), []
     for fields in ({}, {"limit": SHOP}, {"limit": SHOP, "oidc": binding()}, {"limit": SHOP, "oidc": binding("https://b.test")}):
         assert put(cluster, **fields) == ""
@@ -70,7 +70,7 @@ def test_new_way_to_log_in_revokes_earlier_certificates_and_a_new_limit_does_not
     assert [generations.index(one) for one in generations] == [0, 0, 2, 3]
 
 
-def test_patterns_match_whole_names() -> None:
+def test_stack_and_host_patterns_of_a_restricted_user_match_whole_names_only() -> None:
     limit = StackLimit(stacks=("shop", "shop-pr-*"), hosts=("pr-*.example.com",))
     assert list(filter(limit.covers, ("shop", "shop-pr-7", "shop2", "my-shop", "Shop", "shop-pr", ""))) == ["shop", "shop-pr-7"]
     hosts = ("pr-7.example.com", "pr-7.a.example.com", "*.example.com", "pr-7.example.com.test")

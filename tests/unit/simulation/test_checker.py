@@ -106,7 +106,7 @@ def test_checker_detects_a_rollout_that_loses_its_recorded_failures() -> None:
     run(scenario())
 
 
-def test_invariant_checker_detects_reconciliation_work_that_the_decision_engine_missed() -> None:
+def test_invariant_checker_detects_reconciliation_work_that_the_orchestrator_missed() -> None:
     async def scenario() -> None:
         async with SimulatedCluster(1).running() as cluster:
             await settled(cluster)

@@ -26,7 +26,7 @@ def kill(number):
     ("code", "error"),
     [(0, ""), (1, "task: non-zero exit (1)"), (137, "task: non-zero exit (137): killed by the kernel: out of memory")],
 )
-def test_out_of_memory_kill_explains_only_the_exit_of_a_killed_task(code, error):
+def test_out_of_memory_kill_is_reported_as_the_cause_only_if_the_task_itself_was_killed(code, error):
     assert exit_of(code, at=Instant(1), oom=True).error == error
 
 
@@ -42,7 +42,7 @@ def test_out_of_memory_kill_explains_only_the_exit_of_a_killed_task(code, error)
         (EngineHistory(OTHERS), 2 * 10**9, True),
     ],
 )
-def test_unobserved_exit_is_judged_by_the_events_that_docker_remembers(history, booted_at, expected):
+def test_container_exit_while_the_daemon_was_down_is_classified_from_dockers_event_history(history, booted_at, expected):
     assert was_stopped_unobserved(EXITED, history, booted_at) is expected
 
 

@@ -38,16 +38,16 @@ def attempts(error, seconds: int, login_at: float = 1e9) -> list[int]:
     return times
 
 
-def test_transient_failures_are_retried_ever_less_often() -> None:
+def test_transient_image_pull_failures_are_retried_with_increasing_delays() -> None:
     times = attempts(lambda: StackdError("image.registry.unreachable", "503", retry=Retry.LATER), 200)
     assert times == [0, 1, 3, 7, 15, 31, 63, 123, 183]
 
 
-def test_rate_limit_is_waited_out_unless_the_login_changes() -> None:
+def test_image_pull_waits_for_a_registry_rate_limit_to_end_unless_the_login_changes() -> None:
     assert attempts(lambda: RateLimitError("docker.io", "limit"), 100) == [0, 30, 90]
     assert attempts(lambda: RateLimitError("docker.io", "limit", 70), 100) == [0, 70]
     assert attempts(lambda: RateLimitError("docker.io", "limit", 3600), 100, login_at=10) == [0, 10]
 
 
-def test_permanent_failure_causes_no_pause() -> None:
+def test_permanent_image_pull_failure_causes_no_backoff() -> None:
     assert attempts(lambda: StackdError("image.registry.missing", "no such tag"), 3) == [0, 1, 2]

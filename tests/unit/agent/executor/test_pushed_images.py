@@ -75,7 +75,9 @@ def test_task_setup_fails_if_no_manager_can_provide_an_image_uploaded_to_the_clu
 
 
 @pytest.mark.parametrize("is_in_cluster", [True, False])
-def test_copy_of_a_pushed_image_is_collected_only_while_the_cluster_has_the_image(tmp_path: Path, is_in_cluster: bool) -> None:
+def test_local_copy_of_a_pushed_image_is_garbage_collected_only_if_the_cluster_still_has_the_image(
+    tmp_path: Path, is_in_cluster: bool
+) -> None:
     pushed, image, store = PushedImages(), Image(name=WEB.name, id=WEB.ids[0]), Mock()
     pushed.connect(carrier(tmp_path), lambda: False)
     pushed.apply((WEB,) if is_in_cluster else ())

@@ -24,7 +24,7 @@ LIMITED = BlockIo(device_write_iops=(DeviceRate(path="/dev/sda", rate=30),))
         ("storage_opt", (("size", "1G"),), "StorageOpt", {"size": "1G"}),
     ],
 )
-def test_option_is_sent_to_docker_and_refused_without_it(key, value, field, sent):
+def test_docker_only_option_is_sent_to_docker_and_refused_by_the_process_executor(key, value, field, sent):
     context = a_context(None, **{key: value})
     assert create_body(context, "d", ())["HostConfig"][field] == sent
     with pytest.raises(TaskFault, match=f"{key} requires the Docker executor"):

@@ -39,7 +39,7 @@ def kept(archive):
     }
 
 
-def test_log_is_linked_once_and_survives_the_task_and_the_daemon(tmp_path, archive, clock):
+def test_archived_log_is_hard_linked_once_and_survives_task_removal_and_a_daemon_restart(tmp_path, archive, clock):
     task = LoggedTask("t1", write_log(tmp_path / "t1", [(1, "a")], [(2, "b")]))
     add(archive, task)
     add(archive, task)
@@ -49,7 +49,7 @@ def test_log_is_linked_once_and_survives_the_task_and_the_daemon(tmp_path, archi
     assert (tmp_path / "logs").stat().st_mode & 0o077 == 0
 
 
-def test_log_is_copied_from_another_file_system_or_from_the_executor(tmp_path, archive, monkeypatch):
+def test_log_is_copied_into_the_archive_from_another_file_system_or_from_the_container_runtime(tmp_path, archive, monkeypatch):
     def refuse(*_paths):
         raise OSError(errno.EXDEV, "another file system")
 
@@ -61,7 +61,7 @@ def test_log_is_copied_from_another_file_system_or_from_the_executor(tmp_path, a
     assert not list((tmp_path / "logs/incoming").iterdir())
 
 
-def test_only_an_unavailable_engine_delays_the_removal(tmp_path, archive):
+def test_log_archiving_delays_a_tasks_removal_only_while_docker_is_unavailable(tmp_path, archive):
     with pytest.raises(TaskFault):
         add(archive, LoggedTask("t1", lines=[TaskFault("x.away", "away", retry=Retry.LATER)]))
     add(archive, LoggedTask("t2", lines=[TaskFault("x.logs", "the driver does not support reading")]))
@@ -69,13 +69,13 @@ def test_only_an_unavailable_engine_delays_the_removal(tmp_path, archive):
     assert kept(archive) == {}
 
 
-def test_log_beyond_half_of_the_size_limit_keeps_its_newest_lines(tmp_path, archive):
+def test_archived_log_larger_than_half_of_the_size_limit_keeps_its_newest_lines(tmp_path, archive):
     archive.set_retention(LogRetention(max_bytes=100))
     add(archive, LoggedTask("t1", write_log(tmp_path / "t1", [(1, "a")], [(2, "b"), (3, "c")], [(4, "d"), (5, "e")])))
     assert kept(archive) == {"t1": ["c", "d", "e"]}
 
 
-def test_log_expires_counted_from_the_removal(tmp_path, archive, clock):
+def test_archived_log_expires_relative_to_the_time_of_the_tasks_removal(tmp_path, archive, clock):
     files = write_log(tmp_path / "t1", [(1, "a")])
     os.utime(files.path, (1, 1))
     add(archive, LoggedTask("t1", files))
@@ -87,7 +87,7 @@ def test_log_expires_counted_from_the_removal(tmp_path, archive, clock):
     assert os.listdir(tmp_path / "logs") == ["incoming"]
 
 
-def test_space_is_taken_from_the_oldest_logs_of_the_largest_service(archive):
+def test_full_log_archive_deletes_the_oldest_logs_of_the_service_that_uses_the_most_space(archive):
     add(archive, LoggedTask("quiet", lines=[(1, "a")], service="shop_db"))
     for number in range(6):
         add(archive, LoggedTask(f"t{number}", lines=[(1, "a")]))
@@ -95,7 +95,7 @@ def test_space_is_taken_from_the_oldest_logs_of_the_largest_service(archive):
     assert kept(archive).keys() == {"quiet", "t4", "t5"}
 
 
-def test_running_archive_prunes_after_an_addition_and_after_a_new_setting(archive):
+def test_log_archive_is_pruned_after_a_log_is_added_and_after_the_retention_setting_changes(archive):
     async def until(count):
         async with asyncio.timeout(30):
             while len(list(archive.logs(lambda _stack, _service: True))) > count:

@@ -24,7 +24,7 @@ def texts(blocks):
 
 
 @pytest.mark.parametrize("log_format", [LogFormat.LINES, LogFormat.JSON])
-def test_scan_applies_time_range_and_pattern_before_the_tail(tmp_path, log_format):
+def test_log_search_applies_the_time_range_and_pattern_before_the_tail_limit(tmp_path, log_format):
     lines = [(at, f"{'odd' if at % 2 else 'even'} {at}") for at in range(1, 37)]
     files = write_log(tmp_path, *(lines[start : start + 3] for start in range(0, 36, 3)), log_format=log_format)
     for grep, since, until, tail in itertools.product(("", "^odd"), (0, 8), (0, 30), (-1, 0, 1, 7, 99)):
@@ -33,13 +33,13 @@ def test_scan_applies_time_range_and_pattern_before_the_tail(tmp_path, log_forma
         assert texts(reader.scan(files, matcher, tail)) == (expected if tail < 0 else expected[::-1][:tail][::-1])
 
 
-def test_line_that_a_crash_damaged_is_skipped(tmp_path):
+def test_log_line_damaged_by_a_crash_is_skipped(tmp_path):
     (tmp_path / "log").write_bytes(b"1790000000000000001 e a\n" * 5 + b"17900\0\0\n1790000000000000002 o \n17900")
     found = [line for block in reader.scan(LogFiles(tmp_path / "log", LogFormat.LINES), ALL) for line in block]
     assert [(line.at % 10, line.stream, line.line) for line in found] == [(1, "stderr", b"a")] * 5 + [(2, "stdout", b"")]
 
 
-def test_pattern_sees_only_the_text_of_a_line(tmp_path):
+def test_log_search_pattern_matches_only_the_text_of_a_line(tmp_path):
     files = write_log(tmp_path, [(1, "a"), (2, "stdout")], log_format=LogFormat.JSON)
     assert texts(reader.scan(files, LineMatcher(LogFilter(grep="stdout|1970")))) == ["stdout"]
 
@@ -55,7 +55,7 @@ def test_lines_that_docker_split_are_joined_and_damaged_ones_skipped(tmp_path):
     ]
 
 
-def test_scan_ends_although_the_task_keeps_writing_and_rotates_its_log(tmp_path):
+def test_log_search_ends_although_the_task_keeps_writing_and_rotates_its_log(tmp_path):
     blocks = reader.scan(write_log(tmp_path, [(1, "a")], [(2, "b")]), ALL)
     first = next(blocks)
     with (tmp_path / "log").open("a") as file:

@@ -75,7 +75,7 @@ def test_unrelated_or_missing_process_is_not_taken_for_the_task(tmp_path, sample
     assert sample(container_id="on-another-host") == sample(pid=99) == ()
 
 
-def test_task_without_docker_has_all_processes_of_its_namespace_but_the_init(tmp_path, sample):
+def test_usage_of_a_task_without_docker_covers_all_processes_in_its_namespace_except_init(tmp_path, sample):
     a_process(tmp_path, 6)
     a_process(tmp_path, 8, parent=6)
     a_process(tmp_path, 9, namespace="other")
@@ -83,7 +83,7 @@ def test_task_without_docker_has_all_processes_of_its_namespace_but_the_init(tmp
     assert (task.cpu_ns, task.memory_bytes, task.threads, task.sent_bytes) == (6 * TICK_NS, 400 * 1024, 4, 40)
 
 
-def test_memory_is_measured_again_only_after_a_large_change(tmp_path, sample):
+def test_memory_usage_of_a_process_is_measured_again_only_after_a_large_change(tmp_path, sample):
     sample()
     a_process(tmp_path, 7, pages=105, pss_kb=999)
     assert sample()[0].memory_bytes == 200 * 1024 + 5 * PAGE

@@ -47,7 +47,7 @@ def test_new_subnet_avoids_the_routes_of_all_nodes(routes: list[str], subnet: st
     assert list(hidden_routes(cluster.view)) == []
 
 
-def test_subnet_stays_in_a_chosen_pool_that_is_routed_and_is_reported() -> None:
+def test_subnet_comes_from_a_user_chosen_pool_even_if_it_overlaps_a_host_route_and_the_overlap_is_reported() -> None:
     cluster = cluster_with("10.0.0.0/8")
     cluster.submit(UpdateCluster(principal=TEST_USER, address_pools=("10.64.0.0/12",)))
     assert subnet_of_new_network(cluster) == "10.64.0.0/20"
@@ -60,7 +60,7 @@ def test_explicit_subnet_may_overlap_a_route() -> None:
     assert list(hidden_routes(cluster.view)) == []
 
 
-def test_many_routes_are_merged_into_wider_ones_and_invalid_ones_are_ignored() -> None:
+def test_many_host_routes_are_merged_into_wider_ones_and_invalid_ones_are_ignored() -> None:
     routes = [IPv4Network(f"10.{number % 4}.{number // 2}.0/28") for number in range(400)]
     reported = reported_routes(NodeDescription(hostname="a", features=(routes_feature(routes),)))
     assert len(reported) <= MAX_ROUTES

@@ -328,7 +328,7 @@ LIMIT = StackLimit(stacks=("shop",))
 LIMITED_CERTIFICATE = UserIdentity("ann", UserRole.DEPLOYER, "c1", is_limited=True)
 
 
-def test_certificate_of_a_limited_user_is_refused_if_the_record_has_lost_the_limit() -> None:
+def test_certificate_of_a_user_restricted_to_some_stacks_is_refused_if_the_user_record_has_lost_the_restriction() -> None:
     state, manager = State(), node("m1", Role.MANAGER)
     state.write(msgspec.structs.replace(ANN, limit=LIMIT))
     caller = state.caller(a_peer(LIMITED_CERTIFICATE), STATUS)
@@ -349,7 +349,7 @@ def test_earlier_releases_can_read_neither_the_certificate_nor_the_forwarded_cal
     assert forwarding.forwarded_caller(context, node("m1", Role.MANAGER)) == caller
 
 
-def test_open_stream_ends_when_its_user_becomes_limited() -> None:
+def test_open_stream_ends_when_its_user_is_restricted_to_some_stacks() -> None:
     async def scenario() -> None:
         state = State()
         async with state.access.scope(state.caller(user("ann", UserRole.DEPLOYER), EVENTS), EVENTS):

@@ -86,7 +86,9 @@ def with_logins(issuer: OidcIssuer, scenario: Callable[[Logins], Awaitable[None]
 
 
 @pytest.mark.parametrize("algorithm", ["RS256", "ES256"])
-def test_token_gets_a_limited_certificate_for_15_minutes_and_its_job_is_audited(issuer: OidcIssuer, algorithm: str) -> None:
+def test_oidc_token_gets_a_restricted_certificate_for_15_minutes_and_its_ci_job_is_audited(
+    issuer: OidcIssuer, algorithm: str
+) -> None:
     async def scenario(logins: Logins) -> None:
         issuer.rotate(algorithm)
         request = OidcLoginRequest(user="ci", token=issuer.token(CLUSTER, repository_id=4711), request=REQUEST, peer="10.0.0.9")
@@ -152,7 +154,7 @@ def test_token_that_the_issuer_has_not_signed_is_refused(issuer: OidcIssuer) -> 
     with_logins(issuer, scenario)
 
 
-def test_new_key_is_accepted_at_once_and_a_withdrawn_one_is_refused(
+def test_new_oidc_signing_key_is_accepted_at_once_and_a_withdrawn_one_is_refused(
     issuer: OidcIssuer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario(logins: Logins) -> None:
@@ -172,7 +174,7 @@ def test_new_key_is_accepted_at_once_and_a_withdrawn_one_is_refused(
     with_logins(issuer, scenario)
 
 
-def test_flood_of_forged_tokens_shares_fetches_and_does_not_fill_the_audit_log(issuer: OidcIssuer) -> None:
+def test_flood_of_forged_oidc_tokens_shares_key_fetches_and_does_not_fill_the_audit_log(issuer: OidcIssuer) -> None:
     forged, count = OidcIssuer(issuer.url).token(CLUSTER), 3 * REFUSALS_PER_MINUTE
 
     async def scenario(logins: Logins) -> None:
@@ -194,7 +196,9 @@ def test_flood_of_forged_tokens_shares_fetches_and_does_not_fill_the_audit_log(i
         ("/.well-known/openid-configuration", {"jwks_uri": "ftp://127.0.0.1/keys"}, "not an https URL"),
     ],
 )
-def test_broken_issuer_is_reported_and_asked_again(issuer: OidcIssuer, path: str, document: Any, reason: str) -> None:
+def test_failing_oidc_issuer_is_reported_and_queried_again_at_the_next_login(
+    issuer: OidcIssuer, path: str, document: Any, reason: str
+) -> None:
     async def scenario(logins: Logins) -> None:
         issuer.overrides[path] = document and {"issuer": issuer.url, **document}
         refusal = await logins.refusal(issuer.token(CLUSTER))
@@ -206,7 +210,7 @@ def test_broken_issuer_is_reported_and_asked_again(issuer: OidcIssuer, path: str
     with_logins(issuer, scenario)
 
 
-def test_odd_claims_and_keys_cause_no_internal_error(issuer: OidcIssuer) -> None:
+def test_malformed_oidc_claims_and_keys_cause_no_internal_error(issuer: OidcIssuer) -> None:
     random, now = Random(1), int(time.time())
 
     async def scenario(logins: Logins) -> None:

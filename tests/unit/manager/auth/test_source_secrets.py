@@ -57,7 +57,7 @@ def with_source(scenario: Callable[[Try], Awaitable[None]]) -> None:
     run(main())
 
 
-def test_override_cannot_change_the_code_that_gets_a_sources_secret() -> None:
+def test_manual_override_cannot_change_a_service_that_uses_a_secret_from_a_git_source() -> None:
     async def scenario(code: Try) -> None:
         def update(name: str) -> tuple[Any, Any]:
             return control.UPDATE, control.UpdateRequest(name=name, image="other:1", override=True)
@@ -79,7 +79,7 @@ def test_override_cannot_change_the_code_that_gets_a_sources_secret() -> None:
     with_source(scenario)
 
 
-def test_adoption_needs_the_content_of_the_sources_secrets() -> None:
+def test_taking_over_a_stack_from_a_git_source_requires_knowing_the_content_of_its_secrets() -> None:
     async def scenario(code: Try) -> None:
         guesses = (using_key("shop"), using_key("shop", b"guess"), a_stack("shop"), using_key("mine", b"guess"))
         assert [await code(*adopt(stack)) for stack in guesses] == [REFUSED] * len(guesses)
@@ -89,7 +89,7 @@ def test_adoption_needs_the_content_of_the_sources_secrets() -> None:
     with_source(scenario)
 
 
-def test_adopted_service_keeps_the_secret_of_another_stack_only_while_it_is_unchanged() -> None:
+def test_service_taken_over_from_a_git_source_keeps_another_stacks_secret_only_while_the_service_is_unchanged() -> None:
     async def scenario(code: Try) -> None:
         changed = using_key("api", command=["cat", "/run/secrets/it"])
         assert [await code(*adopt(stack)) for stack in (changed, using_key("api"), changed)] == [REFUSED, "", REFUSED]

@@ -164,7 +164,7 @@ def requests_about(scene: Scene, stack: str) -> list[tuple[Any, Any]]:
     ]
 
 
-def test_request_is_refused_if_it_names_something_of_another_stack() -> None:
+def test_restricted_users_request_is_refused_if_it_names_an_object_of_another_stack() -> None:
     async def scenario(scene: Scene) -> None:
         before = scene.objects()
         assert [
@@ -178,7 +178,7 @@ def test_request_is_refused_if_it_names_something_of_another_stack() -> None:
     in_scene(scenario)
 
 
-def test_lists_show_the_users_stacks_and_nothing_of_others() -> None:
+def test_lists_show_a_restricted_user_only_objects_of_its_own_stacks() -> None:
     async def scenario(scene: Scene) -> None:
         await scene.live.deploy_from_source(a_stack("blog-api"), source="blog-git")
         await scene.push("blog:2", ANN)
@@ -243,7 +243,7 @@ USES: list[tuple[dict[str, Any], str]] = [
 ]
 
 
-def test_stack_may_use_only_what_belongs_to_the_user() -> None:
+def test_restricted_users_stack_may_use_only_objects_that_belong_to_that_user() -> None:
     async def scenario(scene: Scene) -> None:
         wrong = []
         for at, (arguments, expected) in enumerate(USES):
@@ -259,7 +259,7 @@ def test_stack_may_use_only_what_belongs_to_the_user() -> None:
     in_scene(scenario)
 
 
-def test_plan_reports_what_apply_would_refuse_with_its_key() -> None:
+def test_plan_reports_what_apply_would_refuse_for_a_restricted_user_with_the_stack_file_key() -> None:
     async def scenario(scene: Scene) -> None:
         request = control.PlanRequest(stacks=(a_stack("shop", **external("volumes", "blog_data")),), files=("x.yaml",))
         (violation,) = (await scene.call(control.PLAN, request)).violations
@@ -280,7 +280,7 @@ def test_object_that_an_admin_has_given_to_a_stack_stays_usable_but_cannot_be_ch
     in_scene(scenario)
 
 
-def test_own_secret_cannot_be_changed_while_another_stack_uses_it() -> None:
+def test_restricted_user_cannot_change_its_own_secret_while_another_stack_uses_it() -> None:
     async def scenario(scene: Scene) -> None:
         await scene.live.apply(a_stack("blog", **external("secrets", "shop_key")))
         changed = msgspec.structs.replace(a_stack("shop"), secrets=(SecretSpec(name="shop_key", data=b"new"),))
@@ -289,7 +289,7 @@ def test_own_secret_cannot_be_changed_while_another_stack_uses_it() -> None:
     in_scene(scenario)
 
 
-def test_names_of_a_stack_with_a_longer_name_are_not_the_users() -> None:
+def test_user_restricted_to_shop_cannot_use_the_names_of_the_stack_shop_admin() -> None:
     async def scenario(scene: Scene) -> None:
         await scene.live.apply(a_stack("shop_admin"))
         assert await scene.apply(a_stack("shop", **external("volumes", "shop_admin_data"))) == LIMITED
@@ -302,7 +302,7 @@ def test_names_of_a_stack_with_a_longer_name_are_not_the_users() -> None:
     in_scene(scenario)
 
 
-def test_service_cannot_stand_in_for_the_authentication_service_of_another_stack() -> None:
+def test_restricted_users_service_cannot_impersonate_the_authentication_service_of_another_stack() -> None:
     async def scenario(scene: Scene) -> None:
         guarded = labels("Host(`blog.test`)", **{"routers.r.middlewares": "m,sso", AUTH: "http://login/check"})
         await scene.live.apply(a_stack("blog", **guarded))
@@ -313,14 +313,14 @@ def test_service_cannot_stand_in_for_the_authentication_service_of_another_stack
     in_scene(scenario)
 
 
-def test_encrypted_files_need_their_own_permission() -> None:
+def test_restricted_user_needs_a_separate_permission_to_deploy_encrypted_files() -> None:
     async def scenario(scene: Scene) -> None:
         assert await scene.apply(with_secret(a_stack("shop"), "shop_key", encrypted="blog.enc.yaml")) == DENIED
 
     in_scene(scenario)
 
 
-def test_new_objects_need_one_of_the_users_stacks_or_its_name() -> None:
+def test_restricted_users_new_objects_must_belong_to_or_be_named_after_one_of_its_stacks() -> None:
     async def scenario(scene: Scene) -> None:
         def service(name: str, stack: str) -> tuple[Any, Any]:
             label = {"com.docker.stack.namespace": stack} if stack else {}
@@ -336,7 +336,7 @@ def test_new_objects_need_one_of_the_users_stacks_or_its_name() -> None:
     in_scene(scenario)
 
 
-def test_pushed_image_never_reaches_another_stack() -> None:
+def test_image_pushed_by_a_restricted_user_is_never_used_by_another_stack() -> None:
     async def scenario(scene: Scene) -> None:
         await scene.push("base:1", ANN)
         assert [await scene.push(name, content="2") for name in ("blog:1", "base:1", "shop:1")] == [LIMITED, LIMITED, ""]
@@ -354,7 +354,7 @@ def test_pushed_image_never_reaches_another_stack() -> None:
     in_scene(scenario)
 
 
-def test_sync_is_allowed_for_a_source_that_has_only_the_users_stacks() -> None:
+def test_restricted_user_may_sync_a_git_source_that_has_only_that_users_stacks() -> None:
     async def scenario(scene: Scene) -> None:
         await scene.live.deploy_from_source(a_stack("shop-pr-1"), source="own")
         await scene.live.deploy_from_source(a_stack("shop-pr-2"), a_stack("wiki"), source="mixed")
@@ -365,7 +365,7 @@ def test_sync_is_allowed_for_a_source_that_has_only_the_users_stacks() -> None:
     in_scene(scenario)
 
 
-def test_command_of_a_user_who_was_just_removed_is_not_admitted_without_the_limit() -> None:
+def test_command_of_a_restricted_user_who_was_just_removed_does_not_run_with_unrestricted_access() -> None:
     async def scenario(scene: Scene) -> None:
         await scene.live.submit(RemoveUser(name="ci", principal=SYSTEM))
         assert await scene.push("blog:1") == DENIED

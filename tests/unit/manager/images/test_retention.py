@@ -22,7 +22,7 @@ def test_nodes_keep_the_current_and_previous_images_and_those_of_the_rollback_ta
     assert retained_images(cluster.view) == ("web:2", "web:4", "web:5")
 
 
-def test_pushed_images_expire_only_with_a_retention_period_and_only_if_nothing_names_them() -> None:
+def test_pushed_images_expire_only_with_a_retention_period_and_only_if_nothing_references_them() -> None:
     cluster = ToyCluster()
     pushed = {"web:1": 0, "web:2": 0, "unused:1": 0, "recent:1": 2 * HOUR}
     images = (

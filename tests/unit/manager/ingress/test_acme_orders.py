@@ -55,7 +55,9 @@ def failing_server(authority: Authority, status: int, kind: str) -> Iterator[str
     ("status", "kind", "is_kept", "seconds"),
     [(500, "serverInternal", True, 45), (503, "rateLimited", True, 45), (400, "badNonce", True, 45), (403, "caa", False, 60)],
 )
-def test_only_a_rejection_discards_the_order_and_counts_as_an_attempt(tmp_path: Path, status, kind, is_kept, seconds) -> None:
+def test_only_a_rejection_by_the_acme_server_discards_the_order_and_counts_as_an_attempt(
+    tmp_path: Path, status, kind, is_kept, seconds
+) -> None:
     authority, key, cluster = Authority(tmp_path), RootKey.generate(), ToyCluster(1, checked=False)
 
     async def submit(given):
@@ -77,7 +79,7 @@ def settings(known, sealer, directory="https://ca.example", key_id="", mac_key="
     return updated_acme_settings(request, known, sealer)
 
 
-def test_external_account_is_kept_until_the_directory_or_the_key_id_changes() -> None:
+def test_acme_external_account_is_kept_until_the_directory_url_or_the_key_id_changes() -> None:
     sealer = RootKey.generate()
     bound = settings(None, sealer, key_id="one", mac_key=MAC_KEY)
     assert settings(bound, sealer) == bound
@@ -89,6 +91,6 @@ def test_external_account_is_kept_until_the_directory_or_the_key_id_changes() ->
 @pytest.mark.parametrize(
     ("key_id", "mac_key"), [("one", ""), ("", MAC_KEY), ("one", "not base64, but long"), ("one", "a" * 17)]
 )
-def test_invalid_external_account_is_refused(key_id: str, mac_key: str) -> None:
+def test_invalid_acme_external_account_is_refused(key_id: str, mac_key: str) -> None:
     with pytest.raises(Refused, match="external account binding"):
         settings(None, RootKey.generate(), key_id=key_id, mac_key=mac_key)

@@ -51,7 +51,7 @@ def traffic(*reports):
         ((200, 200, 600, 600), UNJUDGED, "the old tasks fail too"),
     ],
 )
-def test_verdict_at_the_end_of_a_canary(counts, verdict, words):
+def test_canary_passes_fails_or_is_not_judged_according_to_its_request_counts(counts, verdict, words):
     found, result = judge(traffic(counts), old_tasks=3, is_due=True)
     assert (found, words in result) == (verdict, True), result
 
@@ -59,7 +59,9 @@ def test_verdict_at_the_end_of_a_canary(counts, verdict, words):
 @pytest.mark.parametrize(
     ("old_rate", "new_rate", "stopped"), [(0.03, 0.03, range(2)), (0.5, 0.5, range(2)), (0.005, 0.05, [20])]
 )
-def test_share_of_canaries_that_are_stopped_in_two_minutes_at_20_requests_a_second(old_rate, new_rate, stopped):
+def test_canaries_with_a_higher_error_rate_are_stopped_within_two_minutes_and_equal_ones_rarely_are(
+    old_rate, new_rate, stopped
+):
     rng = random.Random(1)
 
     def is_stopped():
@@ -74,16 +76,16 @@ def test_share_of_canaries_that_are_stopped_in_two_minutes_at_20_requests_a_seco
     assert sum(is_stopped() for _ in range(20)) in stopped
 
 
-def test_slow_start_before_a_shared_outage_is_not_held_against_the_canary():
+def test_canary_that_starts_slowly_is_not_failed_for_an_outage_that_also_affects_the_old_tasks():
     assert judge(traffic((0, 0, 600, 0), (5, 5, 15, 15)), old_tasks=3, is_due=False) is None
 
 
-def test_an_hour_without_errors_does_not_hide_a_recent_failure():
+def test_an_hour_without_errors_does_not_hide_a_canarys_recent_failures():
     verdict, result = judge(traffic(*[(5, 0, 15, 0)] * 3600, *[(5, 5, 15, 0)] * 3), old_tasks=3, is_due=False)
     assert (verdict, "15 of the last 155" in result) == (FAILED, True)
 
 
-def test_meter_compares_only_the_responses_since_the_canary_was_added():
+def test_traffic_comparison_counts_only_the_responses_since_the_canary_was_added():
     meter, first, second = TrafficMeter(), ("b0", frozenset({"new.80"})), ("b0", frozenset({"newer.80"}))
     assert not meter.record_compared({first: {("b0", "old.80"): (900, 0, 0, 0)}})
     assert meter.record_compared({first: {("b0", "old.80"): (903, 0, 0, 0), ("b0", "new.80"): (0, 0, 0, 1)}})
@@ -91,7 +93,7 @@ def test_meter_compares_only_the_responses_since_the_canary_was_added():
     assert not meter.record_compared({second: {("b0", "old.80"): (990, 0, 0, 0)}})
 
 
-def test_entry_nodes_are_told_which_task_is_the_canary_until_it_is_adopted():
+def test_ingress_nodes_are_told_which_task_is_the_canary_until_it_becomes_a_regular_task():
     shop = RoutedCluster()
     cluster, config = shop.cluster, settings(2, routes=(Route(host="a.test", port=80),), canary=CanarySettings(time_ns=SECOND))
     shop.deploy(web=config)
@@ -106,7 +108,7 @@ def test_entry_nodes_are_told_which_task_is_the_canary_until_it_is_adopted():
     assert [one.is_canary for one in shop.routes()["a.test"].servers if one.task == canary] == [False]
 
 
-def test_waiting_canary_asks_for_a_decision_in_status_why_and_notifications():
+def test_canary_that_waits_for_approval_appears_in_stackd_status_stackd_why_and_notifications():
     cluster, config = ToyCluster(), settings(2, canary=CanarySettings(time_ns=SECOND, waits=True))
     cluster.run(a_spec("v1"), config, source="ops")
     cluster.settle()
@@ -122,7 +124,7 @@ def test_waiting_canary_asks_for_a_decision_in_status_why_and_notifications():
     assert (topic.is_urgent, topic.news.event, topic.news.why) == (True, "approval", "canary not judged: 4 requests")
 
 
-def test_plain_progress_prints_the_counts_of_a_canary_only_now_and_then(capsys):
+def test_plain_progress_output_prints_a_canarys_request_counts_only_occasionally(capsys):
     seconds = iter(range(100))
     display = PlainProgress(lambda: next(seconds))
     for second in range(20):

@@ -63,7 +63,7 @@ def with_middleware(*options: str) -> str:
         ([r"redirectregex.regex=^https?://www\.(.+)", "redirectregex.replacement=https://$1"], None),
     ],
 )
-def test_traefik_middleware_becomes_rules(options: list[str], rules: Rules | None) -> None:
+def test_traefik_middleware_is_converted_to_route_rules(options: list[str], rules: Rules | None) -> None:
     route = routes_from(with_middleware(*options))["a.test"]
     assert (route.status, route.rules) == (0, rules)
 
@@ -126,12 +126,14 @@ def test_chain_uses_middlewares_of_other_services_and_of_the_cluster() -> None:
         ("Host(`b.test`) && Method(`POST`)", {"a.test": 0}),
     ],
 )
-def test_open_router_never_serves_what_a_restricted_one_may_match(second: str, statuses: dict[str, int]) -> None:
+def test_unrestricted_traefik_router_never_serves_requests_that_a_restricted_one_may_match(
+    second: str, statuses: dict[str, int]
+) -> None:
     found = routes_from(f"{WEB}{OFFICE}~routers.admin.rule={second}\n~routers.admin.middlewares=office")
     assert {name: route.status for name, route in found.items()} == statuses
 
 
-def test_router_that_only_redirects_to_https_gives_way_and_the_stricter_twin_wins() -> None:
+def test_stricter_of_two_traefik_routers_for_a_path_wins_and_one_that_only_redirects_to_https_is_ignored() -> None:
     labels = f"""{WEB}{OFFICE}~routers.web.entrypoints=websecure
         ~routers.web.middlewares=office
         ~routers.lan.rule=Host(`a.test`)
@@ -152,7 +154,9 @@ def test_router_that_redirects_to_https_keeps_its_access_rule() -> None:
 
 
 @pytest.mark.parametrize(("names", "status"), [("to-https@file", 0), ("login@file", 503), ("to-https,auth-redirect", 503)])
-def test_open_router_does_not_replace_one_for_plain_http_that_may_authenticate(names: str, status: int) -> None:
+def test_unrestricted_router_does_not_replace_a_plain_http_router_that_may_require_authentication(
+    names: str, status: int
+) -> None:
     labels = f"""{WEB}~routers.web.entrypoints=websecure
         ~routers.tunnel.rule=Host(`a.test`)
         ~routers.tunnel.entrypoints=web
@@ -167,7 +171,7 @@ def test_routers_with_different_access_rules_for_one_path_are_reported() -> None
     assert "only one applies" in shop.warnings()
 
 
-def test_rule_may_negate_paths_and_name_clients_and_exact_paths() -> None:
+def test_traefik_rule_may_exclude_paths_and_match_client_addresses_and_exact_paths() -> None:
     rule = 'Host("a.test", `b.test`) && !PathPrefix(`/admin`) || Host(`c.test`) && Path(`/x`) && ClientIP(`10.0.0.0/8`)'
     found = routes_from(f"{WEB}~routers.web.rule={rule}")
     assert [name for name, route in found.items() if route.status == 404] == ["a.test/admin", "b.test/admin"]
@@ -183,7 +187,7 @@ def test_rule_may_negate_paths_and_name_clients_and_exact_paths() -> None:
         ("^/a[0-9]+", {}),
     ],
 )
-def test_path_expression_that_only_lists_paths_becomes_routes(regex: str, paths: dict[str, PathMatch]) -> None:
+def test_path_regexp_that_only_lists_alternatives_becomes_one_route_per_path(regex: str, paths: dict[str, PathMatch]) -> None:
     found = routes_from(f"{WEB}~routers.web.rule=Host(`a.test`) && PathRegexp(`{regex}`)")
     assert {route.path: route.match for route in found.values()} == paths
 
@@ -201,7 +205,7 @@ def test_newer_service_with_a_higher_priority_takes_over_a_route() -> None:
     assert found["a.test"].service == "shop_maintenance"
 
 
-def test_missing_port_comes_from_the_url_from_expose_or_from_the_image() -> None:
+def test_missing_backend_port_is_taken_from_the_server_url_from_expose_or_from_the_image() -> None:
     rule, shop = "~routers.web.rule=Host(`a.test`)\n", RoutedCluster()
     by_url = routes_from(f"{rule}~services.x.loadbalancer.server.url=https://web:8443")["a.test"]
     assert (by_url.port, by_url.https) == (8443, True)
@@ -211,7 +215,7 @@ def test_missing_port_comes_from_the_url_from_expose_or_from_the_image() -> None
     assert (shop.routes()["a.test"].port, len(shop.routes()["a.test"].servers)) == (8080, 1)
 
 
-def test_upgrade_serves_labels_with_middlewares_only_after_the_next_change() -> None:
+def test_after_an_upgrade_labels_with_middlewares_take_effect_only_at_the_services_next_change() -> None:
     shop, labels = RoutedCluster(), f"{WEB}{OFFICE}~routers.web.middlewares=office"
     shop.deploy(web=labelled(labels))
     shop.put(msgspec.structs.replace(shop.view.service_named("shop_web"), reads_label_rules=False))
@@ -233,7 +237,7 @@ def test_upgrade_serves_labels_with_middlewares_only_after_the_next_change() -> 
         ("caddy.redir=https://b.test{uri} permanent", Rules(redirects=(Redirect(location="https://b.test", status=301),))),
     ],
 )
-def test_caddy_directive_becomes_rules(labels: str, rules: Rules) -> None:
+def test_caddy_directive_is_converted_to_route_rules(labels: str, rules: Rules) -> None:
     route = routes_from(CADDY + labels)["a.test"]
     assert (route.status, route.rules) == (0, rules)
 
@@ -260,7 +264,9 @@ def test_caddy_paths_inherit_the_sites_rules_and_backend() -> None:
         ("caddy.reverse_proxy=/api/* {{upstreams 81}}", True),
     ],
 )
-def test_only_a_sibling_handle_escapes_the_rules_of_caddys_default_handle(api: str, is_restricted: bool) -> None:
+def test_caddy_path_is_exempt_from_the_rules_of_the_default_handle_block_only_if_it_has_its_own_handle_block(
+    api: str, is_restricted: bool
+) -> None:
     found = routes_from(
         f"caddy=a.test\ncaddy.handle.basic_auth.ann={APR1}\ncaddy.handle.reverse_proxy={{{{upstreams}}}}\n{api}"
     )

@@ -37,7 +37,7 @@ def test_route_answers_503_until_its_secret_has_valid_users_and_nodes_never_get_
     assert b"hunter2" not in encode(admin)
 
 
-def test_older_node_gets_no_task_for_any_path_of_a_host_name_with_a_rule() -> None:
+def test_node_too_old_for_route_rules_gets_no_backends_for_any_path_of_a_host_name_that_uses_one() -> None:
     shop = RoutedCluster(has_rules=False)
     assert shop.deploy(web=routed(OPEN, OTHER))["a.test"].servers
     guarded = Route(host="c.test", path="/x", port=80, hsts=True)
@@ -71,7 +71,7 @@ def test_exception_for_one_route_leaves_the_others_served(monkeypatch: pytest.Mo
     assert [fault.work.action for fault in shop.faults.current(shop.view)] == ["send the route a.test"]
 
 
-def test_update_in_several_messages_is_marked_until_its_last_one() -> None:
+def test_route_update_split_into_several_messages_marks_all_but_the_last_as_continued() -> None:
     shop = RoutedCluster()
     shop.deploy(web=routed(*(Route(host=f"h{number}.test", port=80) for number in range(routes.ROUTES_PER_MESSAGE + 1))))
     assert [message.is_continued for message in shop.table.messages(NODE)] == [True, False]
@@ -129,7 +129,7 @@ def test_view_and_metrics_have_the_rate_status_classes_and_latency_of_a_route() 
         ([Route(host="b.a.example.com", port=80), Route(host="example.com", port=80)], False),
     ],
 )
-def test_plan_and_status_warn_of_a_host_name_that_escapes_the_access_rule_of_a_wildcard(own, is_exposed) -> None:
+def test_plan_and_status_warn_if_a_host_name_bypasses_the_access_rule_of_a_matching_wildcard_route(own, is_exposed) -> None:
     shop = RoutedCluster()
     shop.deploy(admin=routed(Route(host="*.example.com", path="/admin", port=80, allow=("10.0.0.0/8",))), web=routed(*own))
     message = (

@@ -37,19 +37,19 @@ def frontend(*options: str) -> str:
         ),
     ],
 )
-def test_frontend_option_becomes_rules(options: list[str], rules: Rules | None) -> None:
+def test_traefik_v1_frontend_option_is_converted_to_route_rules(options: list[str], rules: Rules | None) -> None:
     shop = RoutedCluster()
     route = shop.deploy(web=labelled(frontend(*options) + "\ntraefik.backend=web"))["a.test"]
     assert (route.status, route.rules, shop.warnings()) == (0, rules, "")
 
 
-def test_rule_lists_hosts_and_changes_the_path() -> None:
+def test_traefik_v1_rule_can_list_several_hosts_and_rewrite_the_path() -> None:
     found = RoutedCluster().deploy(web=labelled(frontend("rule=Host: a.test, b.test; PathPrefixStrip: /x; AddPrefix: /y")))
     rules = Rules(strip_prefixes=("/x",), add_prefix="/y")
     assert {name: route.rules for name, route in found.items()} == {"a.test/x": rules, "b.test/x": rules}
 
 
-def test_segments_inherit_the_labels_without_a_segment() -> None:
+def test_traefik_v1_segment_labels_inherit_from_the_labels_without_a_segment_name() -> None:
     labels = f"""{frontend("whiteList.sourceRange=10.0.0.0/8")}
         traefik.plain.frontend.entryPoints=http
         traefik.plain.frontend.redirect.entryPoint=https
@@ -69,20 +69,20 @@ def test_segments_inherit_the_labels_without_a_segment() -> None:
         ("whitelsit.sourceRange=10.0.0.0/8", "traefik.frontend.whitelsit.sourcerange"),
     ],
 )
-def test_frontend_with_an_unresolved_option_answers_503(option: str, words: str) -> None:
+def test_traefik_v1_frontend_with_an_unresolved_option_answers_503(option: str, words: str) -> None:
     shop = RoutedCluster()
     assert shop.deploy(web=labelled(frontend(option)))["a.test"].status == 503
     assert words in shop.warnings()
 
 
-def test_routers_of_a_later_version_take_precedence() -> None:
+def test_traefik_v2_routers_take_precedence_over_v1_frontends() -> None:
     shop = RoutedCluster()
     labels = f"{frontend()}\n~routers.web.rule=Host(`b.test`)\n~services.web.loadbalancer.server.port=80"
     assert list(shop.deploy(web=labelled(labels))) == ["b.test"]
     assert "Traefik 1 are ignored: traefik.frontend.rule, traefik.port" in shop.warnings()
 
 
-def test_upgrade_alone_serves_no_frontend() -> None:
+def test_upgrading_stackd_does_not_start_serving_traefik_v1_frontends() -> None:
     shop = RoutedCluster()
     shop.deploy(web=labelled(frontend()))
     shop.put(msgspec.structs.replace(shop.view.service_named("shop_web"), reads_label_rules=False))

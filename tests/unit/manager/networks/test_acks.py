@@ -112,7 +112,7 @@ def test_stopping_task_is_drained_only_if_another_task_can_take_its_clients(
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_skipping_the_acknowledgements_that_cannot_advance_gives_the_same_result_in_few_passes(seed: int) -> None:
+def test_skipping_acknowledgements_that_cannot_end_a_drain_gives_the_same_result_with_fewer_scans(seed: int) -> None:
     rng, tracker = random.Random(seed), AckTracker()
     nodes = {NodeId(f"n{number}"): a_node(noted=5, confirmed=False) for number in range(200)}
     settled, passes = tracker.settled(nodes), 0

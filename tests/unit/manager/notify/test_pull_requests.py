@@ -63,7 +63,7 @@ def test_a_pull_request_gets_one_comment_and_a_status(kind: str) -> None:
         play(story)
 
 
-def test_a_failure_to_post_plans_is_in_the_status_until_it_ends_or_plans_are_turned_off() -> None:
+def test_failure_to_post_plans_on_pull_requests_is_shown_in_the_status_until_it_ends_or_plans_are_turned_off() -> None:
     async def story(manager) -> None:
         credentials = seal_credentials(Credentials(token=TOKEN), "main", manager.key)
         source = await PlannedSource(manager).add(f"{forge.address}/acme/old.git", credentials=credentials)
@@ -130,7 +130,7 @@ def test_a_repeated_pending_status_is_no_error_on_gitlab() -> None:
         (403, {"X-RateLimit-Remaining": "4000"}, "You have exceeded a secondary rate limit.", 60),
     ],
 )
-def test_a_rate_limit_says_how_long_to_wait(code, headers, message, seconds) -> None:
+def test_git_host_rate_limit_error_says_how_long_to_wait(code, headers, message, seconds) -> None:
     with forge_server("github") as forge:
         forge.failures = [(code, {**headers, "X-RateLimit-Reset": str(int(time.time()) + 86400)}, message)]
         with pytest.raises(RateLimited) as limited:
@@ -138,7 +138,7 @@ def test_a_rate_limit_says_how_long_to_wait(code, headers, message, seconds) -> 
         assert (limited.value.seconds, limited.value.retry) == (seconds, Retry.LATER)
 
 
-def test_server_errors_and_unreadable_responses_are_errors() -> None:
+def test_server_errors_and_unreadable_responses_of_a_git_host_raise_errors() -> None:
     with forge_server("github") as forge:
         client = client_of(forge)
         forge.failures = [(500, {}, "Server Error"), (200, {}, "not a list")]
@@ -152,6 +152,6 @@ def test_an_unreachable_repository_leaves_the_status_pending_and_hides_the_cause
     assert (report.outcome, "10.0.0.7" in repr(report)) == (Outcome.WAITING, False)
 
 
-def test_text_in_a_comment_cannot_leave_its_code_block_or_name_a_node() -> None:
+def test_text_in_a_pull_request_comment_cannot_escape_its_code_block_or_reveal_a_node_name() -> None:
     report = PlanReport(Outcome.DONE, "Plan", ("a\n```\n@all", "on worker1"))
     assert comment_text("M", "ops", report, ["worker1"]).endswith("\n````diff\na ``` @all\non a node\n````")

@@ -81,6 +81,6 @@ def test_second_problem_of_the_same_kind_and_subject_is_notified() -> None:
     assert channel.at(MINUTE, first, second) == ["host1 can't reach host3"]
 
 
-def test_state_that_an_operator_asked_for_is_not_notified() -> None:
+def test_problem_that_an_operator_caused_on_purpose_is_not_notified() -> None:
     channel = Channel()
     assert [what for hour in range(3) for what in channel.at(hour * HOUR, failing(level="know", expected=True))] == []

@@ -304,7 +304,7 @@ def test_new_leader_reports_server_errors_as_resolved_only_after_it_has_counted_
     play_with_targets(story)
 
 
-def test_outage_that_was_notified_does_not_keep_the_sender_listing_problems(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_notified_outage_does_not_keep_waking_the_notification_sender(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
         repository.settings = read_settings(b"notify: [chat]")
         await repository.push("aaaa1111", shop="v1")

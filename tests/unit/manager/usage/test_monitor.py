@@ -75,7 +75,7 @@ def leader():
     return Leader()
 
 
-def test_first_poll_is_a_base_and_later_ones_give_rates(leader):
+def test_first_usage_poll_is_a_baseline_and_later_polls_give_rates(leader):
     leader.poll(2)
     assert [(one.age_seconds, one.cpu_percent, one.memory_bytes, one.sent_bytes_per_second) for one in leader.points()] == [
         (15, None, 2000, None),
@@ -90,7 +90,7 @@ def test_first_poll_is_a_base_and_later_ones_give_rates(leader):
     }
 
 
-def test_counters_keep_growing_through_a_restart_which_is_counted_for_an_hour(leader):
+def test_usage_counters_keep_growing_across_a_task_restart_and_the_restart_is_counted_for_an_hour(leader):
     leader.poll(2)
     cluster, seen = leader.cluster, len(leader.cluster.history)
     cluster.report(cluster.running()[0], TaskState.FAILED)
@@ -105,7 +105,7 @@ def test_counters_keep_growing_through_a_restart_which_is_counted_for_an_hour(le
     assert run(leader.handlers.stats(StatsRequest(), None)).items[0].restarts == 0
 
 
-def test_silent_nodes_leave_a_gap_instead_of_zeros(leader):
+def test_unresponsive_nodes_leave_a_gap_in_the_usage_history_instead_of_zeros(leader):
     leader.poll()
     leader.away = {"node1", "node2"}
     leader.poll()
@@ -116,7 +116,7 @@ def test_silent_nodes_leave_a_gap_instead_of_zeros(leader):
     assert leader.metrics()["cpu_seconds_total"] == 30
 
 
-def test_stack_history_sums_services_of_different_ages_and_forgets_removed_ones(leader):
+def test_stack_usage_history_sums_services_of_different_ages_and_forgets_removed_ones(leader):
     leader.poll()
     leader.cluster.deploy(("web", a_spec(), settings(2)), ("db", a_spec(), settings()))
     leader.cluster.settle()
@@ -129,7 +129,7 @@ def test_stack_history_sums_services_of_different_ages_and_forgets_removed_ones(
     assert len(leader.monitor.services) == 1
 
 
-def test_stats_name_the_tasks_of_silent_and_older_nodes(leader):
+def test_stats_list_the_tasks_that_unresponsive_or_outdated_nodes_did_not_measure(leader):
     leader.away = {"node1"}
     leader.cluster.describe_node(2, features=())
     (service,) = run(leader.handlers.stats(StatsRequest(services=("shop_web", "shop_web")), None)).items

@@ -65,7 +65,7 @@ async def scheduled_work(manager, node):
 
 
 @pytest.mark.parametrize(("features", "exempt"), [((EXEMPT_FEATURE,), {("bbbb",)}), ((), set())], ids=["current", "old-node"])
-def test_restore_names_the_dump_and_pauses_the_schedule_until_it_is_resumed(features, exempt):
+def test_restore_shows_the_path_of_the_database_dump_and_pauses_scheduled_backups_until_they_are_resumed(features, exempt):
     async def story(manager, node):
         await schedule(manager, *features)
         restored = await restore(manager)
@@ -82,7 +82,7 @@ def test_restore_names_the_dump_and_pauses_the_schedule_until_it_is_resumed(feat
     beside(story)
 
 
-def test_failed_restore_and_one_into_another_volume_leave_the_schedule_running():
+def test_failed_restore_and_restore_into_another_volume_do_not_pause_scheduled_backups():
     async def story(manager, node):
         await schedule(manager)
         await restore(manager, name="look")
@@ -95,7 +95,7 @@ def test_failed_restore_and_one_into_another_volume_leave_the_schedule_running()
 
 
 @pytest.mark.parametrize(("options", "before"), [({}, SCHEDULE.before), ({"before": "sync"}, "sync"), ({"stops": True}, "")])
-def test_manual_backup_uses_the_command_of_the_service_unless_told_otherwise(options, before):
+def test_manual_backup_uses_the_services_pre_backup_command_unless_it_is_overridden(options, before):
     async def story(manager, node):
         await schedule(manager)
         async for _ in manager.calls.stream(BACK_UP_VOLUME, BackupRequest(volume="shop_data", **options), ANN):
@@ -105,7 +105,7 @@ def test_manual_backup_uses_the_command_of_the_service_unless_told_otherwise(opt
     beside(story)
 
 
-def test_manual_and_restored_snapshots_are_kept_and_take_no_place_of_the_policy():
+def test_manual_and_restored_snapshots_are_kept_and_do_not_count_against_the_retention_policy():
     def snapshot(hour, *tags):
         return Snapshot(id=f"s{hour}", at=hour * HOUR, tree=str(hour), tags=(CONSISTENT_TAG, *tags))
 
@@ -121,7 +121,7 @@ def a_cluster(**fields):
     return cluster
 
 
-def test_pause_after_a_release_outlives_the_old_copy():
+def test_backups_stay_paused_after_a_released_volume_is_deleted():
     cluster = a_cluster()
     cluster.remove_node(1)
     cluster.submit(ReleaseVolume(name="shop_data", principal=SYSTEM))
@@ -130,7 +130,7 @@ def test_pause_after_a_release_outlives_the_old_copy():
     assert paused(cluster.view) == ["shop_data"]
 
 
-def test_pause_is_a_problem_while_the_service_is_scaled_to_zero():
+def test_paused_backups_are_reported_as_a_problem_even_while_the_service_is_scaled_to_zero():
     cluster = a_cluster()
     cluster.run(a_database(), settings(0, backup=SCHEDULE))
     cluster.settle()
@@ -138,14 +138,14 @@ def test_pause_is_a_problem_while_the_service_is_scaled_to_zero():
     assert paused(cluster.view) == ["shop_data"]
 
 
-def test_service_that_starts_empty_by_itself_pauses_its_backups():
+def test_backups_are_paused_when_a_service_automatically_restarts_with_an_empty_volume():
     cluster = a_cluster(when_lost=WhenLost.EMPTY)
     cluster.crash(1)
     cluster.settle()
     assert paused(cluster.view) == ["shop_data"]
 
 
-def test_move_pauses_nothing():
+def test_moving_a_volume_does_not_pause_its_backups():
     cluster = a_cluster()
     backup = VolumeBackup(target="nas", snapshot="aaaa")
     cluster.submit(RecordRestore(name="shop_data", node="node2", backup=backup, principal=SYSTEM, is_move=True))

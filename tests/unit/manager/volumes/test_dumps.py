@@ -27,11 +27,11 @@ DATABASE = ContainerSpec(
         ("echo 'unbalanced", ""),
     ],
 )
-def test_dump_path_is_read_from_the_command(command, path):
+def test_database_dump_path_is_read_from_the_pre_backup_command(command, path):
     assert dump_path(command, DATABASE, "data") == path
 
 
-def test_dump_path_survives_as_a_restic_tag():
+def test_database_dump_path_round_trips_through_a_restic_tag():
     tag = dump_tag("/data/a,b c.dump")
     assert "," not in tag
     assert (Snapshot(id="a", at=0, tags=(tag,)).dump, Snapshot(id="a", at=0).dump) == ("/data/a,b c.dump", None)
