@@ -155,7 +155,7 @@ def _has_stayed_up(slots: SlotSet, slot: Slot, task: Task) -> bool:
 
 def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateSlot]) -> Rollout:
     """Add the replicas whose new task has stayed up or has failed to a rolling update's progress, each only once, and start
-    the update's `delay` for each.
+    the update's `delay` for each. A wait below one millisecond is skipped, because its timer would cost a log entry.
     """
     draft, config = slots.draft, update_config_of(slots.service, rollout)
     done = 0
@@ -171,7 +171,7 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
     if not done:
         return rollout
     delays = tuple(at for at in rollout.not_before if at > draft.now)
-    if rest := max(config.delay_ns, min(config.monitor_ns, EARLY_FAILURE_WINDOW)):
+    if (rest := max(config.delay_ns, min(config.monitor_ns, EARLY_FAILURE_WINDOW))) >= MILLISECOND:
         delays += (after(draft.now, rest),) * done
     return put_rollout(draft, rollout, done=rollout.done + done, not_before=delays, progress_at=draft.now)
 
