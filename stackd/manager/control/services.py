@@ -39,9 +39,17 @@ CANARY_REFRESH_SECONDS = 1.0
 """Interval at which a watch shows the time and request counts of a canary, which change without a Raft log entry."""
 
 WATCH_PAUSE_RATIO = 9
-"""After listing the services, a watch stream pauses this many times as long as the listing took. Watching a large, busy cluster
-thus uses at most a tenth of the event loop, and a small cluster has no noticeable delay.
+"""After listing the services, a watch stream pauses at least this many times as long as the listing took. Watching a large,
+busy cluster thus uses at most a tenth of the event loop.
 """
+
+SHORT_WATCH_PAUSE_RATIO, SHORT_WATCH_PAUSE_SECONDS = 49, 0.3
+"""A pause of up to 0.3 seconds is hardly noticeable, so up to that length the ratio is higher: a watch then uses 2 %."""
+
+
+def watch_pause_seconds(listing_seconds: float) -> float:
+    """Return how long a watch stream pauses after it has listed the services in `listing_seconds`."""
+    return max(WATCH_PAUSE_RATIO * listing_seconds, min(SHORT_WATCH_PAUSE_RATIO * listing_seconds, SHORT_WATCH_PAUSE_SECONDS))
 
 
 class ServiceHandlers:
@@ -77,7 +85,7 @@ class ServiceHandlers:
             if last is None or services.items != last.items:
                 yield services
                 last = services
-            await asyncio.sleep(WATCH_PAUSE_RATIO * took)
+            await asyncio.sleep(watch_pause_seconds(took))
             has_counts = any(one.rollout and one.rollout.canary and one.rollout.canary.tasks for one in services.items)
             with suppress(TimeoutError):
                 async with asyncio.timeout(CANARY_REFRESH_SECONDS if has_counts else None):

@@ -45,6 +45,7 @@ from stackd.engine.admit.inputs import PutSource, RemoveNode
 from stackd.engine.state.model import Source
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
+from stackd.manager.control.services import watch_pause_seconds
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Mount, MountType, StackSpec, UpdateOrder
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, a_log_line, first, play
@@ -294,6 +295,11 @@ def test_service_watch_sends_only_visible_changes() -> None:
         assert [one.index for one in pushed] == sorted(one.index for one in pushed)
 
     play(story)
+
+
+@pytest.mark.parametrize(("listing", "pause"), [(0.0, 0.0), (0.001, 0.049), (0.02, 0.3), (1.0, 9.0)])
+def test_service_watch_pauses_in_proportion_to_its_cost_and_relatively_longer_while_that_is_short(listing, pause) -> None:
+    assert watch_pause_seconds(listing) == pytest.approx(pause)
 
 
 def test_stack_and_service_lists_are_sorted_by_name_and_can_be_filtered() -> None:
