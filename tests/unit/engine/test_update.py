@@ -296,6 +296,13 @@ def test_the_update_delay_is_kept_between_slots() -> None:
     assert abs(second - first) >= 10 * SECOND
 
 
+def test_negligible_monitor_period_sets_no_timer_between_slots() -> None:
+    cluster = a_cluster(3, config(monitor_ns=1))
+    update(cluster)
+    cluster.until(lambda: rollout(cluster).done >= 1)
+    assert rollout(cluster).not_before == ()
+
+
 def test_tasks_that_crash_at_startup_affect_at_most_parallelism_slots() -> None:
     cluster = a_cluster(6, config(parallelism=2, monitor_ns=Duration(2 * SECOND)))
     update(cluster)
