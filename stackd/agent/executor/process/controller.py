@@ -151,12 +151,12 @@ class ProcessController:
             if ended is not None:
                 raise TaskExitedError(ended)
             raise TaskFault("agent.process.missing", "cannot start the task: its monitor process is no longer running")
-        state, pid = await self._query_status(monitor)
+        state, pid = await self._query_status(monitor) if self._directory.started() else ("ready", 0)
         if state != "running":
             pid = await self._start_process(monitor)
         if self._check is not None:
             await self._until_healthy(monitor, self._check)
-        if self._check is None:
+        elif self._gets_connections:
             await self._until_ready(pid)
         if self._is_published:
             await in_thread(lambda: self._host.open_ports(self._context.id))
@@ -319,7 +319,7 @@ class ProcessController:
         except MonitorGone:
             await self._raise_task_ended(monitor)
         if reply == "running":
-            return int(rest)
+            return int(rest.split()[-1])  # if it was running already, the response is the status, which ends with the PID
         if reply == "failed":
             await monitor.ended()
             await self._withdraw_ports()
@@ -336,6 +336,11 @@ class ProcessController:
         return bool(self._context.spec.ports) and (
             self._has_own_network or (not self._host.isolated and uses_task_port(self._context.spec))
         )
+
+    @property
+    def _gets_connections(self) -> bool:
+        """Return True if stackd routes connections to the task, from published ports or virtual IPs."""
+        return self._is_published or (self._has_own_network and bool(self._context.assignment.attachments))
 
     def _targets(self) -> set[int]:
         """Return the TCP target ports of the task's published ports."""
@@ -427,7 +432,7 @@ class ProcessController:
 
     async def _drain_connections(self, monitor: MonitorClient) -> None:
         """Stop routing new connections to the task, and give open connections the drain time to finish."""
-        if not (self._is_published or (self._has_own_network and self._context.assignment.attachments)):
+        if not self._gets_connections:
             return
         _, pid = await self._query_status(monitor)
         listening = open_ports(pid) if self._has_own_network and pid else set()

@@ -212,7 +212,7 @@ def _ports(spec: TaskSpec, publishing: PortBackend, *, relayed: bool) -> tuple[P
 
 async def in_thread(function: Callable[[], T]) -> T:
     """Run a short blocking call in a thread. On cancellation, wait for the call, so that it cannot take effect later."""
-    work = asyncio.ensure_future(asyncio.to_thread(function))
+    work = asyncio.get_running_loop().run_in_executor(None, function)
     try:
         return await asyncio.shield(work)
     except asyncio.CancelledError:
