@@ -13,7 +13,7 @@ entries of its changed tasks are encoded again.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from socket import AF_INET, AF_INET6, inet_pton
@@ -67,12 +67,11 @@ class _TaskNames(NamedTuple):
 
 
 class _ServiceNames(NamedTuple):
-    """A service with its DNS entries, and with its tasks' entries for reuse after the next change."""
+    """A service with the names of its virtual IP and of its tasks."""
 
     service: NetworkService
     virtual: DnsTarget
-    entries: Mapping[bytes, DnsEntry]
-    tasks: Sequence[_TaskNames]
+    tasks: Mapping[NetworkMember, _TaskNames]
 
 
 class DnsTable:
@@ -100,34 +99,37 @@ class DnsTable:
     def put(self, service: NetworkService) -> None:
         """Add or replace the DNS entries of one service."""
         known = self._services.get(service.id)
-        if known is None or (known.service is not service and known.service != service):
-            self._services[service.id] = names = _service_names(service, known)
-            self._change_entries(service.id, known.entries if known else {}, names.entries)
-            self._change_owners(known, names)
+        if known is not None and (known.service is service or known.service == service):
+            return
+        names, added, removed = _service_names(service, known)
+        self._services[service.id] = names
+        affected = _names_of(service, added) | (_names_of(known.service, removed) if known else set())
+        self._change_entries(service.id, affected, _entries(names, affected))
+        self._change_owners(_targets(known, removed), _targets(names, added))
 
     def remove(self, id: ServiceId) -> None:
         """Remove a service from the DNS table, if it is present."""
         if known := self._services.pop(id, None):
-            self._change_entries(id, known.entries, {})
-            self._change_owners(known, None)
+            self._change_entries(id, _names_of(known.service, known.tasks.values()), {})
+            self._change_owners(_targets(known, known.tasks.values()), set())
 
-    def _change_entries(self, id: ServiceId, before: Mapping[bytes, DnsEntry], after: Mapping[bytes, DnsEntry]) -> None:
-        """Replace a service's DNS names `before` with `after`. Each name is swapped atomically, so a concurrent lookup sees
-        either its old or its new addresses.
+    def _change_entries(self, id: ServiceId, names: Iterable[bytes], entries: Mapping[bytes, DnsEntry]) -> None:
+        """Set a service's entries for `names`, and delete those that aren't in `entries`. Each name is swapped atomically, so a
+        concurrent lookup sees either its old or its new addresses.
         """
-        changed = [*(name for name, entry in after.items() if before.get(name) != entry), *before.keys() - after.keys()]
-        self.version += bool(changed)
-        for name in changed:
-            entries = [entry for entry in self._entries.get(name, ()) if entry.service != id]
-            entries += [after[name]] if name in after else []
-            if entries:
-                self._entries[name] = tuple(entries)
+        for name in names:
+            before = self._entries.get(name, ())
+            own = [entries[name]] if name in entries else []
+            if own == [entry for entry in before if entry.service == id]:
+                continue
+            self.version += 1
+            if after := (*(entry for entry in before if entry.service != id), *own):
+                self._entries[name] = after
             else:
                 del self._entries[name]
 
-    def _change_owners(self, before: _ServiceNames | None, after: _ServiceNames | None) -> None:
+    def _change_owners(self, old: Set[DnsTarget], new: Set[DnsTarget]) -> None:
         """Update the table for reverse lookups. An address that another task has been given in the meantime is kept."""
-        old, new = _targets(before), _targets(after)
         for target in new - old:
             self._owners.update(dict.fromkeys(target.addresses, target))
         for target in old - new:
@@ -223,26 +225,47 @@ class TaskDnsView:
         return b"" if any(network.covers(address) for network in self.networks) else None
 
 
-def _service_names(service: NetworkService, known: _ServiceNames | None) -> _ServiceNames:
-    """Return each DNS name of a service and of its tasks, with the addresses that it resolves to. If a name occurs twice, the
-    last one wins. The entries of unchanged tasks are taken from `known`.
+def _service_names(
+    service: NetworkService, known: _ServiceNames | None
+) -> tuple[_ServiceNames, list[_TaskNames], list[_TaskNames]]:
+    """Return the names of a service and its tasks, and the tasks that were added and removed since `known`. A changed task is
+    in both lists.
     """
+    before = known.tasks if known else {}
     is_same_service = known is not None and (known.service.name, known.service.stack) == (service.name, service.stack)
-    reusable = {task.member: task for task in known.tasks} if known and is_same_service else {}
-    tasks = [reusable.get(member) or _task_names(service, member) for member in service.members]
-    entries = {task.target.name: task.entry for task in tasks}
+    unused = dict(before) if is_same_service else {}
+    tasks, added = {}, []
+    for member in service.members:
+        if (task := unused.pop(member, None)) is None:
+            added.append(task := _task_names(service, member))
+        tasks[member] = task
+    removed = list((unused if is_same_service else before).values())
+    return _ServiceNames(service, _target(service.name, service.v4, service.v6), tasks), added, removed
+
+
+def _names_of(service: NetworkService, tasks: Iterable[_TaskNames]) -> set[bytes]:
+    """Return the valid DNS names of a service itself and of some of its tasks."""
+    own = {_wire_name_or_empty(prefix + name) for name in (*service.aliases, service.name) for prefix in ("tasks.", "")}
+    return own.union(*((task.target.name, task.hostname) for task in tasks)) - {b""}
+
+
+def _entries(names: _ServiceNames, wanted: Set[bytes]) -> dict[bytes, DnsEntry]:
+    """Return the entries of a service's own names, and of its tasks' names that are in `wanted`. If a name occurs twice, the
+    last one wins.
+    """
+    service, tasks = names.service, names.tasks.values()
+    entries = {task.target.name: task.entry for task in tasks if task.target.name in wanted}
     by_hostname: dict[bytes, list[DnsEntry]] = {}
     for task in tasks:
-        by_hostname.setdefault(task.hostname, []).append(task.entry)
-    entries |= {name: own[0] if len(own) == 1 else _combined(service, own) for name, own in by_hostname.items()}
+        if task.hostname in wanted:
+            by_hostname.setdefault(task.hostname, []).append(task.entry)
+    entries |= {name: _combined(service, own) for name, own in by_hostname.items()}
     ready = _combined(service, [task.entry for task in tasks if task.member.balanced])
-    virtual = _target(service.name, service.v4, service.v6)
-    found = _entry(service, virtual, SERVICE_TTL_SECONDS) if virtual.addresses else ready
+    found = _entry(service, names.virtual, SERVICE_TTL_SECONDS) if names.virtual.addresses else ready
     for name in (*service.aliases, service.name):
         entries[_wire_name_or_empty(f"tasks.{name}")] = ready
         entries[_wire_name_or_empty(name)] = found
-    entries.pop(b"", None)
-    return _ServiceNames(service, virtual, entries, tasks)
+    return entries
 
 
 def _task_names(service: NetworkService, member: NetworkMember) -> _TaskNames:
@@ -251,9 +274,9 @@ def _task_names(service: NetworkService, member: NetworkMember) -> _TaskNames:
     return _TaskNames(member, hostname, target, _entry(service, target, TASK_TTL_SECONDS))
 
 
-def _targets(names: _ServiceNames | None) -> set[DnsTarget]:
-    """Return a service's virtual IP and tasks, except those whose name is invalid."""
-    targets = [names.virtual, *(task.target for task in names.tasks)] if names else []
+def _targets(names: _ServiceNames | None, tasks: Iterable[_TaskNames]) -> set[DnsTarget]:
+    """Return a service's virtual IP and some of its tasks, except those whose name is invalid."""
+    targets = [names.virtual, *(task.target for task in tasks)] if names else []
     return {target for target in targets if target.name}
 
 
@@ -262,10 +285,10 @@ def _combined(service: NetworkService, tasks: Sequence[DnsEntry]) -> DnsEntry:
     return DnsEntry(
         service=service.id,
         stack=service.stack,
-        targets=tuple(target for entry in tasks for target in entry.targets),
+        targets=tuple([entry.targets[0] for entry in tasks]),
         ttl_seconds=TASK_TTL_SECONDS,
-        v4=tuple(record for entry in tasks for record in entry.v4),
-        v6=tuple(record for entry in tasks for record in entry.v6),
+        v4=tuple([entry.v4[0] for entry in tasks if entry.v4]),
+        v6=tuple([entry.v6[0] for entry in tasks if entry.v6]),
     )
 
 

@@ -6,16 +6,25 @@ Each line has a dot and the stack, comma-separated addresses ("-" for none), and
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Mapping
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import quote
 
-from stackd.base.ids import NetworkId
-from stackd.net.desired_state import NetworkService
+from stackd.base.ids import NetworkId, ServiceId
+from stackd.net.desired_state import NetworkMember, NetworkService
 from stackd.net.dns.table import DnsTable
 from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
+
+
+class _ServiceText(NamedTuple):
+    """A service's part of a file, and its tasks' lines for reuse after the next change."""
+
+    service: NetworkService
+    text: str
+    task_lines: Mapping[NetworkMember, str]
 
 
 class DnsTableFiles:
@@ -26,6 +35,7 @@ class DnsTableFiles:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._versions: dict[NetworkId, int] = {}
+        self._texts: dict[NetworkId, dict[ServiceId, _ServiceText]] = {}
 
     def path(self, network: NetworkId) -> Path:
         return self._directory / f"{quote(network, safe='')}.names"
@@ -36,9 +46,10 @@ class DnsTableFiles:
         """
         if self._versions.get(network) == table.version:
             return
-        path = self.path(network)
+        path, known = self.path(network), self._texts.get(network, {})
+        texts = self._texts[network] = {one.id: _service_text(one, known.get(one.id)) for one in table.services}
         try:
-            if text := "".join(line for service in table.services for line in _lines(service)):
+            if text := "".join(one.text for one in texts.values()):
                 self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
                 write_atomic(path, text.encode())
             else:
@@ -49,17 +60,23 @@ class DnsTableFiles:
         self._versions[network] = table.version
 
 
-def _lines(service: NetworkService) -> Iterator[str]:
-    """Yield the lines that describe a service in its network's DNS file: the addresses for its names, for `tasks.NAME`, and for
-    each of its tasks.
+def _service_text(service: NetworkService, known: _ServiceText | None) -> _ServiceText:
+    """Return the lines that describe a service in its network's DNS file: the addresses for its names, for `tasks.NAME`, and
+    for each of its tasks. Unchanged lines are taken from `known`.
     """
+    if known is not None and known.service is service:
+        return known
+    before = known.task_lines if known and (known.service.name, known.service.stack) == (service.name, service.stack) else {}
+    task_lines = {member: before.get(member) or _task_line(service, member) for member in service.members}
     ready = [member.v4 for member in service.members if member.balanced]
     names = (*service.aliases, service.name)
-    yield _line(service.stack, [service.v4] if service.v4 or service.v6 else ready, *names)
-    yield _line(service.stack, ready, *(f"tasks.{name}" for name in names))
-    for member in service.members:
-        own_names = f"{service.task_name(member)} {member.hostname or member.task_id[:12]}"
-        yield f".{service.stack} {member.v4 or '-'} {own_names.lower()}\n"
+    own = _line(service.stack, [service.v4] if service.v4 or service.v6 else ready, *names)
+    own += _line(service.stack, ready, *(f"tasks.{name}" for name in names))
+    return _ServiceText(service, own + "".join(task_lines.values()), task_lines)
+
+
+def _task_line(service: NetworkService, member: NetworkMember) -> str:
+    return _line(service.stack, [member.v4], service.task_name(member), member.hostname or member.task_id[:12])
 
 
 def _line(stack: str, addresses: list[str], *names: str) -> str:

@@ -31,16 +31,18 @@ ABSENT = LocalTaskStatus(serves=False, networks=frozenset())
 
 
 class _Corrected(NamedTuple):
-    """A service as managers have described it, its local tasks, and the results of correcting it."""
+    """A service as managers have described it, and the results of correcting it. `tasks` has each task as described, and as
+    corrected.
+    """
 
     described: NetworkService
-    local_tasks: frozenset[TaskId]
+    tasks: Mapping[TaskId, tuple[NetworkMember, NetworkMember]]
     service: NetworkService
     backends: VipBackends
 
 
 class EffectiveNetworks:
-    """The networks as DNS and load balancing use them. `refresh` computes only the changed services again."""
+    """The networks as DNS and load balancing use them. `refresh` computes only the changed services and tasks again."""
 
     def __init__(self) -> None:
         self.networks: DesiredNetworks = {}
@@ -78,12 +80,20 @@ class EffectiveNetworks:
         known, found = self._services.get(network.id, {}), {}
         for described in network.services:
             one = known.get(described.id)
-            if one is None or one.described is not described or not one.local_tasks.isdisjoint(self._changed_tasks):
-                service = _service_with_status(network.id, described, self._local)
-                local_tasks = frozenset(member.task_id for member in described.members if not member.host)
-                one = _Corrected(described, local_tasks, service, service_backends(service))
+            if one is None or one.described is not described or not one.tasks.keys().isdisjoint(self._changed_tasks):
+                one = self._correct_service(network.id, described, one)
             found[described.id] = one
         return found
+
+    def _correct_service(self, network: NetworkId, described: NetworkService, known: _Corrected | None) -> _Corrected:
+        before, tasks = known.tasks if known else {}, {}
+        for member in described.members:
+            pair = before.get(id := member.task_id)
+            if pair is None or pair[0] is not member or id in self._changed_tasks:
+                pair = member, _member_with_status(network, member, self._local.get(id, ABSENT))
+            tasks[id] = pair
+        service = msgspec.structs.replace(described, members=tuple([corrected for _, corrected in tasks.values()]))
+        return _Corrected(described, tasks, service, service_backends(service))
 
 
 def with_local_status(network: DesiredNetwork, local: Mapping[TaskId, LocalTaskStatus]) -> DesiredNetwork:

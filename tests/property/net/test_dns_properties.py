@@ -4,6 +4,9 @@ order.
 
 from __future__ import annotations
 
+import tempfile
+from pathlib import Path
+
 import dns.exception
 import dns.flags
 import dns.message
@@ -11,12 +14,15 @@ import dns.name
 import dns.opcode
 import dns.rcode
 import dns.rdataclass
+import msgspec
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from stackd.base.ids import NetworkId
 from stackd.net.dns.message import parse_query
 from stackd.net.dns.resolver import error_response, resolve_query
 from stackd.net.dns.table import DnsTable, TaskDnsView
+from stackd.net.dns.table_files import DnsTableFiles
 from tests.support.builders.dns import a_member, a_network, a_query, a_service, a_table
 
 VIEW = TaskDnsView(
@@ -118,6 +124,38 @@ def test_dns_table_after_incremental_updates_equals_a_freshly_built_one(history:
                 resolve_query(a_query(name, kind), TaskDnsView("shop", (which,)), stream=True) for which in (table, fresh)
             ]
             assert _summary(answers[0]) == _summary(answers[1])
+
+
+MEMBERS = st.builds(
+    a_member,
+    st.just("web"),
+    st.integers(1, 4),
+    st.sampled_from(("", "10.0.0.2", "10.0.0.3")),
+    balanced=st.booleans(),
+    hostname=st.sampled_from(("", "host", "web", "old")),
+)
+VERSIONS = st.tuples(
+    st.lists(MEMBERS, unique_by=lambda member: member.slot), st.sampled_from(((), ("old",))), st.sampled_from(("shop", "mall"))
+)
+
+
+@given(st.lists(VERSIONS, min_size=2, max_size=4))
+def test_dns_names_and_file_of_a_changing_service_equal_those_of_its_last_version(versions) -> None:
+    services = [
+        msgspec.structs.replace(a_service(stack, "web", *sorted(members, key=lambda one: one.slot), aliases=aliases), id="s")
+        for members, aliases, stack in versions
+    ]
+    with tempfile.TemporaryDirectory() as directory:
+        table, files = a_table(), DnsTableFiles(Path(directory))
+        for service in services:
+            table.put(service)
+            files.save(NetworkId("changed"), table)
+        fresh = a_table(services[-1])
+        files.save(NetworkId("fresh"), fresh)
+        assert table._entries == fresh._entries
+        assert files.path(NetworkId("changed")).read_text() == files.path(NetworkId("fresh")).read_text()
+    table.remove(services[-1].id)
+    assert not table._entries
 
 
 def _summary(data: bytes | None) -> object:
