@@ -25,7 +25,7 @@ from stackd.net.overlay.task_rules import Ruleset, TaskRules
 log = logging.getLogger(__name__)
 
 EAGER_TASKS = 8
-"""A task gets every change at once if it joins networks with fewer local tasks than this. The tasks of a small network thus
+"""Tasks get every change at once until one of their networks has more local tasks than this. The tasks of a small network thus
 never wait for the daemon.
 """
 
@@ -41,9 +41,11 @@ class _Client:
     """A task as a client of virtual IPs. If it has a `queue`, it gets changes at once only for the addresses in `used`."""
 
     rules: TaskRules
+    namespace: str
     networks: Sequence[NetworkId]
     isolation_chain: str
-    queue: PacketQueue | None
+    is_on_crowded_network: bool = False
+    queue: PacketQueue | None = None
     used: set[str] = field(default_factory=set)
 
 
@@ -86,10 +88,11 @@ class LoadBalancer:
         Raises OSError or NftFailed. If only the loading has failed, `repair` tries again.
         """
         with self._lock:
-            rules = TaskRules(namespace)
-            queue = self._open_queue(name, namespace) if self._is_crowded(networks) else None
-            client = self._clients[name] = _Client(rules, networks, isolation_chain, queue)
-            rules.load(self._ruleset(client))
+            client = self._clients[name] = _Client(TaskRules(namespace), namespace, networks, isolation_chain)
+            for other in self._newly_crowded(networks):
+                if self._start_holding(other) and other != name:
+                    self._update(other)
+            client.rules.load(self._ruleset(client))
 
     def remove(self, name: str, *, clear: bool = False) -> None:
         """Forget a task, if it is known. With `clear`, also delete its rules."""
@@ -180,8 +183,17 @@ class LoadBalancer:
         held = frozenset(backends.keys() - client.used) if client.queue is not None else None
         return Ruleset(backends, client.isolation_chain, held)
 
-    def _is_crowded(self, networks: Iterable[NetworkId]) -> bool:
-        return any(sum(network in client.networks for client in self._clients.values()) >= EAGER_TASKS for network in networks)
+    def _newly_crowded(self, networks: Iterable[NetworkId]) -> set[str]:
+        """Return the tasks that still get every change, on those of the networks that have more than EAGER_TASKS."""
+        groups = ([name for name, client in self._clients.items() if network in client.networks] for network in networks)
+        crowded = (name for group in groups if len(group) > EAGER_TASKS for name in group)
+        return {name for name in crowded if not self._clients[name].is_on_crowded_network}
+
+    def _start_holding(self, name: str) -> bool:
+        """Make a task's next rules hold the packets to unused virtual IPs. Return False if that isn't possible."""
+        client = self._clients[name]
+        client.is_on_crowded_network, client.queue = True, self._open_queue(name, client.namespace)
+        return client.queue is not None
 
     def _open_queue(self, name: str, namespace: str) -> PacketQueue | None:
         """Start receiving a task's held packets. Return None if this host can't, so that the task gets every change."""

@@ -33,7 +33,7 @@ while True:
 
 @pytest.fixture(autouse=True)
 def _no_catching_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep all but the first two tasks' rules outdated until they are used."""
+    """Keep the tasks' rules outdated until they are used, once a network has more than the two servers."""
     if not queue_expression():
         pytest.skip("this kernel has no netfilter queues")
     monkeypatch.setattr(balancer, "EAGER_TASKS", len(SERVERS))
@@ -73,8 +73,18 @@ def test_change_of_load_balancer_backends_takes_the_same_number_of_nftables_tran
     changes, change = Counter[TaskRules](), TaskRules._change
     monkeypatch.setattr(TaskRules, "_change", lambda rules, *states: changes.update([rules]) or change(rules, *states))
     replace_a_with_b(reconciler)
-    assert list(changes.values()) == [2, 2, 2]  # the two eager tasks, and the one that has used the virtual IP
+    assert list(changes.values()) == [2]  # only the task that has used the virtual IP
     assert (backends_of(testbed, "c0"), backends_of(testbed, "c1")) == ({"b"}, {"a"})
+
+
+def test_tasks_get_every_change_until_their_network_is_crowded_and_then_reach_current_backends(testbed: OverlayTestbed) -> None:
+    reconciler = a_node(testbed, 0)
+    testbed.serve("b", "0.0.0.0")
+    assert backends_of(testbed, "a") == {"a"}
+    reconciler.attach(*testbed.member("c0", front="10.9.0.10"))
+    replace_a_with_b(reconciler)
+    assert backends_of(testbed, "a") == {"a"}
+    assert testbed.connect("a", VIP) == ["b"]
 
 
 @pytest.mark.parametrize(("vip", "listen"), [(VIP, "0.0.0.0"), (VIP6, "::")])
