@@ -75,6 +75,8 @@ class TaskSet:
         self._is_free = is_free
         self._files = files or NoFiles()
         self._runners: dict[TaskId, TaskRunner] = {}
+        self._by_slot: dict[int, dict[TaskId, TaskRunner]] = {}
+        """The same runners by slot number, across all services."""
         self._shared_networks = SharedNetworks(self._runners)
         self._specs: dict[SpecDigest, TaskSpec] = {}
         self._contents: dict[BlobDigest, bytes] = {}
@@ -310,13 +312,14 @@ class TaskSet:
         if self._archive_log is not None:
             runner.archive_log = partial(self._archive_log, stored.assignment, controller)
         self._runners[stored.assignment.id] = runner
+        self._by_slot.setdefault(stored.assignment.slot, {})[stored.assignment.id] = runner
         self._shared_networks.add(runner)
         if self._fenced:
             runner.fence()
         if self._is_host_stopping:
             runner.stop_for_host()
         self._idle.clear()
-        self._group.create_task(self._run(runner), name=f"task {stored.assignment.id}")
+        self._group.create_task(self._run(runner, stored.assignment.slot), name=f"task {stored.assignment.id}")
         return runner
 
     def _is_slot_busy(self, assignment: Assignment) -> bool:
@@ -327,10 +330,8 @@ class TaskSet:
         service = assignment.stack, assignment.service
         stopping = (
             runner.assignment
-            for runner in self._runners.values()
-            if runner.assignment.slot == assignment.slot
-            and runner.assignment.desired > TaskState.COMPLETE
-            and not is_terminal(runner.status.state)
+            for runner in self._by_slot[assignment.slot].values()
+            if runner.assignment.desired > TaskState.COMPLETE and not is_terminal(runner.status.state)
         )
         return any((other.stack, other.service) == service for other in stopping)
 
@@ -345,13 +346,14 @@ class TaskSet:
 
     def _wake_slot(self, ended: Assignment) -> None:
         """Make the tasks that may be waiting for a task to end check whether they can start now."""
-        for runner in self._runners.values():
-            if runner.assignment.slot == ended.slot:
-                runner.reconsider()
+        for runner in self._by_slot.get(ended.slot, {}).values():
+            runner.reconsider()
 
-    async def _run(self, runner: TaskRunner) -> None:
+    async def _run(self, runner: TaskRunner, slot: int) -> None:
         await runner.run()
-        del self._runners[runner.assignment.id]
+        del self._runners[runner.assignment.id], self._by_slot[slot][runner.assignment.id]
+        if not self._by_slot[slot]:
+            del self._by_slot[slot]
         self._shared_networks.remove(runner.assignment.id)
         await self._files.prune(lambda: [one.spec for one in self._runners.values()])
         if not self._runners:
