@@ -6,6 +6,7 @@ would reject. `and` and `or` short-circuit, so the evaluator implements them.
 
 from __future__ import annotations
 
+import html
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -16,8 +17,6 @@ from stackd.spec.template.lex import TemplateError
 
 Value = str | int | float | bool | None | Sequence["Value"] | Mapping[str, "Value"]
 Function = Callable[..., Value]
-
-_HTML_ESCAPES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#x27;"})
 
 
 def format_value(value: Value) -> str:
@@ -206,7 +205,7 @@ FUNCTIONS: Mapping[str, Function] = {
     "print": _print,
     "printf": _printf,
     "println": _println,
-    "html": lambda *values: _print(*values).translate(_HTML_ESCAPES),
+    "html": lambda *values: html.escape(_print(*values)),
     "urlquery": lambda *values: quote_plus(_print(*values)),
     "join": _join,
 }
