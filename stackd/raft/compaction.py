@@ -31,8 +31,9 @@ class Compaction:
         """
         if published < self._retry_at:
             return False
-        entries = published - self._journal.snapshot.index
-        return entries >= self._settings.snapshot_entries or self._journal.bytes_since_snapshot >= self._settings.snapshot_bytes
+        settings, entries = self._settings, published - self._journal.snapshot.index
+        size = min(max(settings.min_snapshot_bytes, self._snapshots.latest_bytes), settings.snapshot_bytes)
+        return entries >= settings.snapshot_entries or self._journal.bytes_since_snapshot >= size
 
     def begin(self, index: int, published: int) -> SnapshotJob | None:
         """Return a job that writes a Raft snapshot at log `index`. Return None if an equally recent snapshot exists, or if
@@ -59,7 +60,8 @@ class Compaction:
         if job.position.index > self._journal.snapshot.index:
             # Remove the old snapshot first: on a full disk, the log record may need its space.
             self._snapshots.remove_before(job.position.index)
-            self._journal.compact(job.position, self._settings.kept_entries)
+            has_peers = len(self._journal.membership.addresses) > 1
+            self._journal.compact(job.position, self._settings.kept_entries if has_peers else 0)
         else:  # the leader sent a newer snapshot in the meantime
             self._snapshots.remove_before(self._journal.snapshot.index)
 

@@ -23,13 +23,18 @@ class Settings:
     """
     snapshot_entries: int = 10_000
     """Number of entries between snapshots. A restart replays at most about twice as many, in well under a second."""
+    min_snapshot_bytes: int = 2 * 1024 * 1024
     snapshot_bytes: int = 16 * 1024 * 1024
-    """Log growth in bytes that also triggers a snapshot, for workloads with large entries."""
+    """Bounds of the log growth in bytes that also triggers a snapshot.
+
+    Between them, a snapshot is due once the log is as large as the previous snapshot. So the log, which is also in memory, stays
+    in proportion to the state, and snapshots write no more than the log does.
+    """
     snapshot_retry_entries: int = 1_000
     """Number of entries to wait after a failed snapshot, so that a full disk is not retried on every entry."""
     kept_entries: int = 5_000
     """Number of Raft entries that stay in memory although a snapshot covers them, so that a briefly disconnected follower can
-    catch up without a snapshot.
+    catch up without a snapshot. A cluster's only member keeps none.
     """
     batch_bytes: int = 4 * 1024 * 1024
     """Maximum size of the proposals written and synced as one batch. This bounds the latency of the last proposal."""

@@ -70,6 +70,7 @@ class SnapshotWriter:
         sealer = keys.current
         header = FileHeader(SNAPSHOT_MAGIC, position.index, position.term, identity, sealer.key_id)
         self.position = position
+        self.content_bytes = 0
         self._disk = disk
         self._name = name
         self._codec = RecordCodec(header, sealer)
@@ -89,6 +90,7 @@ class SnapshotWriter:
         """Append a chunk of at most CHUNK_BYTES to the snapshot."""
         self._write(self._codec.encode(FileRecord(Kind.CHUNK, index=self._chunks, body=chunk), self._size, 0))
         self._chunks += 1
+        self.content_bytes += len(chunk)
         if self._unsynced >= SYNC_BYTES:
             self._file.sync()
             self._unsynced = 0
@@ -165,6 +167,8 @@ class SnapshotStore:
         self._disk = disk
         self._keys = keys
         self._identity = identity
+        self.latest_bytes = 0
+        """Size of the content of the snapshot that was last loaded or written."""
 
     def latest(self) -> Snapshot | None:
         """Load the latest snapshot into memory, or return None if there is none.
@@ -172,7 +176,11 @@ class SnapshotStore:
         Raises StackdError with raft.snapshot.damaged or raft.file.*, or OSError on a read error.
         """
         reader = self.reader()
-        return Snapshot(reader.position, _concatenate(reader.chunks()), reader.membership) if reader else None
+        if reader is None:
+            return None
+        content = _concatenate(reader.chunks())
+        self.latest_bytes = len(content)
+        return Snapshot(reader.position, content, reader.membership)
 
     def reader(self, log_index: int = 0) -> SnapshotReader | None:
         """Return a reader for the latest Raft snapshot, or None if there is none. Raises StackdError (raft.snapshot.damaged,
@@ -194,6 +202,7 @@ class SnapshotStore:
                 for chunk in rechunk(chunks):
                     writer.add(chunk)
                 writer.finish()
+                self.latest_bytes = writer.content_bytes
             except BaseException:
                 writer.abort()
                 raise

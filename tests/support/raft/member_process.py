@@ -325,7 +325,7 @@ async def run(settings: Settings) -> None:
         opened.identity,
         peers=peers,
         initial=Membership(epoch=0, voters=pairs(settings.members)),
-        settings=NodeSettings(snapshot_entries=settings.snapshot_entries, snapshot_bytes=1 << 40),
+        settings=NodeSettings(snapshot_entries=settings.snapshot_entries, min_snapshot_bytes=1 << 40, snapshot_bytes=1 << 40),
     )
     private, chain = Path(settings.key).read_bytes(), Path(settings.certificate).read_bytes()
     front = grpc.ssl_server_credentials([(private, chain)], Path(settings.authority).read_bytes(), require_client_auth=True)

@@ -199,6 +199,18 @@ def test_slightly_lagging_follower_catches_up_from_retained_entries_after_compac
     assert not any(isinstance(item, InstalledSnapshot) for item in lagging.items)
 
 
+def test_only_member_keeps_no_entries_behind_its_snapshot_and_sends_that_to_a_new_member() -> None:
+    nodes = Nodes("a")
+    nodes.write(b"x", b"y")
+    leader = nodes.wait_for_leader()
+    nodes.compact(leader)
+    ticket = leader.node.add("b", "b:1")
+    nodes.run_until(lambda: ticket.is_done)
+    new = nodes.host("b", leader.node.membership)
+    nodes.run_until(lambda: "b" in leader.node.membership.voter_ids)
+    assert isinstance(new.items[0], InstalledSnapshot)
+
+
 def test_membership_is_restored_from_the_snapshot() -> None:
     nodes = Nodes("abc", kept_entries=0)
     leader = nodes.wait_for_leader()

@@ -123,6 +123,30 @@ def test_snapshot_is_due_after_enough_entries_or_bytes() -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(("state_kb", "due_kb"), [(1, 20), (50, 50), (200, 80)])
+def test_snapshot_is_due_when_the_log_is_as_large_as_the_previous_one_within_bounds(
+    state_kb: int, due_kb: int, restarts: bool
+) -> None:
+    async def scenario() -> None:
+        disk, bounds = a_disk_with_a_log(), {"min_snapshot_bytes": 20_000, "snapshot_bytes": 80_000}
+        member = a_member(disk, **bounds)
+        await member.start()
+        await member.take_snapshot(SnapshotView(1, lambda: iter([bytes(state_kb * 1000)])))
+        if restarts:
+            await member.close()
+            member = a_member(disk, **bounds)
+            await member.start()
+        written_kb = 0
+        while not member.snapshot_due():
+            await member.propose(bytes(10_000), member.log_position.term)
+            written_kb += 10
+        await member.close()
+        assert written_kb == due_kb
+
+    asyncio.run(scenario())
+
+
 def test_failed_snapshot_is_retried_only_after_a_delay() -> None:
     async def scenario() -> None:
         disk = a_disk_with_a_log()
