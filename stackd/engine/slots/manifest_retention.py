@@ -33,11 +33,12 @@ SPEC_BYTES = 1024
 """Estimated size of one task spec or stack definition, in bytes. Used to limit the data retained for past deployments."""
 
 
-def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]) -> None:
+def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]) -> set[SpecDigest]:
     """Protect the task specs and config or secret data of recent deployments from garbage collection by adding their digests to
-    `specs` and `blobs`. Delete the stack definitions of older deployments.
+    `specs` and `blobs`. Delete the stack definitions of older deployments, and return the task specs that only they used.
     """
     kept: set[ManifestDigest] = set()
+    expired: set[SpecDigest] = set()
     left, left_on_disk = KEPT_BYTES, KEPT_FILES_BYTES
     files = _files_of(draft, specs)
     revisions = [row for row in draft.revisions.values() if row.manifests]
@@ -53,6 +54,7 @@ def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest
         if number >= REVISIONS_KEPT_WHOLE or left < 0 or left_on_disk < 0:
             left = -1  # drop all older revisions too, so that the history has no gaps
             draft.put(msgspec.structs.replace(revision, manifests=()))
+            expired |= more_specs
             continue
         kept.update(row.digest for row in new)
         specs |= more_specs
@@ -61,6 +63,7 @@ def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest
     for row in list(draft.manifests.values()):
         if row.digest not in kept and entry_has_space(draft):
             draft.delete(Manifest, row.digest)
+    return expired
 
 
 def entry_has_space(draft: Draft) -> bool:

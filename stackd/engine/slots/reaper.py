@@ -118,7 +118,7 @@ def _history_limit(view: View, service: Service) -> int:
 
 def collect_content(draft: Draft) -> None:
     """Garbage-collect the task specs and the config or secret data (blobs) that are no longer referenced, except those uploaded
-    recently for a deployment.
+    recently for a deployment that has yet to happen.
 
     Specs are referenced by tasks, retained past deployments and current, previous or queued service versions. Blobs are
     referenced by specs, configs, secrets and retained past deployments.
@@ -131,12 +131,12 @@ def collect_content(draft: Draft) -> None:
         specs.add(service.submitted.spec)
     blobs: set[BlobDigest] = {row.digest for row in draft.configs.values()}
     blobs.update(row.digest for row in draft.secrets.values())
-    retain_manifests(draft, specs, blobs)
+    expired = retain_manifests(draft, specs, blobs)
     young = draft.now - STAGED_CONTENT_TTL
     spared: list[Instant] = []
     for row in list(draft.specs.values()):
         named = row.digest in specs
-        if named or row.staged_at > young:
+        if named or (row.staged_at > young and row.digest not in expired):
             blobs.update(ref.digest for ref in (*row.spec.container.configs, *row.spec.container.secrets))
             spared += () if named else (row.staged_at,)
         elif entry_has_space(draft):

@@ -19,7 +19,8 @@ from stackd.base.time import Instant
 from stackd.engine.state.addresses import proxy_attachments
 from stackd.engine.state.ledger import Ledger, account_of, is_schedulable
 from stackd.engine.state.log_entry import pack, unpack
-from stackd.engine.state.model import AttachedContainer, Event, Node, Row, Task
+from stackd.engine.state.model import AttachedContainer, AuditEntry, Event, Node, Row, Task
+from stackd.engine.state.shared_values import with_shared_values
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, TaskStatus
 from stackd.engine.state.tables import Index
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
@@ -144,6 +145,8 @@ class Tables(View):
             self._count_addresses(row, 1)
         elif isinstance(row, Event):
             self.event_seq = max(self.event_seq, row.seq)
+        elif isinstance(row, AuditEntry):
+            table[key] = with_shared_values(row)
 
     def _count_addresses(self, row: Row | None, by: int) -> None:
         """Add `by` to the use counts of the IP addresses in a record: a service's virtual IPs, a standalone container's

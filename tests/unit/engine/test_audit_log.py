@@ -43,6 +43,17 @@ def test_audit_events_keep_their_order_through_many_other_events_and_a_snapshot(
     assert len(cluster.view.events_after(0)) == EVENTS_MAX
 
 
+def test_audit_entries_hold_a_repeated_value_once_also_after_a_snapshot() -> None:
+    cluster = ToyCluster()
+    act(cluster, ANN, 3, message="the same message")
+    flush_ring(cluster)
+    for _ in range(2):
+        events = [entry.event for entry in cluster.view.audit_entries.values()]
+        assert len(events) == 3
+        assert len({(id(event.principal), id(event.kind), id(event.message)) for event in events}) == 1
+        cluster.restore()
+
+
 def test_full_audit_log_drops_the_oldest_entries_of_the_busiest_principal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "ENTRIES_MAX", 10)
     cluster = ToyCluster()

@@ -10,9 +10,9 @@ from stackd.engine.admit.changes import CHANGES_KEPT
 from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, StageContent
 from stackd.engine.slots import manifest_retention
 from stackd.engine.state.manifest import FileManifest
-from stackd.engine.state.model import Blob, Revision
+from stackd.engine.state.model import Blob, Revision, SpecRow
 from stackd.engine.state.values import Change, ChangeAction
-from stackd.spec.digest import blob_digest
+from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.key_positions import KeyPosition
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
@@ -63,6 +63,19 @@ def test_only_the_latest_deployments_retain_their_stack_definitions(monkeypatch:
     assert [bool(revision(cluster, f"c{number}").manifests) for number in range(1, 5)] == [False, False, True, True]
     assert images(cluster) == {"v3", "v4"}
     assert len(cluster.view.manifests) == 2
+
+
+def test_rapid_deployments_do_not_accumulate_task_specs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only a spec that is still waiting for its deployment is protected by its age."""
+    monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 7)
+    cluster = ToyCluster()
+    waiting = a_spec("waiting")
+    cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(waiting), spec=waiting),)))
+    for number in range(12):
+        cluster.run(a_spec(f"v{number}"), label=f"c{number}")
+        cluster.settle()
+    cluster.new_leader()
+    assert images(cluster) == {"waiting", *(f"v{number}" for number in range(5, 12))}
 
 
 def test_large_files_from_git_reduce_the_number_of_deployments_retained_for_reverts(monkeypatch: pytest.MonkeyPatch) -> None:
