@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import _socket
 import importlib.util
-import pkgutil
 import socket
 import struct
 import sys
@@ -25,39 +24,16 @@ CREATE, CREATE_NEW, CREATE_OR_REPLACE, APPEND = 0x405, 0x605, 0x505, 0xC05
 HEADER_BYTES = 16
 NESTED = 0x8000
 _TYPE_MASK = 0x3FFF
-
-_RTNETLINK_OBJECTS = (
-    ("LINK", 16, "ifinfmsg"),
-    ("ADDR", 20, "ifaddrmsg"),
-    ("ROUTE", 24, "rtmsg"),
-    ("NEIGH", 28, "ndmsg"),
-    ("RULE", 32, "fibmsg"),
-)
-_MESSAGE_TYPES = {
-    **{
-        f"RTM_{action}{name}": (first + offset, f"rtnl.{message}:{message}")
-        for name, first, message in _RTNETLINK_OBJECTS
-        for offset, action in enumerate(("NEW", "DEL", "GET"))
-    },
-    "NFNL_MSG_BATCH_BEGIN": (0x10, "nfnetlink:nfgen_msg"),
-    "NFNL_MSG_BATCH_END": (0x11, "nfnetlink:nfgen_msg"),
-    "IPCTNL_MSG_CT_GET": (0x101, "nfnetlink:nfgen_msg"),
-    "IPCTNL_MSG_CT_NEW": (0x100, "nfnetlink.nfctsocket:nfct_msg"),
-    "NFT_MSG_NEWTABLE": (0xA00, "nfnetlink.nftsocket:nft_table_msg"),
-    "NFT_MSG_DELTABLE": (0xA02, "nfnetlink.nftsocket:nft_table_msg"),
-    "NFT_MSG_NEWCHAIN": (0xA03, "nfnetlink.nftsocket:nft_chain_msg"),
-    "NFT_MSG_NEWRULE": (0xA06, "nfnetlink.nftsocket:nft_rule_msg"),
-    "NFT_MSG_GETGEN": (0xA10, "nfnetlink:nfgen_msg"),
-}
-"""The kernel's number of each message type, and its class below `pyroute2.netlink`."""
+_CONNTRACK, _NFTABLES = 0x100, 0xA00
+"""The netfilter subsystems, as the high byte of a message type."""
 
 
 def encode(kind: str, flags: int, fields: Mapping[str, object], **attributes: object) -> bytes:
     """Encode a netlink message of a type such as "RTM_NEWLINK". Fields and attributes have pyroute2's names; attributes that
     are None are omitted.
     """
-    number, class_path = _MESSAGE_TYPES[kind]
-    message = _message_class(class_path)()
+    number, message_class = _message_type(kind)
+    message = message_class()
     message["header"].update(type=number, flags=flags, sequence_number=1)
     message.update(fields, **nested(**attributes))
     message.encode()
@@ -71,7 +47,7 @@ def nested(**attributes: object) -> dict[str, object]:
 
 def decode(kind: str, data: bytes) -> Any:
     """Decode one message, including its header, into pyroute2's class for the type `kind`."""
-    message = _message_class(_MESSAGE_TYPES[kind][1])(data)
+    message = _message_type(kind)[1](data)
     message.decode()
     return message
 
@@ -108,8 +84,8 @@ def split_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 @cache
-def _message_class(path: str) -> Any:
-    """Import one of pyroute2's message classes, without the rest of the library.
+def _message_type(kind: str) -> tuple[int, Any]:
+    """Return the kernel's number and pyroute2's class for a message type. Only the needed parts of pyroute2 are imported.
 
     The package's `__init__.py` imports every protocol, a database and mock objects, which take 6 MiB and 0.2 s. So the package
     is registered without running that file.
@@ -118,4 +94,38 @@ def _message_class(path: str) -> Any:
         socket.inet_ntop = _socket.inet_ntop  # pysyncobj installs a Windows-only version, which pyroute2 would bind
         if "pyroute2" not in sys.modules and (package := importlib.util.find_spec("pyroute2")):
             sys.modules["pyroute2"] = importlib.util.module_from_spec(package)
-        return pkgutil.resolve_name(f"pyroute2.netlink.{path}")
+        return _common_types().get(kind) or _rare_types()[kind]
+
+
+def _common_types() -> dict[str, tuple[int, Any]]:
+    """Return the message types that every node uses."""
+    from pyroute2.netlink import rtnl
+    from pyroute2.netlink.nfnetlink import nfgen_msg
+    from pyroute2.netlink.rtnl.fibmsg import fibmsg
+    from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
+    from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
+    from pyroute2.netlink.rtnl.ndmsg import ndmsg
+    from pyroute2.netlink.rtnl.rtmsg import rtmsg
+
+    classes = {"LINK": ifinfmsg, "ADDR": ifaddrmsg, "ROUTE": rtmsg, "NEIGH": ndmsg, "RULE": fibmsg}
+    routing = {f"RTM_{action}{name}": classes[name] for name in classes for action in ("NEW", "DEL", "GET")}
+    return {
+        **{kind: (getattr(rtnl, kind), message_class) for kind, message_class in routing.items()},
+        "IPCTNL_MSG_CT_GET": (_CONNTRACK | 1, nfgen_msg),
+        "NFT_MSG_GETGEN": (_NFTABLES | 16, nfgen_msg),
+        "NFNL_MSG_BATCH_BEGIN": (0x10, nfgen_msg),
+        "NFNL_MSG_BATCH_END": (0x11, nfgen_msg),
+    }
+
+
+def _rare_types() -> dict[str, tuple[int, Any]]:
+    """Return the message types whose modules also import pyroute2's sockets. A node needs them only without libnftables."""
+    from pyroute2.netlink.nfnetlink import nfctsocket, nftsocket
+
+    return {
+        "IPCTNL_MSG_CT_NEW": (_CONNTRACK | nfctsocket.IPCTNL_MSG_CT_NEW, nfctsocket.nfct_msg),
+        "NFT_MSG_NEWTABLE": (_NFTABLES | nftsocket.NFT_MSG_NEWTABLE, nftsocket.nft_table_msg),
+        "NFT_MSG_DELTABLE": (_NFTABLES | nftsocket.NFT_MSG_DELTABLE, nftsocket.nft_table_msg),
+        "NFT_MSG_NEWCHAIN": (_NFTABLES | nftsocket.NFT_MSG_NEWCHAIN, nftsocket.nft_chain_msg),
+        "NFT_MSG_NEWRULE": (_NFTABLES | nftsocket.NFT_MSG_NEWRULE, nftsocket.nft_rule_msg),
+    }
