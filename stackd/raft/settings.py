@@ -27,8 +27,8 @@ class Settings:
     snapshot_bytes: int = 16 * 1024 * 1024
     """Bounds of the log growth in bytes that also triggers a snapshot.
 
-    Between them, a snapshot is due once the log is as large as the previous snapshot. So the log, which is also in memory, stays
-    in proportion to the state, and snapshots write no more than the log does.
+    Between them, a snapshot is due once the log is as large as the previous snapshot. So the log, which is also in memory,
+    stays in proportion to the state, and snapshots write no more than the log does.
     """
     snapshot_retry_entries: int = 1_000
     """Number of entries to wait after a failed snapshot, so that a full disk is not retried on every entry."""
