@@ -46,10 +46,11 @@ def checked_isolation(view: Draft, given: ServiceCommand) -> Iterator[None]:
     the stacks of another GitOps source.
     """
     stacks = _stacks_of(view, given)
-    before = _services_of(view, stacks)
+    before = _affected_services(view, given, stacks)
     yield
-    _enable_label_rules(view, before, _services_of(view, stacks))
-    changed = [row.submitted for name, row in _services_of(view, stacks).items() if row != before.get(name)]
+    _enable_label_rules(view, before, _affected_services(view, given, stacks))
+    after = _affected_services(view, given, stacks)
+    changed = [row.submitted for name, row in after.items() if row != before.get(name)]
     routes: list[RouteClaim] = []
     volumes: list[VolumeClaim] = []
     for service in changed:
@@ -61,7 +62,8 @@ def checked_isolation(view: Draft, given: ServiceCommand) -> Iterator[None]:
         volumes += (claim for claim in volume_claims(view, service) if claim.name not in known_volumes)
     if routes or volumes:
         _check_duplicates(view, [claim for claim in routes if not _was_in_labels(view, claim, before)])
-        _check_owners(_Owners(view, stacks, before.values()), view, given, [*routes, *volumes])
+        unaffected = (row for name, row in _services_of(view, stacks).items() if name not in after)
+        _check_owners(_Owners(view, stacks, (*before.values(), *unaffected)), view, given, [*routes, *volumes])
 
 
 def _enable_label_rules(draft: Draft, before: Mapping[str, Service], after: Mapping[str, Service]) -> None:
@@ -110,6 +112,14 @@ def _stacks_of(view: View, given: ServiceCommand) -> set[str]:
         return {given.stack}
     service = view.service_named(given.name)
     return {service.stack} if service is not None else set()
+
+
+def _affected_services(view: View, given: ServiceCommand, stacks: Iterable[str]) -> dict[str, Service]:
+    """Return the services of `stacks` that a command may change: all for a deployment, and otherwise the one that it names."""
+    if isinstance(given, DeployRevision):
+        return _services_of(view, stacks)
+    service = view.service_named(given.name)
+    return {} if service is None else {service.name: service}
 
 
 def _services_of(view: View, stacks: Iterable[str]) -> dict[str, Service]:

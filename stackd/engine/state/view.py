@@ -108,7 +108,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             needs = row.settings.depends_on + (row.next.settings.depends_on if row.next is not None else ())
             depends = {f"dependents:{row.stack}_{one.service}": None for one in needs}
             member = f"stack:{row.stack}" if row.one_off is None else f"one-offs:{row.stack}"
-            return (member, *depends, "removed-services" if row.removing else f"name:{row.name}")
+            triggered = ("triggered-jobs",) if row.runs is not None else ()
+            return (member, *depends, *triggered, "removed-services" if row.removing else f"name:{row.name}")
         case Revision():
             return (f"revision:{row.state}",)
         case Node():
@@ -307,6 +308,10 @@ class View:
     def one_offs_of_stack(self, stack: str) -> list[Service]:
         """Return the jobs that run one-off commands (`stackd run`) with the settings of a stack's services."""
         return self._rows(Service, f"one-offs:{stack}")
+
+    def triggered_jobs(self) -> list[Service]:
+        """Return the jobs that run on a schedule or by hand."""
+        return self._rows(Service, "triggered-jobs")
 
     def removed_services(self) -> list[Service]:
         """Return the services that are being removed."""

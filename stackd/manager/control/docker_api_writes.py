@@ -14,6 +14,7 @@ from stackd.api.control.docker_api import DockerRequest, DockerResponse
 from stackd.api.control.service import FileRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import Refused, StackdError
+from stackd.base.ids import SpecDigest
 from stackd.base.records import pairs
 from stackd.docker_api import ingress_network
 from stackd.docker_api.errors import OUT_OF_SEQUENCE, invalid_argument, unimplemented
@@ -128,18 +129,19 @@ class DockerWrites:
             check_service(self._view, name, wanted.spec, wanted.settings, None)
             spec = with_docker_socket(self._view, wanted.spec, wanted.settings, None)
         spec = await self._tags.pin_spec(_with_default_log_driver(self._view, spec))
+        row = SpecRow(digest=spec_digest(spec), spec=spec)
         command = CreateService(
             name=name,
             stack=wanted.stack,
-            spec=spec_digest(spec),
+            spec=row.digest,
             settings=wanted.settings,
             principal=caller.principal,
             role=caller.role,
             override=request.override,
         )
-        created = replace(wanted, name=name, spec=spec)
+        spelling = self._spelling(request, replace(wanted, name=name, spec=spec), row.digest, sent)
         with _for(request, service_wording(self._view, name, spec)):
-            await self._command(_staged(spec), command, *self._spelling(request, created, sent))
+            await self._command(StageContent(specs=(row,)), command, *spelling)
         warnings = [*self._login_warnings(request), *ignored_options_warnings(sent)]
         return _json_response(201, {"ID": service_named(self._view, name).id, **omit_empty(Warnings=warnings)})
 
@@ -174,7 +176,7 @@ class DockerWrites:
                 merged = _merged(view, service, wanted)
                 inputs = _changes(view, service, merged, caller, override=override)
                 if override or not _is_from_source(view, service):
-                    inputs += self._spelling(request, merged, sent, service.version)
+                    inputs += self._spelling(request, merged, spec_digest(merged.spec), sent, service.version)
                 if inputs:
                     with _for(request, service_wording(view, service.name, merged.spec)):
                         await self._command(*inputs)
@@ -182,14 +184,15 @@ class DockerWrites:
                 raise HttpError(400, f'unrecognized rollback option {other}: use "previous" or "none"')
         return _json_response(200, {"Warnings": warnings or None})
 
-    def _spelling(self, request: DockerRequest, service: ParsedService, sent: Body, version: int = 0) -> list[Input]:
+    def _spelling(
+        self, request: DockerRequest, service: ParsedService, digest: SpecDigest, sent: Body, version: int = 0
+    ) -> list[Input]:
         """Return the command that stores how a Docker client spelled a service's spec, if all managers can store it."""
         view = self._view
         if not request.node or view.cluster is None or view.cluster.feature_level < DOCKER_API_LEVEL:
             return []
         own = service_spec(view, service.name, service.stack, service.spec, service.settings)
         spelling = spelling_of(own, as_swarm_stores(own, sent))
-        digest = spec_digest(service.spec)
         return [RecordSpelling(name=service.name, spec=digest, settings=service.settings, spelling=spelling, version=version)]
 
     def _login_warnings(self, request: DockerRequest) -> list[str]:
@@ -338,7 +341,8 @@ def _changes(view: View, service: Service, wanted: ParsedService, caller: Caller
     with _as_bad_request():
         check_service(view, service.name, spec, settings, service)
     digest = spec_digest(spec)
-    return [_staged(spec), SetSpec(**common, spec=digest, settings=settings, role=caller.role, override=override)]
+    staged = StageContent(specs=(SpecRow(digest=digest, spec=spec),))
+    return [staged, SetSpec(**common, spec=digest, settings=settings, role=caller.role, override=override)]
 
 
 def _validate(sent: ParsedService, shown: ParsedService | None = None) -> None:
@@ -369,10 +373,6 @@ def _as_bad_request() -> Iterator[None]:
 
 def _unscaled(settings: ServiceSettings) -> ServiceSettings:
     return msgspec.structs.replace(settings, replicas=0)
-
-
-def _staged(spec: TaskSpec) -> StageContent:
-    return StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),))
 
 
 def _json_response(status: int, value: object) -> DockerResponse:

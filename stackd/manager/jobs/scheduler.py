@@ -30,7 +30,7 @@ class JobScheduler:
         self.controller = Controller("job-schedules", self._reconcile, (Service,))
 
     async def _reconcile(self) -> None:
-        times = [time for service in self._writer.view.services.values() if (time := _next_time(service)) is not None]
+        times = [time for service in self._writer.view.triggered_jobs() if (time := _next_time(service)) is not None]
         if self._timer is not None:
             self._timer.cancel()
         if not times:

@@ -12,13 +12,15 @@ from typing import Any
 import pytest
 
 from stackd.base.records import encode
-from stackd.engine.admit.inputs import ReportTasks, ScaleService
+from stackd.engine.admit.inputs import CreateService, ReportTasks, ScaleService, StageContent
 from stackd.engine.state import draft
+from stackd.engine.state.model import SpecRow
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Tables
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import TABLE_OF
 from stackd.engine.step import Decision, step
+from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Dependency, DependencyCondition, RestartPolicy, ServiceMode
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network, run_on
@@ -88,6 +90,17 @@ def test_cost_of_replacing_a_task_is_independent_of_node_count(lookups: Lookups)
 def test_cost_of_replacing_a_task_is_independent_of_replica_count(lookups: Lookups) -> None:
     small, large = (a_running_cluster(10, ("web", replicas)) for replicas in (12, 400))
     assert report_one(large, lookups, TaskState.FAILED) <= 1.1 * report_one(small, lookups, TaskState.FAILED)
+
+
+def test_cost_of_creating_a_service_is_independent_of_the_number_of_services(lookups: Lookups) -> None:
+    cluster, row = ToyCluster(checked=False), SpecRow(digest=spec_digest(a_spec()), spec=a_spec())
+    cluster.submit(StageContent(specs=(row,)))
+    commands = (
+        CreateService(name=f"s{n}", stack="", spec=row.digest, settings=settings(0), principal=TEST_USER) for n in range(50)
+    )
+    costs = [lookups.of(partial(cluster.submit, command)) for command in commands]
+    assert len(cluster.view.services) == 50
+    assert costs[-1] == costs[1]
 
 
 def test_exhausted_network_is_searched_once_for_all_waiting_tasks(lookups: Lookups) -> None:
