@@ -20,7 +20,7 @@ def without_stacks(snapshot: SourceSnapshot, problems: Mapping[str, Problem], fi
     """Return `snapshot` with the stacks that `problems` names marked as broken. `files` has the paths of those that it
     lacks.
     """
-    paths = {**files, **{stack.spec.name: stack.file for stack in snapshot.stacks}}
+    paths = {**files, **snapshot.stack_files}
     return replace(
         snapshot,
         stacks=tuple(stack for stack in snapshot.stacks if stack.spec.name not in problems),

@@ -17,7 +17,7 @@ from pathlib import Path
 from stackd.base.errors import StackdError
 from stackd.gitops.discovery import may_be_stack_file
 from stackd.gitops.placeholders import reject_placeholder
-from stackd.gitops.snapshot import Packer
+from stackd.gitops.snapshot import Packer, SourceTree
 from stackd.spec.files import MAX_FILE_BYTES
 from stackd.spec.load import MAX_BYTES
 
@@ -100,6 +100,9 @@ class DirectoryTree:
 
     def files(self, folder: str) -> DirectoryFiles:
         return DirectoryFiles(self._root, folder, confined=self._confined)
+
+    def edits_since(self, earlier: SourceTree) -> None:
+        return None  # only a scan can tell
 
     def names_in(self, folder: str) -> list[str]:
         return [entry.name for entry in self._list(folder) if _is_file(entry)]

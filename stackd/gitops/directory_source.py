@@ -106,7 +106,7 @@ class DirectorySource:
             await asyncio.sleep(CONFIRM_SECONDS)
             found = await asyncio.to_thread(self._read)
         if not found.problems:
-            self._stacks = found.stack_names()
+            self._stacks = frozenset(found.stack_names())
         return found
 
     async def changed(self) -> None:

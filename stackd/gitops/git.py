@@ -49,11 +49,18 @@ CAT_FILE_BATCH_SIZE = 500
 output is read.
 """
 
+MIN_FILES_TO_DIFF = 200
+"""Number of files from which a commit is compared with the previous one. Listing fewer is faster than starting git again."""
+
+MAX_DIFF_BYTES = 16 * 1024
+"""Maximum total length of the changed paths that are listed one by one. They must fit on a command line."""
+
 _OBJECT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 _VERSION = re.compile(r"git version (\d+)\.(\d+)")
 _LEFTOVERS = ("*.lock", "tmp_*")
 
 _FETCH_OPTIONS = ("--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules")
+_DIFF_OPTIONS = ("-r", "-z", "--name-only", "--no-renames", "--ignore-submodules=none")
 _LOG_OPTIONS = ("--no-show-signature", "--format=%H%x00%an <%ae>%x00%s")
 
 
@@ -98,6 +105,8 @@ class GitMirror:
         self._git = GitCommand(home, remote, credentials, timeout_seconds=timeout_seconds)
         self._hash = ""
         self._fetches = 0
+        self._listed: tuple[str, Mapping[str, TreeEntry]] = ("", {})
+        """The commit that was listed last, and its files."""
 
     async def prepare(self) -> None:
         """Open or create the mirror. A corrupt mirror is recreated, since everything in it can be fetched again.
@@ -125,7 +134,7 @@ class GitMirror:
         if self._mirror.exists():
             shutil.rmtree(self._mirror)
         await self._git.run("init", "--quiet", "--bare", "--template=", f"--object-format={object_hash}", str(self._mirror))
-        self._hash = object_hash
+        self._hash, self._listed = object_hash, ("", {})
 
     async def remote_refs(self, *patterns: str) -> dict[str, str]:
         """Return the commit ID for each remote ref that matches exactly. A signed tag's commit is under `NAME^{}`."""
@@ -207,9 +216,39 @@ class GitMirror:
             raise
         return None
 
-    async def tree(self, commit: str) -> dict[str, TreeEntry]:
-        """Return all files of a commit, keyed by path from the repository root."""
-        output = await self._run("ls-tree", "-r", "-z", "-l", "--full-tree", commit)
+    async def tree(self, commit: str) -> Mapping[str, TreeEntry]:
+        """Return all files of a commit, keyed by path from the repository root. `commit` is the ID of a commit or tree.
+
+        In a large repository, only the files that differ from the previous call's commit are read from git.
+        """
+        earlier, known = self._listed
+        changed = await self._changed_paths(earlier, commit) if len(known) >= MIN_FILES_TO_DIFF else None
+        if changed is None:
+            entries = await self._list_files(commit)
+        else:
+            entries = dict(known)
+            for path in changed:
+                entries.pop(path, None)
+            entries |= await self._list_files(commit, *changed) if changed else {}
+        self._listed = commit, entries
+        return entries
+
+    async def _changed_paths(self, earlier: str, commit: str) -> list[str] | None:
+        """Return the paths of the files that differ between two commits, or None if they are many or unknown. Paths
+        beyond ASCII count as unknown, because the locale decides how they are passed back to git.
+        """
+        try:
+            output = await self._run("diff-tree", *_DIFF_OPTIONS, earlier, commit, "--")
+        except StackdError as exc:
+            if exc.code != "source.git.failed":
+                raise
+            return None  # `git gc` has removed the earlier commit
+        return output.decode().split("\0")[:-1] if len(output) <= MAX_DIFF_BYTES and output.isascii() else None
+
+    async def _list_files(self, commit: str, *paths: str) -> dict[str, TreeEntry]:
+        """Return the files of a commit that are at or below `paths`, or all files without any."""
+        literal = (f":(literal){path}" for path in paths)
+        output = await self._run("ls-tree", "-r", "-z", "-l", "--full-tree", commit, "--", *literal)
         entries: dict[str, TreeEntry] = {}
         for record in output.decode(errors="surrogateescape").split("\0"):
             header, tab, path = record.partition("\t")

@@ -15,6 +15,7 @@ from stackd.gitops.discovery import SUFFIXES
 from stackd.gitops.git import FILES, LINK, SUBMODULE, TreeEntry
 from stackd.gitops.mount_packing import MountPacker
 from stackd.gitops.placeholders import reject_placeholder
+from stackd.gitops.snapshot import SourceTree
 from stackd.spec.files import MAX_FILE_BYTES, Packed, PathKind
 from stackd.spec.load import MAX_BYTES
 
@@ -98,6 +99,15 @@ class GitTree:
         base = posixpath.join(self._root, folder)
         packer = FolderPacker(self, base, self._packing) if self._packing is not None else None
         return GitTreeFiles(self.entries, self._blobs, base, packer)
+
+    def edits_since(self, earlier: SourceTree) -> set[str] | None:
+        if not isinstance(earlier, GitTree) or earlier._root != self._root or earlier._sorted != self._sorted:
+            return None
+        before = earlier.entries
+        pairs = [(old, new) for path, new in self.entries.items() if (old := before[path]) is not new and old != new]
+        return (
+            {old.object_id for old, _ in pairs} if all(old.mode in FILES and new.mode in FILES for old, new in pairs) else None
+        )
 
     def names_in(self, folder: str) -> list[str]:
         top = self._try_locate(posixpath.join(self._root, folder))

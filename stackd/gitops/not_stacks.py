@@ -48,7 +48,7 @@ def files_to_skip(
         for user, outcome in outcomes.items()
         if user.path not in skipped
         for path in sorted(outcome.reads)
-        if (file := by_path.get(path)) is not None and file != user and not file.is_listed
+        if path != user.path and (file := by_path.get(path)) is not None and not file.is_listed
         if outcomes[file].failed or (new_names and _is_part_of(path, user.path))
     ]
     used = {path for path, _ in parts}

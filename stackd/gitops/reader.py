@@ -1,14 +1,16 @@
 """Loads all stack files of a git commit or local directory, and the files that they reference.
 
-Reading is incremental: a stack file is parsed again only if it or a file that it references has changed.
+Reading is incremental: a stack file is parsed again only if it or a file that it references has changed. After a
+commit that only edits files, the search for stack files isn't repeated either.
 """
 
 from __future__ import annotations
 
 import hashlib
 import posixpath
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Mapping, Set
+from dataclasses import dataclass, field, replace
+from functools import cached_property
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.gitops.discovery import (
@@ -18,7 +20,7 @@ from stackd.gitops.discovery import (
     is_conventional,
 )
 from stackd.gitops.environments import OTHER_ENVIRONMENT, environment_problems
-from stackd.gitops.layout import find_candidates
+from stackd.gitops.layout import Candidates, find_candidates
 from stackd.gitops.load_options import env_file_format, excluded_stack, override_texts
 from stackd.gitops.not_stacks import LoadOutcome, declared_name, files_to_skip
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
@@ -54,24 +56,19 @@ class StackReader:
         self._new_names = new_names
         self._key = key
         self._cache: dict[StackFile, _Parsed] = {}
+        self._scan: _Scan | None = None
         self._settings = _ReadSettings()
 
     def read(self, tree: SourceTree, root_name: str) -> ReadResult:
         """Read all stacks in `tree`. Raises StackdError if the tree itself cannot be read."""
-        paths, before = frozenset(tree.paths()), self._settings.value
-        self._settings = self._settings_of(tree.files(""))
-        settings = self._settings.value
-        if settings != before:
-            self._cache = {}
-        found = find_candidates(paths, tree.links, root_name, settings, new_names=self._new_names)
-        # Rebuild the cache on every read, so that deleted files are dropped.
-        self._cache = {file: self._parsed(file, tree.files(file.folder)) for file in found.files}
-        outcomes = {file: parsed.outcome(file) for file, parsed in self._cache.items()}
+        scan = self._refresh(tree, root_name)
+        paths, found, settings = scan.paths, scan.found, self._settings.value
+        outcomes = {file: parsed.outcome for file, parsed in self._cache.items()}
         skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: self._cache[file].text, new_names=self._new_names)}
         parsed = {file: each for file, each in self._cache.items() if file.path not in skipped}
         misnamed = self._environment_problems(tree, parsed, skipped)
         excluded: dict[str, str] = {}
-        for file, each in list(parsed.items()):
+        for file, each in list(parsed.items()) if any(rules.only for rules in settings.stacks.values()) else ():
             name, reason = excluded_stack(settings, file, each.stack.spec.name if each.stack else None, each.text)
             if reason:
                 excluded[name], skipped[file.path] = file.path, reason
@@ -85,7 +82,7 @@ class StackReader:
             *(problem for each in parsed.values() for problem in each.problems),
             *duplicates.values(),
         )
-        if not _errors(problems):
+        if not _errors(problems) and (settings.stacks or settings.folders):
             problems = (*problems, *warn_unknown_names(settings, excluded | {stack.spec.name: stack.file for stack in stacks}))
         if settings.environments and not settings.environment.name:
             problems = (*problems, _NO_ENVIRONMENT)
@@ -98,19 +95,39 @@ class StackReader:
             if settings.skips_errors
             else ()
         )
+        broken_files = {one.file for one in broken}
         return ReadResult(
-            stacks=share_networks([stack for stack in stacks if all(one.file != stack.file for one in broken)]),
+            stacks=share_networks([stack for stack in stacks if stack.file not in broken_files]),
             problems=misnamed if settings.skips_errors else _errors(problems),
             warnings=tuple(problem for problem in problems if problem.severity != "error"),
-            unseen=tree.unseen,
+            unseen=scan.unseen,
             digest=self._digest(),
             variables_used={file.path: each.variables_used for file, each in parsed.items() if each.variables_used},
             settings=settings,
             skipped=dict(sorted(skipped.items())),
             broken=broken,
             paths=paths,
-            files=tuple(file for file, each in parsed.items() if each.stack or _errors(each.problems)),
+            files=tuple(file for file, each in parsed.items() if each.stack or each.outcome.failed),
         )
+
+    def _refresh(self, tree: SourceTree, root_name: str) -> _Scan:
+        """Bring the settings and the parsed stack files up to date with `tree`, and return where its stack files are."""
+        last, self._scan = self._scan, None  # after an error, the cache matches no tree
+        edits = tree.edits_since(last.tree) if last is not None and last.root_name == root_name else None
+        if last is not None and edits is not None and self._settings.fingerprint not in edits:
+            for file in [file for file, parsed in self._cache.items() if parsed.may_depend_on(edits)]:
+                self._cache[file] = self._parsed(file, tree.files(file.folder))
+            self._scan = replace(last, tree=tree)
+            return self._scan
+        paths, before = frozenset(tree.paths()), self._settings.value
+        self._settings = self._settings_of(tree.files(""))
+        if self._settings.value != before:
+            self._cache = {}
+        found = find_candidates(paths, tree.links, root_name, self._settings.value, new_names=self._new_names)
+        # Rebuild the cache, so that deleted files are dropped.
+        self._cache = {file: self._parsed(file, tree.files(file.folder)) for file in found.files}
+        self._scan = _Scan(tree, root_name, paths, tree.unseen, found)
+        return self._scan
 
     def files_read(self) -> tuple[tuple[str, str], ...]:
         """Return every file that the last load of the stacks tried to open, including missing ones, as (stack file's directory,
@@ -122,7 +139,7 @@ class StackReader:
         """Return the paths, from the top of the repository or directory, of the files that stack files reference, such as env
         files. Without `with_stack_files`, those that are stack files themselves are excluded.
         """
-        read = {path for file, parsed in self._cache.items() for path in parsed.outcome(file).reads if path != file.path}
+        read = {path for file, parsed in self._cache.items() for path in parsed.outcome.reads if path != file.path}
         return read if with_stack_files else read - {file.path for file in self._cache}
 
     def _environment_problems(
@@ -169,20 +186,29 @@ class StackReader:
             stack = load_stack(text, context, override_texts(file, recorder.text))
         except SpecErrors as exc:
             problems = filter_load_problems(file.path, exc.problems)
-            return _Parsed(None, problems, recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
+            return _Parsed(file, None, problems, recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
         except StackdError as exc:
             problem = Problem(exc.code, exc.message, exc.position or Position(file.path), exc.hint)
-            return _Parsed(None, (problem,), recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
+            return _Parsed(file, None, (problem,), recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
         # `stackd validate` shows the other warnings
         unset = tuple(one for one in stack.warnings if one.code in ("spec.variable.unset", "spec.include.path"))
-        return _Parsed(stack, unset, recorder.seen, frozenset(environment.names), recorder.packed, recorder.kinds)
+        return _Parsed(file, stack, unset, recorder.seen, frozenset(environment.names), recorder.packed, recorder.kinds)
 
     def _digest(self) -> str:
         total = hashlib.blake2b(self._settings.digest.encode(), digest_size=16, key=self._key)
-        for file, parsed in sorted(self._cache.items(), key=lambda item: item[0].path):
-            for path, seen in sorted(parsed.seen.items()):
-                total.update(f"{file.path}\0{path}\0{seen.digest}\0".encode(errors="surrogateescape"))
+        total.update(b"".join(parsed.file_digests for parsed in self._cache.values()))  # the cache is sorted by path
         return total.hexdigest()
+
+
+@dataclass(frozen=True, slots=True)
+class _Scan:
+    """The YAML files in `tree`, the paths that could not be scanned, and the possible stack files."""
+
+    tree: SourceTree
+    root_name: str
+    paths: frozenset[str]
+    unseen: Mapping[str, str]
+    found: Candidates
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,12 +233,13 @@ class _ReadSettings:
     digest: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class _Parsed:
     """The cached result of loading one stack file, with all files read for it. `packed` holds the archives of its bind mounts
     (None if archiving failed), and `kinds` what was at the writable ones. `text` is kept if there are errors.
     """
 
+    file: StackFile
     stack: LoadedStack | None
     problems: tuple[Problem, ...]
     seen: Mapping[str, _FileState] = field(default_factory=dict)
@@ -221,10 +248,24 @@ class _Parsed:
     kinds: Mapping[str, PathKind | None] = field(default_factory=dict)
     text: bytes = b""
 
-    def outcome(self, file: StackFile) -> LoadOutcome:
-        return LoadOutcome(
-            bool(_errors(self.problems)), {posixpath.normpath(posixpath.join(file.folder, path)) for path in self.seen}
-        )
+    @cached_property
+    def outcome(self) -> LoadOutcome:
+        reads = {posixpath.normpath(posixpath.join(self.file.folder, path)) for path in self.seen}
+        return LoadOutcome(bool(_errors(self.problems)), reads)
+
+    @cached_property
+    def file_digests(self) -> bytes:
+        """Return the paths and hashes of the files read, as they enter the digest of the whole tree."""
+        lines = (f"{self.file.path}\0{path}\0{seen.digest}\0" for path, seen in sorted(self.seen.items()))
+        return "".join(lines).encode(errors="surrogateescape")
+
+    @cached_property
+    def _fingerprints(self) -> tuple[str | None, ...]:
+        return tuple(seen.fingerprint for seen in self.seen.values())
+
+    def may_depend_on(self, edits: Set[str]) -> bool:
+        """Return False if this result is certain to be current after edits of the files that had these fingerprints."""
+        return bool(self.packed) or self.stack is None or not edits.isdisjoint(self._fingerprints)
 
     def is_current(self, files: TreeFiles) -> bool:
         packer = files.packer
@@ -281,6 +322,7 @@ class _RecordingFiles:
     def text(self, name: str) -> bytes:
         # Take the fingerprint before reading, so that a concurrent change is detected at the next poll.
         fingerprint = self._files.fingerprint(name)
+        self._note(name, None, b"")  # if reading fails, the next poll tries again
         data = self._files.text(name)
         self._note(name, fingerprint, data)
         return data

@@ -282,9 +282,7 @@ class SourceRunner:
         if not snapshot.label:
             self._waits, self._deployed = (), ""
             return SyncDecision(deploy=False)
-        self._notification_targets = snapshot.settings.notification_targets(
-            {stack.spec.name: stack.file for stack in snapshot.stacks}
-        )
+        self._notification_targets = snapshot.settings.notification_targets(snapshot.stack_files)
         owned = self._deployer.owned_stacks(self.name)
         settled = self._broken if snapshot.label == self._deployed and not force else None
         decision, snapshot = await select_stacks(

@@ -97,6 +97,11 @@ class SourceSettings:
         """Return the listed environments or, without a list, the selected one."""
         return tuple(self.environments or filter(None, [self.environment.name]))
 
+    @property
+    def may_defer(self) -> bool:
+        """Return True if any stack needs an approval or has deploy windows."""
+        return any(rules.needs_approval or rules.windows for rules in (self.top, *self.folders.values(), *self.stacks.values()))
+
     def for_environment(self, environment: NamedEnvironment) -> SourceSettings:
         """Return the settings for one environment, whose rules override the top-level ones."""
         if environment == self.environment:

@@ -6,8 +6,9 @@ By default, one error in one file makes a snapshot unusable, and nothing is depl
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Protocol
 
 from stackd.base.errors import Problem
@@ -28,7 +29,7 @@ class BrokenStack:
     is_guess: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class SourceSnapshot:
     """The stacks that a GitOps repository or directory defines at one point in time.
 
@@ -55,11 +56,18 @@ class SourceSnapshot:
     broken: tuple[BrokenStack, ...] = ()
     paths: frozenset[str] = frozenset()
 
-    def stack_names(self) -> frozenset[str]:
-        return frozenset(stack.spec.name for stack in self.stacks)
+    @cached_property
+    def stack_files(self) -> Mapping[str, str]:
+        """Return the file of each stack by name."""
+        return {stack.spec.name: stack.file for stack in self.stacks}
+
+    def stack_names(self) -> Set[str]:
+        return self.stack_files.keys()
 
     def kept_stacks(self, owned: Mapping[str, str]) -> frozenset[str]:
         """Return the deployed stacks that stay as they are because they are broken. `owned` maps stack names to files."""
+        if not self.broken:
+            return frozenset()
         names, files = {one.name for one in self.broken}, {one.file for one in self.broken}
         return frozenset(name for name, file in owned.items() if name in names or file in files) - self.stack_names()
 
@@ -130,6 +138,12 @@ class SourceTree(Protocol):
         ...
 
     def files(self, folder: str) -> TreeFiles: ...
+
+    def edits_since(self, earlier: SourceTree) -> Set[str] | None:
+        """Return the fingerprints that edited files had in the tree `earlier`, if the trees are known to differ only in the
+        content of regular files. Otherwise return None.
+        """
+        ...
 
     def names_in(self, folder: str) -> Iterable[str]:
         """Return the names of the files directly in a directory, including hidden ones."""

@@ -39,7 +39,7 @@ def hidden_stacks(owned: Mapping[str, str], snapshot: SourceSnapshot) -> dict[st
     could not be scanned, or its file no longer counts as a stack file.
     """
     missing = owned.keys() - snapshot.stack_names() - snapshot.kept_stacks(owned)
-    loaded = {stack.file for stack in snapshot.stacks}
+    loaded = set(snapshot.stack_files.values())
     problems = {}
     for name in sorted(missing):
         file = owned[name]

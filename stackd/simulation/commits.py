@@ -131,6 +131,9 @@ class _CommitTree:
     def names_in(self, folder: str) -> list[str]:
         return [name for above, _, name in (path.rpartition("/") for path in self.paths()) if above == folder]
 
+    def edits_since(self, earlier: object) -> None:
+        return None
+
     def files(self, _folder: str) -> _CommitFiles:
         return self._files
 

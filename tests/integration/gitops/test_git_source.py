@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -403,3 +404,42 @@ def test_git_mirror_reports_that_git_is_not_installed(tmp_path: Path, monkeypatc
     with pytest.raises(StackdError) as caught:
         asyncio.run(git.prepare())
     assert caught.value.code == "source.git.missing"
+
+
+def test_a_commit_that_is_compared_with_the_previous_one_has_the_same_files_as_its_full_listing(
+    repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("stackd.gitops.git.MIN_FILES_TO_DIFF", 1)
+    monkeypatch.setattr("stackd.gitops.git.FETCHES_PER_GC", 7)  # the last fetch removes the commit before it
+    remote = validate_remote(str(repository.path), allow_local=True)
+
+    def make_directory() -> None:
+        (repository.path / "a").unlink()
+        repository.commit({"a/b": "1", "ab": None})
+
+    def change_modes() -> None:
+        (repository.path / "link").symlink_to("a")
+        (repository.path / "*").chmod(0o755)
+        repository.commit({})
+
+    steps = [
+        lambda: repository.commit({"a": "1", "ab": "1", "d/e": "1", ":(top)x": "1"}),
+        lambda: repository.commit({"a": "22", "*": "1", "-r": "1", ":(top)x": "22", "new\nline": "1"}),
+        make_directory,
+        change_modes,
+        lambda: repository.commit({}),
+        lambda: repository.commit({"d/é": "1"}),
+        lambda: repository.commit({"d/e": "333"}),
+    ]
+
+    async def main() -> list[bool]:
+        mirror, trees = GitMirror(tmp_path / "mirror", remote), []
+        await mirror.prepare()
+        for step in steps:
+            step()
+            commit = await mirror.fetch("HEAD", "0" * 40)
+            trees.append(await mirror.tree(commit.id))
+            assert trees[-1] == await GitMirror(tmp_path / "mirror", remote).tree(commit.id)
+        return [after["d/e"] is before["d/e"] for before, after in itertools.pairwise(trees)]
+
+    assert asyncio.run(main()) == [True, True, True, True, False, False]

@@ -95,12 +95,9 @@ class PlannedSource:
         return Packed(digest, sum(map(len, content.values())))
 
     def _snapshot_of(self, files):
-        entries = {path: TreeEntry("100644", text, len(text)) for path, text in files.items()}
         source = self.manager.view.sources.get(self.name)
         environment = NamedEnvironment(source.environment, source.suffix)
-        reading = StackReader({}, named_environment=environment).read(
-            GitTree(entries, _TextBlobs(), "", MountPacker(self)), "ops"
-        )
+        reading = StackReader({}, named_environment=environment).read(text_tree(files, MountPacker(self)), "ops")
         label = hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()
         self.commits[label] = files
         return reading.snapshot(label)
@@ -112,7 +109,7 @@ class PlannedSource:
         """Replicate mounted files, which takes nothing with one manager."""
 
 
-class _TextBlobs:
+class TextBlobs:
     """Git blobs whose ID is their text."""
 
     def read(self, object_id: str) -> bytes:
@@ -120,6 +117,11 @@ class _TextBlobs:
 
     def read_all(self, object_ids) -> Iterator[bytes]:
         return map(self.read, object_ids)
+
+
+def text_tree(files: dict[str, str], packer: MountPacker | None = None) -> GitTree:
+    """Return the tree of a commit with these files, without git."""
+    return GitTree({path: TreeEntry("100644", text, len(text)) for path, text in files.items()}, TextBlobs(), "", packer)
 
 
 def app(image: str = "app:1", more: str = "") -> str:
