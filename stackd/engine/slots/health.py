@@ -285,7 +285,7 @@ def _unstable_condition(view: View, service: Service, slot: Slot, task: Task) ->
     which grows after failures. Otherwise return None.
     """
     at = stable_at(view, service, slot, task)
-    if at <= view.now:
+    if view.has_passed(at):
         return None
     if failed := consecutive_failures(view, slot, task):
         return _degraded_by(view, service, failed[-1])

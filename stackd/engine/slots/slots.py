@@ -137,7 +137,7 @@ def is_down(view: View, task: Task) -> bool:
         return True
     if not is_terminal(state) and not is_lost(view, task):
         return False
-    return fence_end(view, task) <= view.now
+    return view.has_passed(fence_end(view, task))
 
 
 def has_completed(view: View, task: Task) -> bool:

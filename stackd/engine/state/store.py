@@ -6,9 +6,9 @@ raises, even for a corrupt entry, because that would crash every manager on each
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -19,6 +19,7 @@ from stackd.base.time import Instant
 from stackd.engine.state.addresses import proxy_attachments
 from stackd.engine.state.ledger import Ledger, account_of, is_schedulable
 from stackd.engine.state.log_entry import pack, unpack
+from stackd.engine.state.memo import Memo
 from stackd.engine.state.model import AttachedContainer, AuditEntry, Event, Node, Row, Task
 from stackd.engine.state.shared_values import with_shared_values
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, TaskStatus
@@ -26,6 +27,8 @@ from stackd.engine.state.tables import Index
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 
 __all__ = ["Changes", "FrozenState", "Store", "Transaction", "View", "encode_transaction"]
+
+T = TypeVar("T")
 
 SNAPSHOT_MAGIC = b"stackd-state\n"
 SNAPSHOT_FORMAT = 1
@@ -88,6 +91,7 @@ class Tables(View):
         self.set_tables({name: {} for name in TABLE_OF.values()})
         self._index = Index()
         self._ledger = Ledger()
+        self._memo = Memo()
         self._unindexed: dict[str, dict[str, Row | None]] = {name: {} for name in TABLE_OF.values()}
         self._uncharged: dict[str, None] = {}
         self.index = 0
@@ -101,6 +105,7 @@ class Tables(View):
         self.flush_indexes()  # the fork may be read in another thread
         other._index = self._index.fork()
         other._ledger = self._ledger.fork()
+        other._memo = self._memo.fork()
         other._unindexed = {name: {} for name in TABLE_OF.values()}
         other._uncharged = {}
         other.index, other.version, other.now = self.index, self.version, self.now
@@ -123,6 +128,10 @@ class Tables(View):
             self._ledger.update_task(task_id, account)
         self._uncharged.clear()
         return self._ledger
+
+    def memoized(self, function: Callable[..., T], calls: Mapping[str, tuple[Any, ...]], group: str = "") -> dict[str, T]:
+        self.flush_indexes()
+        return self._memo.map(self, function, calls, group)
 
     def set_tables(self, tables: dict[str, dict[str, Any]]) -> None:
         """Use the given tables, and expose each as an attribute with its name."""
@@ -172,7 +181,7 @@ class Tables(View):
             _ = self.ledger
 
     def _flush_table(self, name: str) -> None:
-        """Apply the deferred index updates of one table."""
+        """Apply the deferred index updates of one table, and tell the memo what has changed."""
         table, unindexed = self.tables[name], self._unindexed[name]
         for key, before in unindexed.items():
             after = table.get(key)
@@ -182,6 +191,7 @@ class Tables(View):
             target = buckets_of(after) if after is not None else ()
             if source != target:
                 self._index.move(key, source, target)
+            self._memo.record_change(name, key, {*source} ^ {*target} if source != target else ())
             if name in _CHARGED:
                 self._uncharged[key] = None
         unindexed.clear()

@@ -6,8 +6,8 @@ stores the tables maintains the indexes, so no lookup scans a table.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Set
-from typing import TypeVar
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+from typing import Any, TypeVar
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.time import Instant
@@ -189,6 +189,18 @@ class View:
     def ledger(self) -> Ledger:
         """Return the in-memory totals over all tasks, such as resource usage per node and running tasks per service."""
         raise NotImplementedError
+
+    def memoized(self, function: Callable[..., R], calls: Mapping[str, tuple[Any, ...]], group: str = "") -> dict[str, R]:
+        """Return `function(view, *arguments)` for each key and its arguments in `calls`.
+
+        Results of the previous call with the same function and `group` may be reused (see `memo`). So the function must depend
+        only on the view and its arguments, and neither the arguments nor the results may be modified.
+        """
+        return {key: function(self, *arguments) for key, arguments in calls.items()}
+
+    def has_passed(self, at: Instant) -> bool:
+        """Return True if the cluster time has reached `at`. Unlike reading `now`, this lets a result be memoized."""
+        return at <= self.now
 
     @property
     def cluster(self) -> Cluster | None:
