@@ -117,6 +117,7 @@ from stackd.engine.admit.sources import (
     report_source,
     suspend_source,
 )
+from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
 from stackd.engine.admit.users import put_user, remove_user
 from stackd.engine.admit.validation import validate
 from stackd.engine.admit.volumes import release_volume, remove_volume, report_volumes
@@ -139,6 +140,8 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
         if not isinstance(given, OBSERVATIONS):
             if draft.level < FEATURE_LEVEL:
                 _check_feature_level(draft, given)
+            if isinstance(given, DeployRevision):
+                given = without_unchanged_stacks(draft, given)
             validate(draft, given)
         return audited(draft, given, lambda: _dispatch(draft, dirty, given))
     except Refusal as refusal:

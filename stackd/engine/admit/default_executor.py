@@ -10,6 +10,7 @@ when the upgrade completes or the first node registers, unless nodes with and wi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import cache, partial
 
 import msgspec
 
@@ -31,7 +32,7 @@ def with_default_executors(draft: Draft, dirty: Dirty, given: Input, apply: Call
         case DeployRevision() | CreateService() | SetSpec():
             before = {service.name: service for service in _services_named_by(draft, given)}
             applied = apply()
-            new_default = _default_of_cluster(draft) if applied.changed else PER_NODE
+            new_default = cache(partial(_default_of_cluster, draft))  # it reads all nodes, and only new services need it
             for service in list(_services_named_by(draft, given)) if applied.changed else ():
                 _store(draft, dirty, service, _choose(draft, service, before.get(service.name), new_default))
         case RaiseLevel() | RegisterNode():
@@ -51,11 +52,11 @@ def _services_named_by(view: View, given: DeployRevision | CreateService | SetSp
         yield service
 
 
-def _choose(view: View, service: Service, before: Service | None, new_default: str) -> str:
+def _choose(view: View, service: Service, before: Service | None, new_default: Callable[[], str]) -> str:
     """Return the default executor of a service that was just submitted. `before` is the service that had its name."""
     is_unrestricted = HOST in service.allowed
     if before is None:
-        return new_default if is_unrestricted and _may_use_node_files(view, service) else CONTAINER
+        return new_default() if is_unrestricted and _may_use_node_files(view, service) else CONTAINER
     old, new = view.specs.get(before.submitted.spec), view.specs.get(service.submitted.spec)
     ran_image = old is not None and chosen_executor(before.submitted, old.spec) in (CONTAINER, DOCKER)
     uses_default = new is not None and not new.spec.executor and has_command(new.spec)

@@ -81,6 +81,18 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
         _check_new(draft, given)
     check_previews(draft, given)
     check_environment(draft, given)
+    deployment = write_stacks(draft, dirty, given)
+    hold_source(draft, given)
+    if not deployment.touched and (present := _existing_revision(draft, given)) is not None:
+        return Applied(changed=False, revision=present)
+    check_ports(draft, deployment.written)
+    draft.put(deployment.revision(_keep_all_manifests(draft, given)))
+    dirty.mark(deployment.services)
+    return Applied(changed=True, version=draft.next_version, revision=deployment.revision_id)
+
+
+def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> _Deployment:
+    """Check and write the stacks of a deployment, and remove those that it prunes."""
     _check_manifest(draft, given)
     deployment = _Deployment(draft, dirty, given)
     with checked_isolation(draft, given):
@@ -96,13 +108,15 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
             deployment.prune_stack(name)
     begin_handovers(draft, deployment.removed)
     deployment.update_content_users()
-    hold_source(draft, given)
-    if not deployment.touched and (present := _existing_revision(draft, given)) is not None:
-        return Applied(changed=False, revision=present)
-    check_ports(draft, deployment.written)
-    draft.put(deployment.revision(keep_manifests(draft, given.stacks)))
-    dirty.mark(deployment.services)
-    return Applied(changed=True, version=draft.next_version, revision=deployment.revision_id)
+    return deployment
+
+
+def _keep_all_manifests(draft: Draft, given: DeployRevision) -> tuple[ManifestDigest, ...]:
+    """Store the new stack definitions of a deployment, and return the digests of all, or none if the new ones don't fit."""
+    kept = keep_manifests(draft, given.stacks)
+    if given.all_stacks is None or len(kept) < len(given.stacks):
+        return kept
+    return tuple((given.all_stacks | dict(zip((stack.name for stack in given.stacks), kept, strict=True))).values())
 
 
 def _existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
@@ -213,7 +227,7 @@ class _Deployment:
 
         The deployed stacks get the new content from their own definitions, and may have to wait for their dependencies.
         """
-        own = {stack.name for stack in self._given.stacks}
+        own = set(self._given.stack_names)
         update_content_users(self._draft, self._dirty, self._objects.renewed, self._given.principal, but=own)
 
     def put_stack(self, manifest: StackManifest) -> None:
@@ -450,14 +464,14 @@ class _Deployment:
 
     def revision(self, manifests: tuple[ManifestDigest, ...]) -> Revision:
         given = self._given
-        rows = filter(None, (self._draft.stacks.get(stack.name) for stack in given.stacks))
+        rows = filter(None, map(self._draft.stacks.get, given.stack_names))
         return Revision(
             id=self.revision_id,
             source=given.source,
             label=given.label,
             state=RevisionState.ROLLING,
             created_at=self._draft.now,
-            stacks=tuple(stack.name for stack in given.stacks),
+            stacks=given.stack_names,
             services=tuple(service.id for service in self.written),
             author=given.author,
             subject=given.subject,

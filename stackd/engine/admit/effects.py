@@ -106,7 +106,7 @@ def check_volume_change(view: View, principal: Principal, role: UserRole, volume
 
 
 def _check_revision(view: View, rights: HostAccessChecker, given: DeployRevision) -> None:
-    redefined = {*given.prune, *(stack.name for stack in given.stacks)}
+    redefined = {*given.prune, *given.stack_names}
     for stack in given.stacks:
         if rights.is_unrestricted(stack.owner.source):
             continue

@@ -51,7 +51,7 @@ def check_environment(view: View, given: DeployRevision) -> None:
         return
     for stack in given.stacks:
         _check_not_taken(view, given, stack, environment.name)
-    replaced = {*given.prune, *(stack.name for stack in given.stacks)}
+    replaced = {*given.prune, *given.stack_names}
     own = environment.name, environment.suffix
     others = [row for row in view.stacks.values() if (row.environment, row.suffix) != own and row.name not in replaced]
     if not others:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Annotated, ClassVar, Literal
 
-from stackd.base.ids import NodeId, RevisionId, ServiceId, SpecDigest, TaskId
+from stackd.base.ids import ManifestDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
@@ -73,6 +73,8 @@ class DeployRevision(Record):
     - `homes`: the nodes that already have the services' volume data.
     - `ignored_keys`: the Compose keys that stay ignored. A stack without an entry keeps its list.
     - `environment`: None leaves the stacks in their environments, and previews as they are.
+    - `all_stacks`: set by admission if it leaves unchanged stacks out of `stacks`. It has all names in their order, with the
+      manifest digests of those left out and "" for the others.
     """
 
     label: str
@@ -93,6 +95,12 @@ class DeployRevision(Record):
     homes: Annotated[tuple[VolumeLocation, ...], since(5)] = ()
     ignored_keys: Annotated[tuple[StackKeys, ...], since(6)] = ()
     environment: Annotated[DeployEnvironment | None, since(6)] = None
+    all_stacks: dict[str, ManifestDigest] | None = None
+
+    @property
+    def stack_names(self) -> tuple[str, ...]:
+        """Return the names of all stacks of the revision, including those that admission has left out of `stacks`."""
+        return tuple(self.all_stacks or (stack.name for stack in self.stacks))
 
 
 class ScaleService(Record):

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from stackd.base.ids import ManifestDigest
+from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.engine.admit.failure_evidence import evidence_of
 from stackd.engine.admit.revisions import FAILURES, failed_service_name, latest_revision
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
@@ -60,7 +60,7 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
     for revision in _open_revisions(draft, stacks):
         if _still_fails(draft, revision):
             continue
-        result = _marked_result(draft, revision, dirty, stacks) or _result(draft, revision, dirty)
+        result = _result(draft, revision, dirty, stacks)
         if _replaces_state(revision.state, result.state):
             _finish(draft, revision, result)
             dirty.garbage = dirty.garbage or not _is_all_new(draft, revision)
@@ -74,7 +74,7 @@ def failing_services(view: View, revision: Revision) -> list[Service]:
 
 def has_converged_now(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> bool:
     """Return True if all services of a revision run as it defines them. Those of `stacks` are the likeliest not to."""
-    return (_marked_result(view, revision, dirty, stacks) or _result(view, revision, dirty)) is _CONVERGED
+    return _result(view, revision, dirty, stacks) is _CONVERGED
 
 
 def is_redefined(view: View, revision: Revision, stacks: Set[str] | None = None) -> bool:
@@ -113,6 +113,11 @@ def _replaces_state(recorded: RevisionState, found: RevisionState) -> bool:
     return found is RevisionState.CONVERGED or (recorded, found) == FAILURES
 
 
+def _result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> _Result:
+    """Return the present result of a revision. `stacks` are its stacks with a service that `dirty` marks."""
+    return _marked_result(view, revision, dirty, stacks) or _overall_result(view, revision, dirty, stacks)
+
+
 def _marked_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> _Result | None:
     """Return the result of a revision if its own changes in `stacks` have failed or are in progress, and None otherwise.
 
@@ -127,9 +132,9 @@ def _marked_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str
     return _ROLLING if any(map(view.ledger.underway.count, (row.id for row, _ in own if not row.is_triggered))) else None
 
 
-def _result(view: View, revision: Revision, dirty: Dirty) -> _Result:
+def _overall_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> _Result:
     """Return the present result of a revision, judging by all of its services."""
-    members = list(_members(view, revision))
+    members = list(_members(view, revision, _stacks_to_judge(view, revision, stacks)))
     replaced = [one.service for one in members if one.is_replaced]
     present = [(one.service, one) for one in members if one.service is not None and not one.is_replaced]
     own = [(service, one) for service, one in present if service.revision == revision.id]
@@ -148,6 +153,33 @@ def _result(view: View, revision: Revision, dirty: Dirty) -> _Result:
     if replaced:
         return _Result(RevisionState.SUPERSEDED, _superseded_reason(view, revision, replaced))
     return _progress_first(whole(others))
+
+
+def _stacks_to_judge(view: View, revision: Revision, marked: Set[str]) -> Set[str] | None:
+    """Return the stacks that can affect the result of a revision, or None for all. Those that a commit didn't change, and that
+    run as it defines them, can't.
+    """
+    if not (revision.source and revision.manifests):
+        return None
+    own = {row.stack for row in map(view.services.get, revision.services) if row is not None} | marked
+    others = {name: (digest,) for name, digest in zip(revision.stacks, revision.manifests, strict=True) if name not in own}
+    found = view.memoized(_revisions_if_converged, others, revision.source)
+    return own | {name for name, revisions in found.items() if revisions is None or revision.id in revisions}
+
+
+def _revisions_if_converged(view: View, digest: ManifestDigest) -> tuple[RevisionId, ...] | None:
+    """Return the revisions that last changed the services of a stack definition, or None unless all have converged with it."""
+    if (row := view.manifests.get(digest)) is None:
+        return None
+    revisions = []
+    for wanted in row.stack.services:
+        service = view.service_named(f"{row.stack.name}_{wanted.name}")
+        if service is None or not has_definition(view, service, wanted):
+            return None
+        if _service_result(view, _Member(service), None) is not _CONVERGED:
+            return None
+        revisions.append(service.revision)
+    return tuple(revisions)
 
 
 def _failure_first(results: Iterable[_Result]) -> _Result:
@@ -247,8 +279,8 @@ def _superseded_reason(view: View, revision: Revision, replaced: list[Service | 
 
 def _is_all_new(view: View, revision: Revision) -> bool:
     """Return True if a deployment created all its stacks, in which case it replaced nothing that needs garbage collection."""
-    stacks = [view.stacks.get(name) for name in revision.stacks]
-    return bool(stacks) and all(stack is not None and stack.created_at >= revision.created_at for stack in stacks)
+    stacks = map(view.stacks.get, revision.stacks)
+    return bool(revision.stacks) and all(stack is not None and stack.created_at >= revision.created_at for stack in stacks)
 
 
 def _finish(draft: Draft, revision: Revision, result: _Result) -> None:

@@ -120,7 +120,7 @@ class StackObjects:
             return True
         if present.stack in draft.stacks and source_of(draft, present.stack) == source:
             return True
-        deployed = {one.name for one in given.stacks}
+        deployed = set(given.stack_names)
         users = filter(None, map(draft.service_named, services_using(draft, kind, present.name)))
         return all(user.stack in deployed or source_of(draft, user.stack) == source for user in users)
 
@@ -129,7 +129,7 @@ class StackObjects:
         if owner in self._given.prune:
             return True
         other = next((one for one in self._given.stacks if one.name == owner), None)
-        return other is not None and name not in _listed_names(other, kind)
+        return other is not None and name not in listed_names(other, kind)
 
     def drop_unlisted(self, stack: StackManifest) -> bool:
         """Mark the networks, configs and secrets that the stack file no longer defines for removal. Return True if there were
@@ -138,8 +138,8 @@ class StackObjects:
         gone: list[NamedObject] = []
         for kind in ExternalKind:
             if present := objects_of(self._draft, kind, stack.name):
-                listed_names = _listed_names(stack, kind)
-                gone += (row for row in present if not row.removing and row.name not in listed_names)
+                listed = listed_names(stack, kind)
+                gone += (row for row in present if not row.removing and row.name not in listed)
         drop_objects(self._draft, self._dirty, gone)
         return bool(gone)
 
@@ -159,7 +159,8 @@ def objects_of(view: View, kind: ExternalKind, stack: str) -> list[NamedObject]:
             return list(view.secrets_of_stack(stack))
 
 
-def _listed_names(stack: StackManifest, kind: ExternalKind) -> set[str]:
+def listed_names(stack: StackManifest, kind: ExternalKind) -> set[str]:
+    """Return the names of the networks, configs or secrets that a stack defines."""
     match kind:
         case ExternalKind.NETWORK:
             return {spec.name for spec in stack.networks}

@@ -6,6 +6,7 @@ Secrets stay encrypted. A replaced secret is deleted for good once no retained d
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import filterfalse
 
 import msgspec
 
@@ -45,7 +46,7 @@ def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest
     promoted = revisions_in_promotion(draft)
     revisions.sort(key=lambda row: (row.id in promoted, row.created_at, row.id), reverse=True)
     for number, revision in enumerate(revisions):
-        new = [row for digest in revision.manifests if digest not in kept and (row := draft.manifests.get(digest)) is not None]
+        new = list(filter(None, map(draft.manifests.get, filterfalse(kept.__contains__, revision.manifests))))
         more_specs = {one.spec for row in new for one in row.stack.services} - specs
         more_blobs = {digest for row in new for digest in contents_of(draft, row.stack)} - blobs
         left -= SPEC_BYTES * (len(new) + len(more_specs)) + sum(_size(draft, digest) for digest in more_blobs)

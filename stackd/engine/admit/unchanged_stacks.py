@@ -1,0 +1,112 @@
+"""Leaves out of a commit's admission the stacks for which it would do nothing (design/038).
+
+Whether a stack is unchanged is not decided by rules of its own. The stack is admitted alone, on a draft that allows no writes,
+and the result is memoized. So a manual change, a removed secret or a new allowlist brings it back into the next commit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, cast
+
+from msgspec.structs import replace
+
+from stackd.base.ids import ManifestDigest
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.default_executor import with_default_executors
+from stackd.engine.admit.deploy import write_stacks
+from stackd.engine.admit.effects import with_checked_effects
+from stackd.engine.admit.inputs import Applied, DeployRevision
+from stackd.engine.admit.previews import check_previews
+from stackd.engine.admit.stack_objects import listed_names, objects_of
+from stackd.engine.admit.validation import validate
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft, RowChange
+from stackd.engine.state.manifest import StackManifest, manifest_of
+from stackd.engine.state.model import Row
+from stackd.engine.state.values import PrincipalKind, StackKeys
+from stackd.engine.state.view import TABLE_OF, View
+from stackd.spec.stack import ExternalKind
+
+_CHANGED = ManifestDigest("")
+
+
+def without_unchanged_stacks(draft: Draft, given: DeployRevision) -> DeployRevision:
+    """Return a command with the same effect as `given`, whose `stacks` lack those that are deployed already and that no other
+    stack of the commit affects. Only the ordinary commits of a source are reduced.
+    """
+    if given.principal.kind is not PrincipalKind.SOURCE or given.adopt or given.back_from or draft.level < FEATURE_LEVEL:
+        return given
+    # The fields that differ between commits don't matter to a stack for which nothing is written.
+    environment = replace(given.environment, external_volumes=()) if given.environment is not None else None
+    common = DeployRevision(label="", source=given.source, stacks=(), principal=given.principal, environment=environment)
+    keys = {one.stack: one for one in given.ignored_keys}
+    calls = {stack.name: (stack, keys.get(stack.name), common) for stack in given.stacks}
+    if len(calls) < len(given.stacks) or not calls.keys().isdisjoint(given.prune):
+        return given  # it names a stack twice, and is refused
+    digests = draft.memoized(_digest_if_unchanged, calls, given.source)
+    if objects := _object_names(draft, (stack for stack in given.stacks if not digests[stack.name])):
+        for stack in given.stacks:
+            if stack.externals and any((one.kind, one.name) in objects for one in stack.externals):
+                digests[stack.name] = _CHANGED
+    stacks = tuple(stack for stack in given.stacks if not digests[stack.name])
+    ignored_keys = tuple(keys[stack.name] for stack in stacks if stack.name in keys)
+    return replace(given, stacks=stacks, ignored_keys=ignored_keys, all_stacks=digests)
+
+
+def _object_names(view: View, stacks: Iterable[StackManifest]) -> set[tuple[ExternalKind, str]]:
+    """Return the networks, configs and secrets that deploying `stacks` may change or remove."""
+    return {
+        (kind, name)
+        for stack in stacks
+        for kind in ExternalKind
+        for name in (*listed_names(stack, kind), *(row.name for row in objects_of(view, kind, stack.name)))
+    }
+
+
+def _digest_if_unchanged(view: View, stack: StackManifest, keys: StackKeys | None, common: DeployRevision) -> ManifestDigest:
+    """Return the digest of a stack's stored definition if deploying the stack alone would be accepted and write nothing.
+    Otherwise return "".
+    """
+    given = replace(common, stacks=(stack,), ignored_keys=(keys,) if keys is not None else ())
+    draft, dirty = cast(Draft, _ReadOnlyDraft(view)), Dirty()
+
+    def deploy() -> Applied:
+        check_previews(draft, given)
+        write_stacks(draft, dirty, given)
+        return Applied(changed=True)  # as in a commit that changes another stack, which enables the remaining checks
+
+    try:
+        digest = manifest_of(stack).digest
+        if digest not in view.manifests or any(row.removing for row in view.services_of_stack(stack.name)):
+            return _CHANGED
+        validate(view, given)
+        with_default_executors(draft, dirty, given, lambda: with_checked_effects(draft, given, deploy))
+    except Exception:  # a write, a refusal or a fault, which the real admission then repeats
+        return _CHANGED
+    return digest
+
+
+class _ReadOnlyDraft:
+    """A stand-in for a draft that raises at the first write. What a view lacks, such as `event`, raises AttributeError."""
+
+    level = FEATURE_LEVEL
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._view, name)
+
+    def put(self, row: Row, reason: str = "") -> None:
+        if getattr(self._view, TABLE_OF[type(row)]).get(row.key) != row:
+            raise PermissionError(f"cannot write {row.key} to a read-only draft")
+
+    def new_id(self) -> str:
+        return ""  # the real draft's IDs must not depend on what is memoized
+
+    def savepoint(self) -> None:
+        return None
+
+    def changes_since(self, savepoint: None) -> list[RowChange]:
+        return []
