@@ -10,10 +10,11 @@ import asyncio
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import accumulate
 
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
-from stackd.engine.admit.inputs import OBSERVATIONS, Input, Reply
+from stackd.engine.admit.inputs import OBSERVATIONS, DeployRevision, Input, Reply
 from stackd.util.retry import wait_event
 
 INBOX_LIMIT = 10_000
@@ -32,6 +33,14 @@ state changes within the entry's 1 MiB limit. A larger request is processed alon
 """
 
 
+def encoded_size(given: Input, limit: int) -> int:
+    """Return the size of an input in bytes if that is at most `limit`, and otherwise some larger number. A deployment of
+    thousands of stacks is then not encoded to the end.
+    """
+    totals = accumulate(len(encode(stack)) for stack in given.stacks) if isinstance(given, DeployRevision) else ()
+    return next((total for total in totals if total > limit), 0) or len(encode(given))
+
+
 @dataclass(slots=True)
 class Submission:
     """One caller's queued request to change the cluster state: commands or status reports that are processed together and in
@@ -43,7 +52,7 @@ class Submission:
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
-        self.size = sum(len(encode(one)) for one in self.inputs)
+        self.size = sum(encoded_size(one, BATCH_BYTES) for one in self.inputs)
 
     @property
     def is_observation(self) -> bool:

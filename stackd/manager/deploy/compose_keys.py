@@ -52,10 +52,11 @@ def apply_compose_keys(view: View, stacks: Sequence[StackSpec], prepared: Prepar
         ignored.append(StackKeys(stack=stack.name, ignored=tuple(key for _, keys in decided for key in keys)))
     used = dict.fromkeys(service.spec for manifest in manifests for service in manifest.services)
     applied = replace(prepared, manifests=tuple(manifests), specs=tuple(decider.specs[digest] for digest in used))
-    return KeyDecision(applied, tuple(ignored) if decider.can_record else (), _refusal(decider.violations))
+    return KeyDecision(applied, tuple(ignored) if decider.can_record else (), refusal_of(decider.violations))
 
 
-def _refusal(violations: Sequence[Violation]) -> Rejected | None:
+def refusal_of(violations: Sequence[Violation]) -> Rejected | None:
+    """Return the refusal of a deployment with these unsupported keys, or None if there are none."""
     if not violations:
         return None
     first = violations[0]

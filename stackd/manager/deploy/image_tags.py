@@ -83,7 +83,7 @@ class TagResolver:
 
     def pin_known(self, prepared: PreparedStacks) -> PreparedStacks:
         """Return the stacks to deploy, with the image digests that their services keep. No registry is contacted."""
-        return _with_digests(prepared, self._kept_digests(prepared))
+        return _with_digests(prepared, _kept_digests(self._get_view(), prepared))
 
     async def pin_all(self, prepared: PreparedStacks, fixed: FixedDigest = no_fixed_digest) -> PreparedStacks:
         """Return the stacks to deploy, with the image tags of new and changed services resolved, and the other digests kept."""
@@ -99,7 +99,8 @@ class TagResolver:
         """Resolve the tags of the services that keep no digest. If a lookup fails, the service stays on its current image.
         A `fixed` digest wins over any other, except one that `pin_image` keeps.
         """
-        view, kept = self._get_view(), self._kept_digests(prepared)
+        view = self._get_view()
+        kept = _kept_digests(view, prepared)
         specs = {row.digest: row.spec for row in prepared.specs}
         for stack in prepared.manifests:
             for one in stack.services:
@@ -147,23 +148,6 @@ class TagResolver:
             return with_digest(_with_image(spec, name), digest)
         return with_digest(spec, await self.digest_for_spec(spec))
 
-    def _kept_digests(self, prepared: PreparedStacks) -> dict[tuple[str, str], str]:
-        """Return the image digests that this deployment keeps, by stack and service name: those of unchanged services, possibly
-        "", and those of services with `pin_image` whose tag is unchanged.
-        """
-        view = self._get_view()
-        specs = {row.digest: row.spec for row in prepared.specs}
-        kept = {}
-        for stack in prepared.manifests:
-            for one in stack.services:
-                service, spec = view.service_named(f"{stack.name}_{one.name}"), specs[one.spec]
-                row = view.specs.get(service.submitted.spec) if service is not None else None
-                if row is not None and (row.digest == one.spec or is_same_spec(row.spec, spec)):
-                    kept[stack.name, one.name] = row.spec.container.digest
-                elif one.settings.pin_image and _has_tag(view, spec) and (known := deployed_digest(view, stack, one, spec)):
-                    kept[stack.name, one.name] = known
-        return kept
-
     async def _resolve_all(self, images: Iterable[str]) -> dict[str, str]:
         """Look up the digests of image tags concurrently, and return those that arrive within REGISTRY_TIMEOUT_SECONDS, by
         image name.
@@ -200,6 +184,29 @@ class TagResolver:
         )
         found = [(service, row.spec) for service, row in rows if row is not None and row.spec.container.digest]
         return sorted(found, key=lambda one: one[0].name)
+
+
+def pin_unchanged(view: View, prepared: PreparedStacks) -> PreparedStacks | None:
+    """Return the stacks with the image digests that their services keep, or None if some service is new or changed."""
+    kept = _kept_digests(view, prepared)
+    return _with_digests(prepared, kept) if len(kept) == sum(len(stack.services) for stack in prepared.manifests) else None
+
+
+def _kept_digests(view: View, prepared: PreparedStacks) -> dict[tuple[str, str], str]:
+    """Return the image digests that this deployment keeps, by stack and service name: those of unchanged services, possibly
+    "", and those of services with `pin_image` whose tag is unchanged.
+    """
+    specs = {row.digest: row.spec for row in prepared.specs}
+    kept = {}
+    for stack in prepared.manifests:
+        for one in stack.services:
+            service, spec = view.service_named(f"{stack.name}_{one.name}"), specs[one.spec]
+            row = view.specs.get(service.submitted.spec) if service is not None else None
+            if row is not None and (row.digest == one.spec or is_same_spec(row.spec, spec)):
+                kept[stack.name, one.name] = row.spec.container.digest
+            elif one.settings.pin_image and _has_tag(view, spec) and (known := deployed_digest(view, stack, one, spec)):
+                kept[stack.name, one.name] = known
+    return kept
 
 
 def _has_tag(view: View, spec: TaskSpec) -> bool:

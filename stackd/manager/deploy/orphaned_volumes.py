@@ -92,6 +92,13 @@ def orphaned_volumes(view: View, prepared: PreparedStacks, removed: Collection[s
     return [_orphan(view, left[name], empty) for name in sorted(left)]
 
 
+def changes_volumes(view: View, prepared: PreparedStacks) -> bool:
+    """Return True if a stack in `prepared` would mount other volumes than it does now. Only then can it leave data behind."""
+    services = (row for stack in prepared.manifests for row in view.services_of_stack(stack.name))
+    present, wanted = _present_uses(view, services), _wanted_uses(view, prepared)
+    return {(use.stack, use.volume) for use in present} != {(use.stack, use.volume) for use in wanted}
+
+
 def contested_volumes(view: View, prepared: PreparedStacks, lingering: Collection[str]) -> list[tuple[VolumeUse, VolumeUse]]:
     """Return the (old, new) uses of each volume that `prepared` starts to mount while a stack in `lingering` still runs on it.
 

@@ -21,6 +21,7 @@ from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackMan
 from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.store import View
 from stackd.engine.state.values import Owner
+from stackd.manager.core.inbox import encoded_size
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ConfigSpec, ExternalKind, FileRef, SecretSpec, ServiceSpec, StackSpec
@@ -67,7 +68,7 @@ def prepare(stacks: Iterable[tuple[StackSpec, Owner]], sealer: SecretSealer) -> 
     are ignored, because knowing another stack's secret digest would otherwise give access to the secret. Raises Refused if a
     service uses a config or secret that its stack neither defines nor declares external.
     """
-    return _merge([_prepared(stack, owner, sealer) for stack, owner in stacks])
+    return merge([_prepared(stack, owner, sealer) for stack, owner in stacks])
 
 
 class CachingPreparer:
@@ -79,21 +80,22 @@ class CachingPreparer:
         self._sealer = sealer
         self._known: dict[str, tuple[StackSpec, Owner, PreparedStacks]] = {}
 
-    def prepare(self, stacks: Iterable[tuple[StackSpec, Owner]]) -> PreparedStacks:
-        """Compute the stacks' digests and encrypt their secrets, reusing the result for each stack that is the same object as
-        in the previous call.
+    def prepare(self, stacks: Iterable[tuple[StackSpec, Owner]]) -> dict[str, PreparedStacks]:
+        """Return the deployable form of each stack by name. It is the same object as in the previous call if the stack is
+        unchanged.
         """
         self._known = {stack.name: self._prepared(stack, owner) for stack, owner in stacks}
-        return _merge([prepared for _, _, prepared in self._known.values()])
+        return {name: prepared for name, (_, _, prepared) in self._known.items()}
 
     def _prepared(self, stack: StackSpec, owner: Owner) -> tuple[StackSpec, Owner, PreparedStacks]:
         known = self._known.get(stack.name)
-        if known is not None and known[0] is stack and known[1] == owner:
-            return known
+        if known is not None and known[:2] == (stack, owner):
+            return stack, owner, known[2]  # the next comparison is then between identical objects
         return stack, owner, _prepared(stack, owner, self._sealer)
 
 
-def _merge(parts: Sequence[PreparedStacks]) -> PreparedStacks:
+def merge(parts: Sequence[PreparedStacks]) -> PreparedStacks:
+    """Combine prepared stacks, keeping one copy of the task specs, configs and secrets that they share."""
     specs = {row.digest: row for part in parts for row in part.specs}
     blobs = {row.digest: row for part in parts for row in part.blobs}
     manifests = tuple(manifest for part in parts for manifest in part.manifests)
@@ -184,10 +186,9 @@ def staging_inputs(prepared: PreparedStacks, view: View) -> Iterator[StageConten
     specs: list[SpecRow] = []
     blobs: list[Blob] = []
     size = 0
-    rows: tuple[SpecRow | Blob, ...] = (*prepared.specs, *prepared.blobs)
+    rows: list[SpecRow | Blob] = [row for row in prepared.specs if row.digest not in view.specs]
+    rows += (row for row in prepared.blobs if row.digest not in view.blobs)
     for row in rows:
-        if row.key in (view.specs if isinstance(row, SpecRow) else view.blobs):
-            continue
         row_size = len(encode(row))
         if size and size + row_size > STAGE_BYTES:
             yield StageContent(specs=tuple(specs), blobs=tuple(blobs))
@@ -218,21 +219,28 @@ def history_inputs(stacks: Iterable[StackManifest], view: View) -> list[StageCon
     return [StageContent(stacks=tuple(piece)) for piece in pieces if piece] if len(pieces) > 1 else []
 
 
-async def deploy(writer: Submitter, prepared: PreparedStacks, command: DeployRevision) -> Reply:
+async def deploy(
+    writer: Submitter, prepared: PreparedStacks, command: DeployRevision, changed: Iterable[StackManifest] | None = None
+) -> Reply:
     """Store the task specs, configs and secrets that the cluster lacks, then submit the deploy `command` and return its reply.
     A small stack needs only one Raft log entry. Errors of `writer` propagate.
+
+    `changed` has the stacks of `command` whose definitions may be new to the history. None means all.
     """
+    new = command.stacks if changed is None else tuple(changed)
     for _attempt in range(STAGE_ATTEMPTS - 1):
-        reply = await _deploy_once(writer, prepared, command)
+        reply = await _deploy_once(writer, prepared, command, new)
         if not (isinstance(reply, Rejected) and reply.code == "deploy.content.missing"):
             return reply
-    return await _deploy_once(writer, prepared, command)
+    return await _deploy_once(writer, prepared, command, new)
 
 
-async def _deploy_once(writer: Submitter, prepared: PreparedStacks, command: DeployRevision) -> Reply:
+async def _deploy_once(
+    writer: Submitter, prepared: PreparedStacks, command: DeployRevision, new: Iterable[StackManifest]
+) -> Reply:
     pieces = list(staging_inputs(prepared, writer.view))
-    along = pieces[-1:] if pieces and len(encode(pieces[-1])) + len(encode(command)) <= STAGE_BYTES else []
-    for piece in (*pieces[: len(pieces) - len(along)], *history_inputs(command.stacks, writer.view)):
+    along = pieces[-1:] if pieces and len(encode(pieces[-1])) + encoded_size(command, STAGE_BYTES) <= STAGE_BYTES else []
+    for piece in (*pieces[: len(pieces) - len(along)], *history_inputs(new, writer.view)):
         (staged,) = await writer.submit_all((piece,))
         if isinstance(staged, Rejected):
             return staged

@@ -36,6 +36,8 @@ def deployable_part(
     """Return the part of commit `label` that may be deployed now, or, if there is none, only the changes that wait for
     approval or a deploy window.
     """
+    if not settings.may_defer:
+        return wanted
     latest = latest_revision(view, source)
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
     current = deployed_manifests(view, source)

@@ -5,7 +5,7 @@ becomes one recorded deployment (a revision).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from stackd.base.errors import Problem, SpecErrors
@@ -13,16 +13,17 @@ from stackd.base.time import Instant
 from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource
 from stackd.engine.admit.promotion import is_tracked
 from stackd.engine.admit.sources import UNAPPROVED, WAITING, deferral_code
-from stackd.engine.state.manifest import manifest_of
+from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult, violation_problem
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.compose_keys import apply_compose_keys
+from stackd.manager.deploy.compose_keys import refusal_of
 from stackd.manager.deploy.environments import deploy_environment
-from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.image_tags import TagResolver, no_fixed_digest
 from stackd.manager.deploy.orphaned_volumes import (
+    changes_volumes,
     contest_refusal,
     contested_volumes,
     orphan_refusal,
@@ -34,7 +35,9 @@ from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deplo
 from stackd.manager.sources.approvals import DeployablePart, deployable_part, deployed_manifests
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.manager.sources.promotion import promoted_digests
+from stackd.manager.sources.stack_drafts import StackDrafts
 from stackd.spec.key_positions import KeyPosition, key_positions
+from stackd.spec.load import LoadedStack
 from stackd.spec.mounts import contents_of
 from stackd.spec.stack import StackSpec
 
@@ -61,11 +64,14 @@ async def _replicate_nothing(contents: Collection[str]) -> None:
 
 
 class Deployment(NamedTuple):
-    """The command that deploys a commit, with the contents that it refers to and the changes that have to wait."""
+    """The command that deploys a commit, with the contents that it refers to and the changes that have to wait. `changed` has
+    the stacks of the command whose definitions may be new.
+    """
 
     prepared: PreparedStacks
     command: DeployRevision
     waits: tuple[Wait, ...]
+    changed: tuple[StackManifest, ...]
 
 
 class SourceDeployer:
@@ -120,7 +126,7 @@ class SourceDeployer:
         if isinstance(drafted, DeployResult):
             return drafted
         await self._replicate(self._new_contents(drafted.prepared))
-        return DeployResult(await deploy(self._writer, drafted.prepared, drafted.command), drafted.waits)
+        return DeployResult(await deploy(self._writer, drafted.prepared, drafted.command, drafted.changed), drafted.waits)
 
     async def draft(
         self,
@@ -137,24 +143,25 @@ class SourceDeployer:
         tags that are deployed already are looked up.
         """
         specs = self._files.decrypt(stack.spec for stack in snapshot.stacks)
-        owners = [Owner(source=source, file=stack.file) for stack in snapshot.stacks]
-        keys = apply_compose_keys(self._writer.view, specs, self._preparer.prepare(zip(specs, owners, strict=True)))
-        if keys.refusal is not None:
-            return DeployResult(keys.refusal)
         fixed = promoted_digests(self._writer, source, snapshot.label)
-        prepared = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(keys.prepared, fixed)
-        view = self._writer.view
+        drafts = self._draft_stacks(source, snapshot.stacks, specs, keeps_images=fixed is no_fixed_digest)
+        if (refusal := refusal_of(drafts.violations)) is not None:
+            return DeployResult(refusal)
+        changed = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(drafts.changed, fixed)
+        view, prepared = self._writer.view, drafts.completed_with(changed)
         whole = DeployablePart(prepared.manifests, prune)
         found = deployable_part(view, source, snapshot.label, snapshot.settings, whole, now)
         waits, part = found.waits if isinstance(found, DeployablePart) else found, whole if self._is_dry_run else found
         if not isinstance(part, DeployablePart):
             return DeployResult(_waiting(WAITING), waits)
         # A skipped stack is included in its deployed version, so that a rollback to this revision doesn't remove it.
-        kept, deployed = sorted(snapshot.kept_stacks(self.owned_stacks(source))), deployed_manifests(view, source)
-        if (held := self._hold_for_data(source, snapshot, prepared, part, abandoned)) is not None:
+        kept = sorted(snapshot.kept_stacks(self.owned_stacks(source)))
+        deployed = deployed_manifests(view, source) if kept else {}
+        if (held := self._hold_for_data(source, snapshot, prepared, changed, part, abandoned)) is not None:
             return held
         # A commit with a skipped stack must not be promoted, even if that stack has never been deployed.
         skipped = sorted({*kept, *(one.name for one in snapshot.broken)}) if is_tracked(view, source) else kept
+        waiting = {wait.stack for wait in part.waits}
         command = DeployRevision(
             label=snapshot.label,
             source=source,
@@ -164,13 +171,20 @@ class SourceDeployer:
             adopt=adopt,
             author=snapshot.author,
             subject=snapshot.subject,
-            places=tuple(self._places(snapshot, prepared)),
+            places=tuple(self._places(snapshot, changed)),
             left=(*(wait.stack for wait in part.waits), *skipped) if self._level() >= WAITS_LEVEL else (),
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
-            ignored_keys=tuple(one for one in keys.ignored if all(wait.stack != one.stack for wait in part.waits)),
+            ignored_keys=tuple(one for one in drafts.ignored if one.stack not in waiting),
             environment=deploy_environment(view, specs, snapshot.settings.environment),
         )
-        return Deployment(prepared, command, waits)
+        return Deployment(prepared, command, waits, tuple(one for one in changed.manifests if one.name not in waiting))
+
+    def _draft_stacks(
+        self, source: str, stacks: Sequence[LoadedStack], decrypted: Sequence[StackSpec], *, keeps_images: bool = True
+    ) -> StackDrafts:
+        owners = (Owner(source=source, file=stack.file) for stack in stacks)
+        prepared = self._preparer.prepare(zip(decrypted, owners, strict=True))
+        return StackDrafts(self._writer.view, source, (stack.spec for stack in stacks), prepared, keeps_images=keeps_images)
 
     async def refused_stacks(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False
@@ -179,16 +193,16 @@ class SourceDeployer:
         if not self._is_dry_run and deferral_code(view.sources.get(source), snapshot.label):
             return {}
         problems: dict[str, Problem] = {}
-        stacks: list[tuple[StackSpec, Owner]] = []
+        specs: list[StackSpec] = []
         for stack in snapshot.stacks:
             try:
-                stacks.append((self._files.decrypt((stack.spec,))[0], Owner(source=source, file=stack.file)))
+                specs += self._files.decrypt((stack.spec,))
             except SpecErrors as error:
                 problems[stack.spec.name] = error.problems[0]
-        keys = apply_compose_keys(view, [spec for spec, _ in stacks], self._preparer.prepare(stacks))
-        for violation in reversed(keys.refusal.violations if keys.refusal is not None else ()):
+        drafts = self._draft_stacks(source, [stack for stack in snapshot.stacks if stack.spec.name not in problems], specs)
+        for violation in reversed(drafts.violations):
             problems[violation.stack] = violation_problem(violation, snapshot)
-        prepared = self._tags.pin_known(keys.prepared)
+        prepared = drafts.completed_with(self._tags.pin_known(drafts.changed))
         command = DeployRevision(
             label=snapshot.label,
             source=source,
@@ -196,7 +210,8 @@ class SourceDeployer:
             principal=Principal(kind=PrincipalKind.SOURCE, name=source),
             prune=prune,
             adopt=adopt,
-            environment=deploy_environment(view, (spec for spec, _ in stacks), snapshot.settings.environment),
+            ignored_keys=drafts.ignored,
+            environment=deploy_environment(view, specs, snapshot.settings.environment),
         )
         store = self._writer.store
         copy = approved_copy(store, source, snapshot.label) if self._is_dry_run else store.fork()
@@ -204,17 +219,24 @@ class SourceDeployer:
         return problems | {name: _problem_of(refusal, snapshot) for name, refusal in refused.items()}
 
     def _hold_for_data(
-        self, source: str, snapshot: SourceSnapshot, prepared: PreparedStacks, part: DeployablePart, abandoned: Collection[str]
+        self,
+        source: str,
+        snapshot: SourceSnapshot,
+        prepared: PreparedStacks,
+        changed: PreparedStacks,
+        part: DeployablePart,
+        abandoned: Collection[str],
     ) -> DeployResult | None:
         """Return the result of a commit that is held back because it would replace a volume with an empty one, or run two
-        stacks on one volume. Return None if `part` of it may be deployed.
+        stacks on one volume. Return None if `part` of it may be deployed. `changed` has the stacks of `prepared` that may
+        differ from the deployed ones.
 
         A stack that the commit lacks counts as removed even if its removal has to wait, because nothing is checked later.
         Stacks that are skipped for errors stay as they are.
         """
         view, owned = self._writer.view, self.owned_stacks(source)
-        lacking = owned.keys() - {stack.name for stack in prepared.manifests} - snapshot.kept_stacks(owned)
-        orphans = orphaned_volumes(view, prepared, lacking)
+        lacking = owned.keys() - snapshot.stack_names() - snapshot.kept_stacks(owned)
+        orphans = orphaned_volumes(view, prepared, lacking) if lacking or changes_volumes(view, changed) else []
         refusal = orphan_refusal(orphans, source, abandoned)
         added = [one.name for one in snapshot.broken if one.name not in owned and one.file not in owned.values()]
         if refusal is None and added:
@@ -242,13 +264,14 @@ class SourceDeployer:
             return set()
         return {content for row in prepared.specs if row.digest not in view.specs for content in contents_of(row.spec)}
 
-    def _places(self, snapshot: SourceSnapshot, prepared: PreparedStacks) -> Iterator[KeyPosition]:
+    def _places(self, snapshot: SourceSnapshot, changed: PreparedStacks) -> Iterator[KeyPosition]:
         """Yield the positions in the stack files of the settings of each changed stack, so that a rejected deployment can point
         to the offending line.
         """
         view = self._writer.view
-        for stack, manifest in zip(snapshot.stacks, prepared.manifests, strict=True):
-            if manifest_of(manifest).digest not in view.manifests:
+        new = {one.name for one in changed.manifests if manifest_of(one).digest not in view.manifests}
+        for stack in snapshot.stacks:
+            if stack.spec.name in new:
                 yield from key_positions(stack.spec, stack.sources.position, lambda name: view.service_named(name) is None)
 
     def last_seen(self, source: str) -> str:

@@ -1,0 +1,71 @@
+"""Separates the stacks of a commit that have changed from those whose definitions are deployed already (design/038). No I/O.
+
+Only the changed ones need image lookups, positions in their files and a check for volumes that they leave behind.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from stackd.engine.admit.inputs import Violation
+from stackd.engine.state.manifest import manifest_of
+from stackd.engine.state.values import StackKeys
+from stackd.engine.state.view import View
+from stackd.manager.deploy.compose_keys import apply_compose_keys
+from stackd.manager.deploy.image_tags import pin_unchanged
+from stackd.manager.deploy.orphaned_volumes import changes_volumes
+from stackd.manager.deploy.staging import PreparedStacks, merge
+from stackd.spec.stack import StackSpec
+
+
+class StackDrafts:
+    """The stacks of a commit of `source`, with their Compose keys applied. `prepared` has the deployable form of each one by
+    name. Without `keeps_images`, all stacks count as changed, because the commit dictates their image digests.
+
+    - `changed`: the stacks whose image tags have yet to be pinned.
+    - `ignored`, `violations`: the Compose keys of all stacks that stay ignored, and that are unsupported.
+    """
+
+    def __init__(
+        self,
+        view: View,
+        source: str,
+        stacks: Iterable[StackSpec],
+        prepared: Mapping[str, PreparedStacks],
+        *,
+        keeps_images: bool,
+    ) -> None:
+        calls = {stack.name: (stack, prepared[stack.name], keeps_images) for stack in stacks}
+        self._drafts = drafts = view.memoized(_draft_stack, calls, source).values()
+        self.changed = merge([one.prepared for one in drafts if one.is_changed])
+        self.ignored = tuple(keys for one in drafts for keys in one.ignored)
+        self.violations = [violation for one in drafts for violation in one.violations]
+
+    def completed_with(self, pinned: PreparedStacks) -> PreparedStacks:
+        """Return all stacks in their order, given the `changed` ones with their image tags `pinned`."""
+        whole = merge([*(one.prepared for one in self._drafts if not one.is_changed), pinned])
+        new = iter(pinned.manifests)
+        return replace(
+            whole, manifests=tuple(next(new) if one.is_changed else one.prepared.manifests[0] for one in self._drafts)
+        )
+
+
+class _Draft(NamedTuple):
+    """One stack with its Compose keys applied. Unless it `is_changed`, its image tags are pinned too."""
+
+    prepared: PreparedStacks
+    ignored: tuple[StackKeys, ...]
+    violations: tuple[Violation, ...]
+    is_changed: bool
+
+
+def _draft_stack(view: View, stack: StackSpec, prepared: PreparedStacks, keeps_images: bool) -> _Draft:
+    prepared, ignored, refusal = apply_compose_keys(view, (stack,), prepared)
+    violations = refusal.violations if refusal is not None else ()
+    pinned = pin_unchanged(view, prepared) if keeps_images else None
+    if pinned is None or manifest_of(pinned.manifests[0]).digest not in view.manifests or changes_volumes(view, pinned):
+        return _Draft(prepared, ignored, violations, is_changed=True)
+    return _Draft(pinned, ignored, violations, is_changed=False)
