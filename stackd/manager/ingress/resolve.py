@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
@@ -377,12 +377,12 @@ def choose_routes(routes: Sequence[ResolvedRoute]) -> dict[tuple[ServiceId, str]
     return {(one.service.id, one.key): outranked.get((one.service.id, one.key)) or first[one.key] for one in ordered}
 
 
-def resolve_all(view: View) -> list[tuple[ResolvedRoute, ResolvedRoute]]:
+def resolve_all(view: View, services: Iterable[Service] | None = None) -> list[tuple[ResolvedRoute, ResolvedRoute]]:
     """Return every HTTP route in the cluster, sorted by name. Each is paired with the route that actually receives its
-    requests, which differs if another route takes precedence.
+    requests, which differs if another route takes precedence. If given, `services` includes all that have routes.
     """
     resolver, by_host = RouteResolver(view), defaultdict(list)
-    for service in view.services.values():
+    for service in view.services.values() if services is None else services:
         for route in resolver.routes(service) if not service.removing else ():
             by_host[route.host].append(route)
     chosen = {key: winner for routes in by_host.values() for key, winner in choose_routes(routes).items()}

@@ -156,11 +156,17 @@ class ContainedViews:
         """Return the API representations of the stacks to list. `troubles` has each service's health diagnosis, if the caller
         has already computed them.
         """
-        work = Work(AREA, "select the stacks to show", "cluster")
-        stacks = self._faults.attempt(work, lambda: shown_stacks(self.view), lambda _: list(self.view.stacks.values()))
-        return tuple(self._stack(stack, troubles) for stack in stacks)
+        return tuple(self.stack(stack, troubles) for stack in self.shown_stacks())
 
-    def _stack(self, stack: Stack, troubles: Troubles | None) -> StackView:
+    def shown_stacks(self) -> list[Stack]:
+        work = Work(AREA, "select the stacks to show", "cluster")
+        return self._faults.attempt(work, lambda: shown_stacks(self.view), lambda _: list(self.view.stacks.values()))
+
+    def has_faults(self) -> bool:
+        """Return True if this manager has an active internal error."""
+        return bool(self._faults.current(self.view))
+
+    def stack(self, stack: Stack, troubles: Troubles | None) -> StackView:
         services = self.view.services_of_stack(stack.name)
         found = [self.condition(service) if troubles is None else troubles[service.id] for service in services]
         return self._of(
@@ -250,11 +256,11 @@ class ContainedViews:
             ),
         )
 
-    def fault_problems(self) -> list[ProblemView]:
+    def fault_problems(self, services: Iterable[Service] | None = None) -> list[ProblemView]:
         """Return a problem for `stackd status` for each active internal error of this manager. Call this after building the
-        rest of the status, which may add or clear errors.
+        rest of the status, which may add or clear errors. `services` are those whose labels are checked, by default all.
         """
-        for service in self.view.services.values():
+        for service in self.view.services.values() if services is None else services:
             work = Work("labels", f"read the routing labels of service {service.name}", service.name, (Service, service.id))
             if error := label_fault(routes_from_labels(self.view, service)):
                 self._faults.record(work, error)

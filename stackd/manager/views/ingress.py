@@ -41,17 +41,22 @@ def ingress_settings_view(view: View) -> IngressSettingsView:
     )
 
 
-def name_views(view: View, activity: IngressActivity | None = None, now: Instant | None = None) -> tuple[NameView, ...]:
+def name_views(
+    view: View, activity: IngressActivity | None = None, now: Instant | None = None, services: Iterable[Service] | None = None
+) -> tuple[NameView, ...]:
     """Return the status of every HTTP ingress route, sorted by host name and path. Routes derived from service labels for other
-    proxies, such as Traefik, are included only if some node runs the ingress proxy.
+    proxies, such as Traefik, are included only if some node runs the ingress proxy. `services` is as for `resolve_all`.
     """
     activity = activity or IngressActivity()
-    return tuple(_route_view(view, route, winner, activity, now or view.now) for route, winner in _shown_routes(view, activity))
+    routes = _shown_routes(view, activity, services)
+    return tuple(_route_view(view, route, winner, activity, now or view.now) for route, winner in routes)
 
 
-def _shown_routes(view: View, activity: IngressActivity) -> Iterator[tuple[ResolvedRoute, ResolvedRoute]]:
+def _shown_routes(
+    view: View, activity: IngressActivity, services: Iterable[Service] | None = None
+) -> Iterator[tuple[ResolvedRoute, ResolvedRoute]]:
     with_labels = has_ingress_node(view)
-    for route, winner in resolve_all(view):
+    for route, winner in resolve_all(view, services):
         if not with_labels and not route.service.settings.routes:
             continue
         if route is winner and route.problem is None and (error := activity.errors.get(route.name)):
@@ -182,12 +187,15 @@ def _minute(at: Instant) -> str:
     return f"{(rfc3339(at) or '')[:16].replace('T', ' ')} UTC" if at else "now"
 
 
-def name_problems(view: View, activity: IngressActivity | None = None, now: Instant | None = None) -> Iterator[ProblemView]:
+def name_problems(
+    view: View, activity: IngressActivity | None = None, now: Instant | None = None, services: Iterable[Service] | None = None
+) -> Iterator[ProblemView]:
     """Yield the HTTP ingress problems for `stackd status`: nodes that should run the ingress proxy but cannot, services that
-    take its ports, routes that are not served, and services that answer with server errors.
+    take its ports, routes that are not served, and services that answer with server errors. `services` is as for
+    `resolve_all`.
     """
     activity = activity or IngressActivity()
-    routes = list(_shown_routes(view, activity))
+    routes = list(_shown_routes(view, activity, services))
     for node in view.ingress_nodes():
         status = view.node_statuses.get(node.id)
         if ingress_ports(node) is None or status is None or status.state is not NodeState.READY:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
+from stackd.api.views import ProblemView, SourceView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.view import View
@@ -22,6 +22,7 @@ from stackd.manager.views.disks import disk_problems
 from stackd.manager.views.ingress import name_problems
 from stackd.manager.views.network_problems import network_problems
 from stackd.manager.views.oom_kills import oom_kill_problems
+from stackd.manager.views.overview import Overview, overview_of
 from stackd.manager.views.problems import (
     Troubles,
     by_urgency,
@@ -54,23 +55,21 @@ FINDERS = (
 )
 
 
-def list_problems(
-    show: ContainedViews, troubles: Troubles, sources: Sequence[SourceView], stacks: Sequence[StackView]
-) -> tuple[ProblemView, ...]:
-    """Return all problems of the cluster, the most urgent first. `troubles` has the condition of every service."""
-    view = show.view
+def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[SourceView]) -> tuple[ProblemView, ...]:
+    """Return all problems of the cluster, the most urgent first."""
+    view, (stacks, services, troubles) = show.view, overview
     found_at = {status.name: rfc3339(status.at) for status in view.source_statuses.values()}
     found = (
-        *show.part("the problems of host names", lambda: name_problems(view, show.activity, show.now)),
+        *show.part("the problems of host names", lambda: name_problems(view, show.activity, show.now, services)),
         *(one for name, find in FINDERS for one in show.part(f"the problems of {name}", partial(find, view, show.now))),
         *(
             _with_evidence(view, source, one)
             for source in sources
             for one in source_problems(source, found_at.get(source.name))
         ),
-        *filter(None, (show.problem(service, troubles[service.id]) for service in view.services.values())),
-        *(one for stack in stacks for one in stack_problems(stack)),
-        *show.fault_problems(),
+        *filter(None, (show.problem(service, troubles[service.id]) for service in services)),
+        *(one for stack in stacks if stack.warnings for one in stack_problems(stack)),
+        *show.fault_problems(services),
     )
     return by_urgency(_with_source(view, one) for one in found)
 
@@ -78,7 +77,7 @@ def list_problems(
 def current_problems(show: ContainedViews, troubles: Troubles) -> tuple[ProblemView, ...]:
     """Return the problems that `stackd status` lists, for a caller that doesn't need the rest of the status."""
     sources = [show.source(source, (), None) for source in show.view.sources.values()]
-    return list_problems(show, troubles, sources, show.stacks(troubles))
+    return list_problems(show, overview_of(show, troubles), sources)
 
 
 def _with_source(view: View, problem: ProblemView) -> ProblemView:

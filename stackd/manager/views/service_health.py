@@ -19,7 +19,7 @@ def reported_health(view: View, service: Service, trouble: ServiceCondition | No
     """Return a service's health and its explanation. `trouble` is the engine's diagnosis, which is None if it has converged."""
     if trouble is not None:
         return trouble.health, trouble.message
-    for problem in problems_of_job(view, service, view.now):
+    for problem in problems_of_job(view, service, view.now) if service.runs is not None else ():
         if not problem.expected:
             return DEGRADED, f"{problem.what}: {problem.why}"
     if unavailable_nodes(view, service):

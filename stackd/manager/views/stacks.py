@@ -38,9 +38,13 @@ def shown_stacks(view: View) -> list[Stack]:
     return [stack for stack in stacks if stack.owner.source or view.services_of_stack(stack.name)]
 
 
-def stack_view(view: View, stack: Stack, troubles: Sequence[ServiceCondition | None] | None = None) -> StackView:
+def stack_view(
+    view: View, stack: Stack, troubles: Sequence[ServiceCondition | None] | None = None, *, alone: bool = False
+) -> StackView:
     """Return the API representation of a stack. `troubles` has its services' health diagnoses, if the caller has already
     computed them. A stack with a service that was rolled back after a failure is degraded, because it runs a mix of versions.
+
+    With `alone`, assume that its source has no error, and that it shares nothing with other sources.
     """
     services = view.services_of_stack(stack.name)
     if troubles is None:
@@ -55,10 +59,10 @@ def stack_view(view: View, stack: Stack, troubles: Sequence[ServiceCondition | N
         services=len(troubles),
         converged=not any(troubles) and not failed_updates,
         health=worst_health([health for health, _ in (*healths, *failed_updates)]),
-        sync=_stack_sync(view, stack),
+        sync=_stack_sync(view, stack, None if alone else view.source_statuses.get(stack.owner.source)),
         message=_message(troubles) or next((message for _, message in (*healths, *failed_updates) if message), ""),
         updated_at=rfc3339(stack.updated_at),
-        warnings=warnings_of(view, stack.name),
+        warnings=warnings_of(view, stack.name, sharing=not alone),
         environment=stack.environment,
         preview=preview_view(view, stack),
     )
@@ -73,13 +77,12 @@ def _message(troubles: Iterable[ServiceCondition | None]) -> str:
     return found[0].message if found else ""
 
 
-def _stack_sync(view: View, stack: Stack) -> str:
+def _stack_sync(view: View, stack: Stack, status: SourceStatus | None) -> str:
     """Return whether a stack matches its files: `synced`, `out-of-sync` (a service was changed by hand or rolled back) or
     `error` (its git repository or directory cannot be synced).
     """
     if any(service.override or is_rolled_back(view, service) for service in view.services_of_stack(stack.name)):
         return "out-of-sync"
-    status = view.source_statuses.get(stack.owner.source)
     if status is not None and status.error_code == STACKS_SKIPPED and status.skipped:
         is_skipped = any(one.stack and (one.stack == stack.name or one.path == stack.owner.file) for one in status.skipped)
         return "error" if is_skipped else "synced"

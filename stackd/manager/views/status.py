@@ -16,6 +16,7 @@ from stackd.manager.views.backups import backup_views, cluster_backup_view
 from stackd.manager.views.canaries import CANARY
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.ingress import name_views
+from stackd.manager.views.overview import overview_of
 from stackd.manager.views.problem_list import list_problems
 from stackd.manager.views.problems import ACT, Troubles
 from stackd.manager.views.revisions import change_position, revision_label
@@ -40,17 +41,16 @@ def status_view(
     raised.
     """
     show = ContainedViews(view, faults or FaultLog(strict=True), now, activity)
-    if troubles is None:
-        troubles = show.conditions()
-    stacks = show.stacks(troubles)
+    overview = overview_of(show, troubles)
+    stacks = overview.stacks
     sources = tuple(
         show.source(source, [one for one in stacks if one.source == source.name], looks.get(source.name))
         for source in view.sources.values()
     )
     held_back = tuple(stack for source in sources for stack in source.held_prune)
-    names = show.part("the host names", lambda: name_views(view, show.activity, show.now))
+    names = show.part("the host names", lambda: name_views(view, show.activity, show.now, overview.services))
     backups = show.part("the backups", lambda: backup_views(view))
-    problems = list_problems(show, troubles, sources, stacks)
+    problems = list_problems(show, overview, sources)
     return StatusView(
         cluster_id=view.cluster.id if view.cluster else "",
         version=version,

@@ -40,7 +40,7 @@ class ScheduledBackup(NamedTuple):
 def scheduled_backups(view: View) -> Iterator[ScheduledBackup]:
     """Yield each volume that has a backup schedule, once per node that has it, even if several services use it."""
     seen: set[str] = set()
-    for service in sorted(view.services.values(), key=lambda one: one.name):
+    for service in sorted((one for one in view.services.values() if one.settings.backup), key=lambda one: one.name):
         settings, row = service.settings.backup, view.specs.get(service.spec)
         if settings is None or row is None or service.removing:
             continue

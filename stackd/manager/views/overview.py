@@ -1,0 +1,85 @@
+"""The part of the cluster status that covers every stack and service. It is memoized for each stack (design/038)."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from stackd.api.views import StackView
+from stackd.base.ids import ServiceId
+from stackd.base.records import encode
+from stackd.engine.slots.health import ServiceCondition, service_condition
+from stackd.engine.state.faults import label_fault
+from stackd.engine.state.model import Service, Stack
+from stackd.engine.state.ownership import route_claims, volume_claims
+from stackd.engine.state.routes import routers_of, routes_from_labels
+from stackd.engine.state.view import View
+from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.problems import Troubles, service_problem
+from stackd.manager.views.sharing import sharing_warnings
+from stackd.manager.views.stacks import stack_view
+
+
+class Overview(NamedTuple):
+    """The stacks to list, the services that may have a problem or a route, and the health diagnoses of those services."""
+
+    stacks: tuple[StackView, ...]
+    services: list[Service]
+    troubles: Troubles
+
+
+class _Summary(NamedTuple):
+    """The view of a stack by itself, and the diagnoses of its services. `is_quiet` means that none of them has a problem
+    or a route, and `may_share` that they have volumes or host names.
+    """
+
+    shown: StackView
+    troubles: dict[ServiceId, ServiceCondition | None]
+    is_quiet: bool
+    may_share: bool
+
+
+def overview_of(show: ContainedViews, troubles: Troubles | None = None) -> Overview:
+    """Return the overview of all stacks. `troubles` has the diagnoses of all services, if the caller has computed them."""
+    view = show.view
+    if troubles is not None or show.has_faults():  # a fault is cleared only by repeating the work that failed
+        troubles = show.conditions() if troubles is None else troubles
+        return Overview(show.stacks(troubles), list(view.services.values()), troubles)
+    rows = show.shown_stacks()
+    summaries = view.memoized(_summarize, {row.name: (row,) for row in rows})
+    quiet = {name for name, one in summaries.items() if one is not None and one.is_quiet}
+    known = dict(pair for one in summaries.values() if one is not None and not one.is_quiet for pair in one.troubles.items())
+    services = [row for row in view.services.values() if row.stack not in quiet or row.one_off is not None]
+    known |= {row.id: show.condition(row) for row in services if row.id not in known}
+    failing = {status.name for status in view.source_statuses.values() if status.error or status.error_code}
+
+    def shown(row: Stack, summary: _Summary | None) -> StackView:
+        if summary is None or row.owner.source in failing or (summary.may_share and _shares(view, row)):
+            return show.stack(row, known if summary is None else summary.troubles)
+        return summary.shown
+
+    return Overview(tuple(map(shown, rows, summaries.values())), services, known)
+
+
+def _summarize(view: View, stack: Stack) -> _Summary | None:
+    """Return the summary of a stack, or None after an internal error, which `ContainedViews` then repeats and records."""
+    try:
+        services = view.services_of_stack(stack.name)
+        troubles = {row.id: service_condition(view, row) for row in services}
+        shown = stack_view(view, stack, list(troubles.values()), alone=True)
+        encode((shown, troubles))
+        has_problem = any(troubles.values()) or any(
+            service_problem(view, row, None) or label_fault(routes_from_labels(view, row)) for row in services
+        )
+        has_routes = any(routers_of(view, row) or route_claims(view, row) for row in services)
+        has_volumes = any(volume_claims(view, row) for row in services)
+    except Exception:
+        return None
+    return _Summary(shown, troubles, is_quiet=not (has_problem or has_routes), may_share=has_routes or has_volumes)
+
+
+def _shares(view: View, stack: Stack) -> bool:
+    """Return True if a stack shares a volume or host name with another source, or if checking that raises."""
+    try:
+        return any(sharing_warnings(view, stack.name))
+    except Exception:
+        return True
