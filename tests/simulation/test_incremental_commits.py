@@ -1,0 +1,235 @@
+"""A commit skips the stacks that it doesn't change, and decides exactly what it would if it looked at all of them."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import cProfile
+import hashlib
+import json
+import random
+from collections import Counter
+from contextlib import nullcontext, suppress
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
+from stackd.api.control.service import STATUS
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import StackdError
+from stackd.engine.admit import inputs
+from stackd.engine.state.manifest import FileManifest
+from stackd.engine.state.memo import Memo
+from stackd.engine.state.model import Blob
+from stackd.engine.state.values import Availability
+from stackd.engine.state.view import View
+from stackd.gitops.reader import StackReader
+from stackd.gitops.runner import SourceRunner
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.sources.deployer import SourceDeployer
+from stackd.simulation.loop import VirtualClock
+from stackd.spec.digest import blob_digest
+from stackd.spec.stack import ExternalKind
+from tests.support.builders.commits import FaultyNode
+from tests.support.builders.live_manager import ANN, NODE, at_once, play
+from tests.support.builders.planned_source import PlannedSource, text_tree
+
+NAMES = "abcde"
+USER = ANN.principal
+
+
+class Repository:
+    """A source that keeps its reader and its deployer between commits, as a leader does. `files` is its newest commit."""
+
+    def __init__(self, manager) -> None:
+        self.files: dict[str, str] = {}
+        self._reader = StackReader({})
+        tags = TagResolver(lambda: manager.view, manager._ask)
+        deployer = SourceDeployer(manager.writer, manager.key, tags=tags, off_loop=at_once)
+        self.runner = SourceRunner("main", self, deployer, VirtualClock())
+
+    async def snapshot(self):
+        label = hashlib.sha256(json.dumps(self.files).encode()).hexdigest()
+        return self._reader.read(text_tree(self.files), "ops").snapshot(label)
+
+
+def a_stack(name: str) -> dict:
+    """Return a stack file. `a` owns a network and a secret that `b` uses, and `c` uses a config that was created by hand."""
+    web = {"image": "app:1", "deploy": {"update_config": {"monitor": "1s"}}}
+    own, external = {"name": "shared", "file": "token"}, {"name": "shared", "external": True}
+    match name:
+        case "a":
+            return {"services": {"web": web | _SHARED}, "secrets": {"s": own}, "networks": {"n": {"name": "shared"}}}
+        case "b":
+            return {"services": {"web": web | _SHARED}, "secrets": {"s": external}, "networks": {"n": external}}
+        case "c":
+            return {"services": {"web": web | {"configs": ["manual"]}}, "configs": {"manual": {"external": True}}}
+    return {"services": {"web": web | {"volumes": ["data:/data"]}}, "volumes": {"data": {}}}
+
+
+_SHARED = {"secrets": ["s"], "networks": ["n"]}
+
+_SERVICE_KEYS = {
+    "image": ["app:1", "app:2", "app:2", "bad"],
+    "environment": [["A=1"], ["A=2"]],
+    "ports": [[], ["80:80"], ["81:80"]],
+    "x-stackd": [{}, {"route": "one.example.com:80"}, {"route": "two.example.com:80"}, {"pin_image": True}],
+    "volumes": [[], ["/srv/x:/x"]],
+    "expose": [[], ["90"]],
+}
+_SETTINGS = ["{}", "{}", "on_error: skip-stack", "stacks: {d: {approval: manual}}"]
+
+
+class History:
+    """Random commits and manual changes. `seen` has everything that the cluster has stored, answered and shown."""
+
+    def __init__(self, manager, seed: int) -> None:
+        self.manager, self.random, self.seen = manager, random.Random(seed), []
+        self.stacks, self.others = {name: a_stack(name) for name in NAMES}, {"a/token": "0"}
+        self.repository = Repository(manager)
+        manager.writer.listen(lambda changes: self.seen.append((list(map(_comparable, changes.puts)), changes.deletes)))
+
+    async def run(self, steps: int) -> list:
+        await PlannedSource(self.manager).add(allowed=("/srv",))
+        await self.put_config(inputs.CreateFile)
+        await self.sync()
+        for _ in range(steps):
+            await self.random.choice([self.commit, self.commit, self.change_by_hand])()
+            await asyncio.sleep(self.random.choice([0.3, 5, 5]))
+            self.seen.append(await self.manager.calls.call(STATUS, Empty(), ANN))
+        return self.seen
+
+    async def sync(self) -> bool:
+        self.repository.files = {f"{name}/stack.yaml": json.dumps(one) for name, one in self.stacks.items()} | self.others
+        try:
+            await self.repository.runner.sync_now(force=self.random.random() < 0.3)
+        except StackdError as error:
+            self.seen.append((error.code, error.message))
+            return False
+        return True
+
+    async def commit(self) -> None:
+        before, pick = copy.deepcopy((self.stacks, self.others)), self.random.choice
+        name = pick(NAMES)
+        stack = self.stacks.setdefault(name, a_stack(name))
+        match pick(["key"] * 6 + ["secret", "secret", "service", "objects", "remove", "settings", "volume"]):
+            case "key":
+                key = pick(list(_SERVICE_KEYS))
+                stack["services"]["web"][key] = pick(_SERVICE_KEYS[key])
+            case "secret":
+                self.others["a/token"] = pick("123")
+            case "service" if not stack["services"].pop("job", None):
+                stack["services"]["job"] = {"image": "app:1", "depends_on": ["web"]}
+            case "objects":
+                self.stacks[name], self.others[f"{name}/token"] = a_stack(pick(NAMES)), "0"
+            case "remove":
+                del self.stacks[name]
+            case "settings":
+                self.others[".stackd.yaml"] = pick(_SETTINGS)
+            case "volume" if "volumes" in stack:
+                stack["volumes"]["data"] = {"name": pick(["one", "two"])}
+        if not await self.sync() and self.random.random() < 0.8:
+            self.stacks, self.others = before
+
+    async def change_by_hand(self) -> None:
+        manager, pick = self.manager, self.random.choice
+        service, source = f"{pick(NAMES)}_web", manager.view.sources.get("main")
+        commands = [
+            inputs.ScaleService(name=service, replicas=pick([0, 2]), principal=USER, override=True),
+            inputs.ForceUpdate(name=service, principal=USER),
+            inputs.RollbackService(name=service, principal=USER, override=True),
+            inputs.RemoveService(name=service, principal=USER, override=True),
+            inputs.RemoveStack(name=pick(NAMES), principal=USER, override=True),
+            inputs.PutSource(source=replace(source, allowed=pick([(), ("/srv",), ("host",)])), principal=USER),
+            inputs.UpdateNode(id=NODE, principal=USER, availability=pick([Availability.ACTIVE] * 2 + [Availability.DRAIN])),
+        ]
+        match pick(["command"] * 7 + ["config", "tag", "rollback"]):
+            case "command":
+                self.seen.append(await manager.submit(pick(commands)))
+            case "config":
+                await self.put_config(inputs.UpdateFile)
+            case "tag":
+                manager.registry[pick(["app:1", "app:2"])] = f"sha256:{pick('123') * 64}"
+            case "rollback":
+                with suppress(StackdError):
+                    await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(source="main"), ANN)
+
+    async def put_config(self, command) -> None:
+        data = self.random.randbytes(4)
+        file = FileManifest(name="manual", digest=blob_digest(data))
+        staged = inputs.StageContent(blobs=(Blob(digest=file.digest, data=data),))
+        self.seen.append(await self.manager.submit(staged, command(kind=ExternalKind.CONFIG, file=file, principal=USER)))
+
+
+def _comparable(row):
+    return replace(row, data=b"") if isinstance(row, Blob) and row.sealed else row  # each encryption has its own nonce
+
+
+def look_at_every_stack(patch: pytest.MonkeyPatch) -> None:
+    """Turn off the memo, and everything that skips a stack because of its results."""
+    patch.setattr("stackd.engine.state.store.Tables.memoized", View.memoized)
+    patch.setattr("stackd.gitops.git_tree.GitTree.edits_since", lambda *_: None)
+    patch.setattr("stackd.manager.sources.stack_drafts.pin_unchanged", lambda *_: None)
+    patch.setattr("stackd.manager.sources.deployer.changes_volumes", lambda *_: True)
+    patch.setattr("stackd.engine.admit.without_unchanged_stacks", lambda _, given: given)
+    patch.setattr("stackd.engine.admit.revision_results._stacks_to_judge", lambda *_: None)
+    patch.setattr("stackd.manager.views.overview._summarize", lambda *_: None)
+
+
+def first_difference(seed: int):
+    """Run a history with and without skipping stacks, and return the first two observations that differ, or None."""
+
+    def observe() -> list:
+        return play(lambda manager: History(manager, seed).run(steps=30), FaultyNode())
+
+    incremental = observe()
+    with pytest.MonkeyPatch.context() as patch:
+        look_at_every_stack(patch)
+        full = observe()
+    return next((pair for pair in zip([*incremental, None], [*full, None], strict=False) if pair[0] != pair[1]), None)
+
+
+@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 100))])
+def test_skipping_unchanged_stacks_changes_no_log_entry_reply_or_status(seed: int) -> None:
+    if (difference := first_difference(seed)) is not None:
+        assert difference[0] == difference[1]
+
+
+def test_the_comparison_notices_a_memo_that_misses_changes(monkeypatch) -> None:
+    monkeypatch.setattr(Memo, "record_change", lambda *_: None)
+    assert first_difference(0) is not None
+
+
+def calls_of_a_commit(stacks: int) -> Counter[str]:
+    """Return the calls of each function of stackd from a commit that changes one stack until it has converged."""
+
+    def text(version: int) -> str:
+        service = {"image": "app:1", "environment": [f"V={version}"], "deploy": {"update_config": {"monitor": "1s"}}}
+        return json.dumps({"services": {"web": service, "api": service}})
+
+    async def story(manager):
+        await PlannedSource(manager).add()
+        repository = Repository(manager)
+        repository.files = {f"s{number}/stack.yaml": text(0) for number in range(stacks)}
+        for version in range(4):
+            repository.files = repository.files | {"s0/stack.yaml": text(version)}
+            with cProfile.Profile() if version == 3 else nullcontext() as profile:
+                await repository.runner.sync_now(force=False)
+                await manager.until(lambda: all(row.finished_at for row in manager.view.revisions.values()))
+                assert (await manager.calls.call(STATUS, Empty(), ANN)).converged
+        return profile.getstats()
+
+    calls = Counter()
+    for entry in play(story):
+        if "/stackd/" in getattr(entry.code, "co_filename", "") and not entry.code.co_name.startswith("<"):
+            calls[entry.code.co_qualname] += entry.callcount
+    return calls
+
+
+def test_a_commit_does_almost_no_work_for_the_stacks_that_it_does_not_change() -> None:
+    few, many = calls_of_a_commit(3), calls_of_a_commit(23)
+    for name in ("load_stack", "_Decider.decide", "manifest_of", "_Deployment.put_stack", "service_condition", "stack_view"):
+        assert many[name] == few[name] > 0, name
+    growth = many - few
+    assert growth.total() / 20 <= 15, growth.most_common(10)
