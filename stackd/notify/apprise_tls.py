@@ -19,7 +19,7 @@ def configure_apprise_tls() -> None:
     """Make all later connections of Apprise trust the system's CAs, with stackd's certificate checks."""
     import urllib3.connection
 
-    create_for_http, create_for_mail = urllib3.util.create_urllib3_context, ssl.create_default_context
+    create_for_http, create_for_mail = urllib3.util.ssl_.create_urllib3_context, ssl.create_default_context
 
     def http_context(*arguments: Any, **options: Any) -> ssl.SSLContext:
         context = create_for_http(*arguments, **options)
