@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import io
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from stackd.agent.executor.process.images import open_image_store
+from stackd.daemon.executors import PROCESS
 from stackd.daemon.roles.tag_lookup import DISABLE_VARIABLE, RegistryTagLookup
 from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.state.store import Store
+from stackd.images.archive import load
+from stackd.images.model import parse_platform
 from tests.support.hosts.node import free_port
+from tests.support.images.archives import Blobs, oci_archive, tar_of
 from tests.support.servers.registry import FakeRegistry
 
 
@@ -38,3 +45,15 @@ def test_unreachable_registry_is_marked_to_be_skipped(lookup: RegistryTagLookup)
     address = f"127.0.0.1:{free_port()}"
     assert asyncio.run(lookup.resolve(f"{address}/web:1")) == ""
     assert list(lookup._unreachable_until) == [address]
+
+
+@pytest.mark.needs("root")
+def test_image_loaded_from_an_oci_archive_is_local(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.delenv(DISABLE_VARIABLE)
+    blobs, image = Blobs(), f"127.0.0.1:{free_port()}/web:1"
+    archive = oci_archive(blobs, blobs.put_image([tar_of({"version": b"1"})], {}), image)
+    file, platform = io.BufferedReader(io.BytesIO(archive)), parse_platform("linux/amd64", "x86_64")
+    load(open_image_store(tmp_path / PROCESS), file, platform, "", lambda _: None)
+    data_dir = SimpleNamespace(path=tmp_path, saved_identity=SimpleNamespace(executor=PROCESS))
+    lookup = RegistryTagLookup(data_dir, lambda: Store().view, lambda sealed, _: sealed)
+    assert (asyncio.run(lookup.resolve(image)), lookup.is_local(image)) == ("", True)
