@@ -53,6 +53,7 @@ def test_image_loaded_from_an_oci_archive_is_local(monkeypatch: pytest.MonkeyPat
     blobs, image = Blobs(), f"127.0.0.1:{free_port()}/web:1"
     archive = oci_archive(blobs, blobs.put_image([tar_of({"version": b"1"})], {}), image)
     file, platform = io.BufferedReader(io.BytesIO(archive)), parse_platform("linux/amd64", "x86_64")
+    (tmp_path / PROCESS).mkdir()
     load(open_image_store(tmp_path / PROCESS), file, platform, "", lambda _: None)
     data_dir = SimpleNamespace(path=tmp_path, saved_identity=SimpleNamespace(executor=PROCESS))
     lookup = RegistryTagLookup(data_dir, lambda: Store().view, lambda sealed, _: sealed)
