@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -26,6 +27,7 @@ from stackd.api.agent.messages import (
 from stackd.api.rpc.stream import Stream
 from stackd.engine.state.node_features import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription, NodeWarning
+from stackd.net.kernel import sock_diag
 from stackd.net.routing_mesh.desired_state import NodeMeshPorts
 from stackd.net.routing_mesh.members import address_feature
 from stackd.net.routing_mesh.reconciler import RoutingMeshReconciler
@@ -156,13 +158,18 @@ async def report_networks(networks: NetworkBackend, request: int, stream: Stream
 
 def find_port_holders(ports: Collection[tuple[str, int]]) -> Mapping[tuple[str, int], str]:
     """Return the name of the program that listens on each of these host ports. Free ports and stackd's own are omitted."""
-    taken = {port for protocol in _LISTENING for port in _listening_ports(protocol)} & set(ports)
+    taken = {port for protocol in {protocol for protocol, _ in ports} for port in _listening_ports(protocol)} & set(ports)
     names = {port: describe_port_holder(*port) or "another program" for port in taken}
     return {port: name for port, name in names.items() if not name.startswith(_STACKD_HOLDER_PREFIXES)}
 
 
 def _listening_ports(protocol: str) -> set[tuple[str, int]]:
-    """Return the host ports that have a listening socket, from /proc/net (proc(5))."""
+    """Return the host ports that have a listening socket. /proc/net (proc(5)) is only the fallback for TCP, because reading it
+    would delay each change of the routing mesh by milliseconds.
+    """
+    if protocol == "tcp":
+        with suppress(OSError):
+            return {(protocol, port) for port in sock_diag.listening_ports()}
     found = set()
     for table in (protocol, f"{protocol}6"):
         try:

@@ -30,9 +30,18 @@ def open_ports(namespace: str) -> set[int]:
 
     Raises OSError if the kernel lacks sock_diag, or if the namespace can't be entered."""
     with namespaces.inside(namespace, lambda: NetlinkSocket(_NETLINK_SOCK_DIAG)) as netlink:
-        messages = [message for family in (socket.AF_INET, socket.AF_INET6) for message in netlink.dump(_request(family))]
-    listeners = (_LISTENER.unpack_from(message, HEADER_BYTES) for message in messages)
-    return {port for family, port, address in listeners if not _is_loopback(family, address)}
+        return {port for family, port, address in _listeners(netlink) if not _is_loopback(family, address)}
+
+
+def listening_ports() -> set[int]:
+    """Return the TCP ports that listen on any address in the caller's network namespace. Raises OSError without sock_diag."""
+    with NetlinkSocket(_NETLINK_SOCK_DIAG) as netlink:
+        return {port for _, port, _ in _listeners(netlink)}
+
+
+def _listeners(netlink: NetlinkSocket) -> list[tuple[int, int, bytes]]:
+    messages = (message for family in (socket.AF_INET, socket.AF_INET6) for message in netlink.dump(_request(family)))
+    return [_LISTENER.unpack_from(message, HEADER_BYTES) for message in messages]
 
 
 def _request(family: int) -> bytes:

@@ -81,6 +81,7 @@ class WireGuard:
         self._file = owner / "wireguard"
         self._next_file = owner / "wireguard-next"
         self._round_file = owner / "wireguard-round"
+        self._may_have_device = True
         self._peers: Sequence[WireGuardPeer] = ()
         self.key = ""
         """This host's public key, or "" if WireGuard is unavailable."""
@@ -137,12 +138,11 @@ class WireGuard:
             self._activate_next_key(key_round)
         elif local is not None:
             self._rotate_if_due(key_round)
+        if local is None or not others:
+            self._delete_device()
+            return
+        self._may_have_device = True
         with Netlink() as netlink:
-            if local is None or not others:
-                if netlink.delete(self.device):  # wireguard-go exits when its device is deleted
-                    sync_firewall()
-                self._peers = self._others = ()
-                return
             if not any(link.name == self.device for link in netlink.links()):
                 self._start(netlink, local)
             elif self._peers == peers:
@@ -155,6 +155,17 @@ class WireGuard:
         if has_rotated:
             self._retries_left = _HANDSHAKE_RETRIES
             self._trigger_handshakes(others)
+
+    def _delete_device(self) -> None:
+        """Delete the WireGuard device, unless it is known to be absent: even a failing request waits for the kernel's lock on
+        all interfaces.
+        """
+        if self._may_have_device:
+            with Netlink() as netlink:
+                if netlink.delete(self.device):  # wireguard-go exits when its device is deleted
+                    sync_firewall()
+        self._may_have_device = False
+        self._peers = self._others = ()
 
     def retry_handshakes(self) -> None:
         """Restart the WireGuard handshake with each peer that hasn't completed one since this host rotated its key. Raises

@@ -62,6 +62,8 @@ class RoutingMeshReconciler:
         self._desired = NO_MESH
         self._is_prepared = False
         self._routes = MeshRoutes()
+        self._routed: tuple[str, tuple[str, ...]] | None = None
+        """This host's address and the other hosts for which the device and the routes are set up."""
         self._paths = PathMtuCache()
         self._check_device_at = time.monotonic() + CHECK_INTERVAL_SECONDS
         self._forwarding = Forwarding()
@@ -171,6 +173,12 @@ class RoutingMeshReconciler:
         if not desired.here or not hosts or not (desired.entrances or has_device or self._is_prepared):
             self._clear()
             return  # an existing device stays after the last port is gone, because stopping tasks still reply
+        is_check_due = count_repairs or time.monotonic() >= self._check_device_at  # frequent updates must not postpone it
+        if has_device and not is_check_due and (desired.here, hosts) == self._routed:
+            # Only ports have changed. Reading routes and interfaces would wait for the kernel, which exiting tasks keep busy.
+            self._load(hosts, self._without_conflicts(desired), desired.here, count_repairs=False)
+            return
+        self._routed = None
         if not has_device:
             had_device = bool(self._loaded)
             if not had_device:  # other hosts may send clients as soon as the device exists, so marks and zones must be ready
@@ -179,7 +187,7 @@ class RoutingMeshReconciler:
             self._routes.add_device(desired.here, inner_mtu(self._paths.path_mtu(hosts), 4), self._alias)
             sync_firewall()
             count_repairs = self._count_repair("routing mesh device", count_repairs and had_device)
-        elif count_repairs or time.monotonic() >= self._check_device_at:  # frequent updates must not postpone this
+        elif is_check_due:
             self._check_device_at = time.monotonic() + 2 * CHECK_INTERVAL_SECONDS
             if self._routes.repair_device(desired.here, inner_mtu(self._paths.path_mtu(hosts), 4)):
                 count_repairs = self._count_repair("settings of the routing mesh device", count_repairs)
@@ -188,6 +196,7 @@ class RoutingMeshReconciler:
         self._load(hosts, self._without_conflicts(desired), desired.here, count_repairs=count_repairs)
         for what in self._forwarding.sync():
             self._count_repair(what, count_repairs)
+        self._routed = desired.here, hosts
 
     def _load(self, hosts: Sequence[str], ports: Sequence[MeshPort], here: str, *, count_repairs: bool) -> None:
         assert self._nft is not None
