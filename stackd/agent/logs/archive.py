@@ -24,7 +24,7 @@ from urllib.parse import quote, unquote
 
 from stackd.agent.executor.base import Controller
 from stackd.agent.executor.log_files import LogFiles, LogFormat
-from stackd.agent.logs.formats import format_lines
+from stackd.agent.executor.log_formats import format_lines
 from stackd.agent.logs.reader import scan
 from stackd.agent.logs.retention import StoredLog, logs_to_delete
 from stackd.api.agent.log_filter import LineMatcher, read_matching

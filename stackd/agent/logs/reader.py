@@ -11,7 +11,7 @@ from itertools import chain
 from typing import BinaryIO
 
 from stackd.agent.executor.log_files import LogFiles, LogFormat
-from stackd.agent.logs.formats import parse_chunks
+from stackd.agent.executor.log_formats import parse_chunks
 from stackd.api.agent.log_filter import SEARCH_THREADS, LineBlocks, LineMatcher
 from stackd.api.agent.messages import LogLine
 from stackd.base.time import SECOND

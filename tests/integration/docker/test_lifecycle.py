@@ -418,6 +418,23 @@ def test_container_logs_separate_stdout_from_stderr_and_keep_long_lines_whole(be
     run(scenario)
 
 
+def test_last_lines_of_an_exited_container_are_complete_without_a_request_to_docker(bench: DockerHarness, run: Run) -> None:
+    async def scenario() -> None:
+        async with bench.task(a_context(shell("trap 'seq 2000; printf last; exit 3' TERM; sleep 1000000 & wait"))) as task:
+            await task.prepare()
+            await task.start()
+            await wait_for_signal_handler(task)
+            await task.stop()
+            task._engine = None
+            try:
+                lines = [line.line async for block in task.logs(follow=False, tail=2, since=0) for line in block]
+            finally:
+                task._engine = task._host.engine
+            assert lines == [b"2000", b"last"]
+
+    run(scenario)
+
+
 def test_following_container_logs_continues_until_the_task_exits(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         command = shell("trap 'echo last; exit 0' TERM; echo first; sleep 1000000 & wait")

@@ -41,6 +41,7 @@ from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.log_limits import with_log_limits
 from stackd.agent.executor.docker.network.attachments import spec_for_docker
 from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart
+from stackd.agent.executor.docker.short_logs import read_short_log
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import KILLED_CODE, exit_of
 from stackd.agent.executor.host_policy import check_host_access
@@ -334,6 +335,10 @@ class DockerController:
         return adopted is not None and adopted.released
 
     async def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
+        if tail > 0 and not since and (lines := await self._log_after_exit()) is not None:
+            if lines:
+                yield lines[-tail:]
+            return
         container = await self._container.find()
         if container is None:
             return
@@ -345,6 +350,13 @@ class DockerController:
         async with contextlib.aclosing(read_blocks(self._engine, stream, frames)) as blocks:
             async for block in blocks:
                 yield block
+
+    async def _log_after_exit(self) -> list[LogLine] | None:
+        """Return the log of a container whose exit Docker has announced, or None if it must be requested from Docker."""
+        if self._started_container is None or self._host.watch.track(self._started_container.id).exit_code is None:
+            return None
+        files = await self.log_files()
+        return await asyncio.to_thread(read_short_log, files) if files is not None else None
 
     async def log_files(self) -> LogFiles | None:
         container = self._started_container or await self._container.find()
