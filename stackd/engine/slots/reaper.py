@@ -122,6 +122,9 @@ def collect_content(draft: Draft) -> None:
 
     Specs are referenced by tasks, retained past deployments and current, previous or queued service versions. Blobs are
     referenced by specs, configs, secrets and retained past deployments.
+
+    A deployment doesn't upload a spec that is already stored. If that spec is collected first, the deployment is rejected with
+    `deploy.content.missing`, and its sender uploads the spec and tries again.
     """
     specs: set[SpecDigest] = {task.spec for task in draft.tasks.values()}
     for service in draft.services.values():

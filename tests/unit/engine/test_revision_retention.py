@@ -77,6 +77,12 @@ def test_rapid_deployments_do_not_accumulate_task_specs(monkeypatch: pytest.Monk
     cluster.new_leader()
     assert images(cluster) == {"waiting", *(f"v{number}" for number in range(5, 12))}
 
+    old = a_spec("v4")  # a deployment that finds its spec missing stages it again
+    cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(old), spec=old),)))
+    cluster.run(a_spec("v12"), label="c12")
+    cluster.new_leader()
+    assert images(cluster) & {"v4", "v5"} == {"v4"}
+
 
 def test_large_files_from_git_reduce_the_number_of_deployments_retained_for_reverts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Files that two revisions share are counted once."""
