@@ -12,13 +12,15 @@ import signal
 import hypothesis
 import pytest
 
+from tests.support.interruption import Interruption
 from tests.support.needs import lack_of
 from tests.support.registry_isolation import disable_tag_resolution
 
-# CI uses the same Hypothesis examples every time, so that a failure is caused by the change. Other runs search for new
-# examples.
-hypothesis.settings.register_profile("ci", derandomize=True, deadline=None)
-hypothesis.settings.register_profile("search", deadline=None)
+# CI and `make test` use the same Hypothesis examples every time, so that a failure is caused by the change. Other runs search
+# for new examples. A slow or busy machine fails no test.
+_NO_TIME_LIMITS = hypothesis.settings(deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
+hypothesis.settings.register_profile("ci", _NO_TIME_LIMITS, derandomize=True, database=None)
+hypothesis.settings.register_profile("search", _NO_TIME_LIMITS)
 # Mutation tests only need to know that a test fails, so this profile skips shrinking.
 hypothesis.settings.register_profile(
     "mutants", derandomize=True, deadline=None, database=None, phases=(hypothesis.Phase.explicit, hypothesis.Phase.generate)
@@ -34,8 +36,8 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 # Background jobs of a shell script ignore SIGINT. Restore the handler, or every subprocess of the tests would ignore it too.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
-# Treat SIGTERM (from `timeout`, for example) like Ctrl-C, so that fixtures clean up.
-signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+_INTERRUPTION = Interruption()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -43,6 +45,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not os.environ.get("STACKD_LONG"):
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
         items[:] = [item for item in items if not item.get_closest_marker("long")]
+
+
+def pytest_runtest_logstart() -> None:
+    _INTERRUPTION.before_test()
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -98,7 +98,7 @@ def _installed() -> Path:
             draft = cache / "draft"
             shutil.rmtree(draft, ignore_errors=True)
             subprocess.run(
-                ["debootstrap", "--variant=minbase", f"--include={ADDED}", SUITE, str(draft)],
+                ["unshare", "--mount", "debootstrap", "--variant=minbase", f"--include={ADDED}", SUITE, str(draft)],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 timeout=MAKE_SECONDS,

@@ -118,8 +118,8 @@ class Network:
         self._namespaces.clear()
 
     def _add(self, namespace: str) -> None:
+        self._namespaces.append(namespace)  # first, so that an interruption can't leave it behind
         _run("ip", "netns", "add", namespace)
-        self._namespaces.append(namespace)
         _ip(namespace, "link", "set", "lo", "up")
 
     def _port(self, host: Host) -> str:
