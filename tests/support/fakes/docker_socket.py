@@ -13,11 +13,13 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, TypeVar
 
+from stackd.base.time import MILLISECOND, Duration
 from stackd.daemon.docker_api.router import DockerApi
 from stackd.daemon.roles.base import ALONE
 from stackd.http.messages import Hijack, Request, Response
 from stackd.http.server import serve_unix
 from stackd.http.stream import Stream
+from stackd.spec.stack import ContainerSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec, UpdateConfig
 from tests.support.builders.live_manager import ANN, NODE, LiveManager
 from tests.support.hosts.node import CommandResult
 
@@ -25,6 +27,13 @@ T = TypeVar("T")
 
 SECONDS = 30.0
 """Timeout for any Docker command in these tests."""
+
+_SHORT_MONITOR = ServiceSettings(update=UpdateConfig(monitor_ns=Duration(MILLISECOND)))
+SHOP = StackSpec(
+    name="shop",
+    services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1")), settings=_SHORT_MONITOR),),
+)
+"""A stack with one task. It converges at once, because these tests run in real time."""
 
 
 class FakeDockerEngine:

@@ -12,12 +12,10 @@ from contextlib import asynccontextmanager
 import pytest
 
 from stackd.daemon.docker_api.router import BODY_BYTES
-from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEngine, with_docker
+from tests.support.fakes.docker_socket import SECONDS, SHOP, DockerHost, FakeDockerEngine, with_docker
 from tests.support.fakes.exec_node import FakeExecNode, exec_helper_pids
 from tests.support.hosts.shared_state import command_lines
 
-SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
 DEEP = "[" * 100_000
 
 

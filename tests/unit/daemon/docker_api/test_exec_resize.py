@@ -5,11 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 
-from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-from tests.support.fakes.docker_socket import SECONDS, DockerHost, with_docker
+from tests.support.fakes.docker_socket import SECONDS, SHOP, DockerHost, with_docker
 from tests.support.fakes.exec_node import FakeExecNode
-
-SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
 
 
 def test_exec_resize_applies_before_and_after_the_start() -> None:

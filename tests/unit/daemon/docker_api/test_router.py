@@ -24,9 +24,7 @@ from stackd.spec.stack import (
     StackSpec,
     TaskSpec,
 )
-from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEngine, with_docker
-
-SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
+from tests.support.fakes.docker_socket import SECONDS, SHOP, DockerHost, FakeDockerEngine, with_docker
 
 
 @pytest.mark.parametrize("engine", [FakeDockerEngine(), None])
