@@ -4,6 +4,7 @@ The files go into a directory named after the commit:
 
     offer.txt          the facts that programs, scripts and other versions rely on (offer.py)
     samples.json       an encoded sample of every stored or transmitted record (samples.py)
+    feature_level.txt  the highest feature level that the release can read
     python_names.txt   the public names of `stackd.api` and `stackd.spec` (python_names.py)
     data.tar.gz        a manager's data directory after a scripted session (life.py), ann.json and shop.backup
     pages.json         the `-o json` output of commands on that manager
@@ -40,6 +41,7 @@ def record(commit: str, parent: Path) -> Path:
     release, folder = Release(commit), parent / commit
     folder.mkdir(exist_ok=True)
     (folder / "requirements.txt").write_text(release.packages())
+    (folder / "feature_level.txt").write_text(f"{release.feature_level}\n")
     for script, file in (("offer", "offer.txt"), ("samples", "samples.json"), ("python_names", "python_names.txt")):
         (folder / file).write_bytes(
             subprocess.run(release.script(f"tests.released.{script}"), stdout=subprocess.PIPE, check=True).stdout

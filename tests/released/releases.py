@@ -24,6 +24,11 @@ RELEASES = sorted(path.parent.name for path in RECORDED.glob("*/offer.txt"))
 """The commit IDs of the recorded releases."""
 
 
+def recorded_level(commit: str) -> int:
+    """Return the feature level of a recorded release, without installing it."""
+    return int((RECORDED / commit / "feature_level.txt").read_text())
+
+
 class ReleaseUnavailable(Exception):
     """A release cannot be installed, because the repository lacks its commit or pip cannot install its dependencies."""
 

@@ -15,13 +15,16 @@ from stackd.engine.state.values import UserRole
 from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeKey, UserIdentity, read_certificate
 from tests.released.life import run
-from tests.released.releases import Release
+from tests.released.releases import RELEASES, Release, recorded_level
 from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.node import STACKD, WAIT_SECONDS
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(400)]
 
+LIMITED_USERS_LEVEL = 6
 
+
+@pytest.mark.parametrize("release", [one for one in RELEASES if recorded_level(one) < LIMITED_USERS_LEVEL], indirect=True)
 def test_older_manager_refuses_to_issue_or_accept_the_certificate_of_a_limited_user(release: Release) -> None:
     now = SystemClock().now()
     authority = CertificateAuthority.create(now)

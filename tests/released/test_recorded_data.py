@@ -28,6 +28,7 @@ VOLATILE_FIELDS = (
     "node*.cpus",
     "node*.memory_bytes",
     "node*.arch",
+    "node*.disks.*",
     "*.certificate_until",
     "applied.revision",
     "applied.changed",  # the stack file has a different path in each run

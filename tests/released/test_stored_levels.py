@@ -1,8 +1,9 @@
-"""Every addition to the stored state since a release declares a feature level. Otherwise old and new managers would diverge."""
+"""Every addition to the stored state since a release declares a higher feature level, so that its managers don't diverge."""
 
 from __future__ import annotations
 
 import enum
+import re
 from typing import Any
 
 import pytest
@@ -13,7 +14,7 @@ from stackd.base.records import Record
 from stackd.engine.state.model import Row
 from tests.released.facts import parse_facts
 from tests.released.offer_records import CALLED
-from tests.released.releases import RECORDED, RELEASES
+from tests.released.releases import PROJECT, RECORDED, RELEASES, recorded_level
 
 
 def stored_types() -> set[Any]:
@@ -37,21 +38,27 @@ def recorded_name(kind: type) -> str:
 @pytest.mark.parametrize("release", RELEASES)
 def test_stored_records_fields_and_enum_values_added_since_a_release_declare_a_feature_level(release: str) -> None:
     before = parse_facts((RECORDED / release / "offer.txt").read_text())
-    unmarked, rows = [], _types_in(Row)
+    unmarked, rows, released = [], _types_in(Row), recorded_level(release)
     for kind in stored_types():
         is_known = any(name.startswith((f"{recorded_name(kind)}.", f"{recorded_name(kind)} ")) for name in before)
         if issubclass(kind, enum.Enum):
             new = [word for word in kind if is_known and f"{recorded_name(kind)} {word.value}" not in before]
-            unmarked += [f"the enum value {word!r}" for word in new if word not in _MEMBER_LEVELS]
+            unmarked += [f"the enum value {word!r}" for word in new if _MEMBER_LEVELS.get(word, 1) <= released]
         elif not is_known:
-            unmarked += [f"the record {recorded_name(kind)}"] if kind in rows and kind.needs_level == 1 else []
+            unmarked += [f"the record {recorded_name(kind)}"] if kind in rows and kind.needs_level <= released else []
         else:
             levels = {field.name: field.level for field in _newer_fields(kind)}
             new = [field.name for field in structs.fields(kind) if f"{recorded_name(kind)}.{field.name}" not in before]
-            unmarked += [f"the field {recorded_name(kind)}.{name}" for name in new if levels.get(name, 1) == 1]
-    assert sorted(unmarked) == [], "declare their feature level, as described in stackd/base/levels.py"
+            unmarked += [f"the field {recorded_name(kind)}.{name}" for name in new if levels.get(name, 1) <= released]
+    assert sorted(unmarked) == [], f"declare a feature level above {released}, as described in stackd/base/levels.py"
 
 
 def test_stored_type_discovery_finds_nested_records_and_enums() -> None:
     names = {recorded_name(kind) for kind in stored_types()}
     assert {"engine.Task", "engine.Volume", "spec.TaskSpec", "engine.NodeState", "spec.WhenLost"} <= names
+
+
+def test_compatibility_page_lists_every_recorded_release_with_its_feature_level() -> None:
+    page = (PROJECT / "docs/reference/compatibility.md").read_text()
+    listed = re.findall(r"^\|.* `([0-9a-f]{7})` \| (\d+) \|$", page, re.MULTILINE)
+    assert {commit: int(level) for commit, level in listed} == {commit: recorded_level(commit) for commit in RELEASES}
