@@ -7,6 +7,7 @@ CI.
 from __future__ import annotations
 
 import os
+import resource
 import signal
 
 import hypothesis
@@ -32,6 +33,10 @@ disable_tag_resolution()
 # Tests fork to run programs as another user. With fork support, gRPC restarts its threads in the child, and they abort it
 # before exec when their file descriptors are closed.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+
+# Some tests open thousands of connections, and a login shell's soft limit is 1,024 files.
+_SOFT, _HARD = resource.getrlimit(resource.RLIMIT_NOFILE)
+resource.setrlimit(resource.RLIMIT_NOFILE, (max(_SOFT, min(_HARD, 65536)), _HARD))
 
 # Background jobs of a shell script ignore SIGINT. Restore the handler, or every subprocess of the tests would ignore it too.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

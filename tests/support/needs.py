@@ -6,12 +6,15 @@ import os
 import shutil
 import subprocess
 import sys
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
 POSTGRES = next((path.parent for path in sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True)), None)
 """Directory of Debian's PostgreSQL server binaries, which are not on the PATH."""
+
+_ROOT_PACKAGES = {"curl": "curl", "ip": "iproute2", "iptables": "iptables", "nft": "nftables", "ps": "procps"}
+"""The Debian package of each program that any test that needs root may run."""
 
 
 def _search_path() -> str:
@@ -22,21 +25,31 @@ def _program(name: str) -> str | None:
     return None if shutil.which(name, path=_search_path()) else f"no {name}"
 
 
+def _busybox() -> str | None:
+    """Check for a busybox that runs in an otherwise empty image. Debian's package `busybox` needs the host's libraries."""
+    path = shutil.which("busybox")
+    if path is None or b"/ld-" in Path(path).read_bytes()[:4096]:  # the path of the dynamic linker follows the ELF header
+        return "no static busybox (apt install busybox-static)"
+    return None
+
+
+def _user_namespaces() -> str | None:
+    done = subprocess.run(["unshare", "--map-root-user", "--mount", "true"], capture_output=True, check=False)
+    return "user namespaces aren't allowed" if done.returncode else None
+
+
+@cache
 def _root() -> str | None:
-    return None if os.geteuid() == 0 else "not root"
+    """Check for root, and for the programs with which privileged tests set up hosts and images."""
+    if os.geteuid() != 0:
+        return "not root"
+    missing = [package for program, package in _ROOT_PACKAGES.items() if _program(program)]
+    missing += ["busybox-static"] if _busybox() else []
+    return f"tests that run as root need more programs (apt install {' '.join(missing)})" if missing else None
 
 
 def _docker() -> str | None:
-    if os.geteuid() != 0:
-        return "root is required to start a private dockerd"
-    return None if shutil.which("dockerd", path=_search_path()) else "no dockerd"
-
-
-def _net() -> str | None:
-    if os.geteuid() != 0:
-        return "root is required for network namespaces"
-    missing = [tool for tool in ("ip", "nsenter") if not shutil.which(tool, path=_search_path())]
-    return f"missing: {', '.join(missing)}" if missing else None
+    return _root() or _program("dockerd")
 
 
 def _debootstrap() -> str | None:
@@ -77,10 +90,15 @@ def _chromium() -> str | None:
 _CHECKS = {
     "root": _root,
     "docker": _docker,
-    "net": _net,
+    "net": _root,
+    "busybox": _busybox,
+    "userns": _user_namespaces,
     "git": partial(_program, "git"),
     "gpg": partial(_program, "gpg"),
+    "ps": partial(_program, "ps"),
+    "ssh-keygen": partial(_program, "ssh-keygen"),
     "sshd": partial(_program, "sshd"),
+    "zstd": partial(_program, "zstd"),
     "systemd": partial(_program, "systemd-analyze"),
     "debootstrap": _debootstrap,
     "registry": partial(_program, "docker-registry"),

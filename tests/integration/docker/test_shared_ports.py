@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 import subprocess
 import sys
 import urllib.error
@@ -167,7 +166,6 @@ def test_host_mode_port_is_published_by_docker_for_a_single_container(bench: Doc
     run(scenario)
 
 
-@pytest.mark.skipif(not shutil.which("iptables", path="/usr/sbin:/sbin:/usr/bin"), reason="no iptables")
 def test_port_shared_by_replicas_preserves_the_source_address_of_remote_clients(tmp_path: Path) -> None:
     inner = Path(__file__).with_name("remote_clients.py")
     command = ["unshare", "--net", sys.executable, str(inner), str(tmp_path)]

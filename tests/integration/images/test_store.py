@@ -99,6 +99,7 @@ def describe_tree(tree: Path) -> dict[str, tuple[object, ...]]:
     return found
 
 
+@pytest.mark.needs("zstd")
 def test_load_supports_zstd_layers(store: ImageStore) -> None:
     blobs = Blobs()
     tar = tar_of({"random": os.urandom(3_000_000), "zeros": bytes(9_000_000)})

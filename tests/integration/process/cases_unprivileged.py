@@ -203,6 +203,7 @@ echo new > /etc/new; touch /data/kept; grep Seccomp: /proc/self/status; ls /home
 """
 
 
+@pytest.mark.needs("busybox", "userns")
 def test_rootless_image_runs_in_a_user_namespace(tmp_path: Path) -> None:
     """Requires unprivileged user namespaces. Files owned by root in the task belong to the current user on the host."""
     assert image_support_error(tmp_path) == ""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import http.client
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -290,7 +289,6 @@ def with_another_machine(*arguments: str) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.skipif(not shutil.which("iptables", path="/usr/sbin:/sbin:/usr/bin"), reason="no iptables")
 @pytest.mark.parametrize("host", [(), ("bare",)])
 def test_published_port_is_reachable_when_the_forward_policy_is_drop(tmp_path: Path, host: tuple[str, ...]) -> None:
     """Docker sets the FORWARD policy to DROP."""

@@ -63,6 +63,7 @@ def run_cases(
     ]
     cases = program.root / CASES.relative_to(ROOT)
     environment = {"PATH": "/usr/sbin:/usr/bin:/bin", "HOME": str(directory), **program.environment}
+    environment["STACKD_REQUIRE"] = os.environ.get("STACKD_REQUIRE", "")
     return subprocess.run(
         [*command, str(cases), *chosen],
         cwd=directory,

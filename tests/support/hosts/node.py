@@ -366,7 +366,7 @@ class RunningNode:
         return [pid for pid, command in command_lines().items() if place in command]
 
     def _interfaces(self) -> list[str]:
-        if self.executor != "process" or os.geteuid():
+        if self.executor != "process" or self._uid or os.geteuid():
             return []
         output = subprocess.run(["ip", "-j", "-d", "link"], capture_output=True, text=True, check=True).stdout
         return [link["ifname"] for link in json.loads(output) if str(self.data) in link.get("ifalias", "")]

@@ -57,6 +57,7 @@ def test_tar_archive_of_the_same_files_has_the_same_digest_across_releases(tmp_p
 def test_content_archive_rejects_paths_outside_its_root(tmp_path: Path, name: str) -> None:
     folder, link = tarfile.TarInfo("root"), tarfile.TarInfo("root/out")
     folder.type, link.type, link.linkname = tarfile.DIRTYPE, tarfile.SYMTYPE, str(tmp_path)
+    folder.mode = 0o755
     with tarfile.open(tmp_path / "archive", mode="w") as archive:
         for entry in (folder, link, tarfile.TarInfo(name)):
             archive.addfile(entry)

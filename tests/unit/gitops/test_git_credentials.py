@@ -22,6 +22,7 @@ def a_key(folder: Path, *options: str, passphrase: str = "") -> str:
     return (folder / "key").read_text()
 
 
+@pytest.mark.needs("ssh-keygen")
 @pytest.mark.parametrize("options", [("-t", "ed25519"), ("-t", "rsa", "-m", "PEM"), ("-t", "rsa", "-m", "PKCS8")])
 def test_ssh_key_is_accepted_only_without_a_passphrase(tmp_path: Path, options: tuple[str, ...]) -> None:
     check_credentials(Credentials(ssh_key=a_key(tmp_path, *options), known_hosts=HOSTS), SSH)
@@ -50,6 +51,7 @@ def test_unusable_git_credentials_are_rejected_with_a_reason(given: Credentials,
     assert refused.value.hint
 
 
+@pytest.mark.needs("ssh-keygen")
 def test_ssh_key_requires_known_hosts(tmp_path: Path) -> None:
     with pytest.raises(StackdError, match="host key"):
         check_credentials(Credentials(ssh_key=a_key(tmp_path, "-t", "ed25519")), SSH)

@@ -44,6 +44,7 @@ def test_attach_multiplexes_output_unless_the_task_has_a_tty() -> None:
     assert call_api("POST attach?stream=1&stdout=1", a_task(terminal=True))[1] == b"oh\r\n"
 
 
+@pytest.mark.needs("ps")
 def test_top_and_stats_report_the_processes_and_resource_usage_of_a_task() -> None:
     child = subprocess.Popen(["sleep", "60"])
     try:
@@ -65,8 +66,8 @@ def test_top_and_stats_report_the_processes_and_resource_usage_of_a_task() -> No
 @pytest.mark.parametrize(
     ("text", "status", "words"),
     [
-        ("GET top?ps_args=--nonsense", 400, "ps: "),
-        ("GET top?ps_args=-eo+args", 400, "no PID column"),
+        pytest.param("GET top?ps_args=--nonsense", 400, "ps: ", marks=pytest.mark.needs("ps")),
+        pytest.param("GET top?ps_args=-eo+args", 400, "no PID column", marks=pytest.mark.needs("ps")),
         ("POST kill?signal=SIGNOTHING", 400, "invalid signal"),
         ("POST resize?h=1&w=1", 501, "not supported for process tasks"),
         ("POST wait", 200, '"StatusCode":4'),
