@@ -10,7 +10,7 @@ from tests.support.builders.sources import Repository
 from tests.support.builders.stack_files import web
 from tests.support.hosts.node import RunningNode, free_port
 
-pytestmark = pytest.mark.needs("git")
+pytestmark = pytest.mark.needs("root", "net", "git")
 
 
 @pytest.mark.parametrize("idle_node", ["process"], indirect=True)
