@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from ipaddress import IPv4Interface
 
-from pyroute2 import IPRoute
+from pyroute2.iproute import IPRoute
 from pyroute2.netlink.nfnetlink.nftsocket import nft_set_elem_list_msg
 
 from benchmarks.suites.network import address, namespace
