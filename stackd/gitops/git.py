@@ -49,7 +49,7 @@ CAT_FILE_BATCH_SIZE = 500
 output is read.
 """
 
-MIN_FILES_TO_DIFF = 200
+MIN_FILES_TO_DIFF = 1000
 """Number of files from which a commit is compared with the previous one. Listing fewer is faster than starting git again."""
 
 MAX_DIFF_BYTES = 16 * 1024

@@ -201,19 +201,24 @@ def test_the_comparison_notices_a_memo_that_misses_changes(monkeypatch) -> None:
     assert first_difference(0) is not None
 
 
-def calls_of_a_commit(stacks: int) -> Counter[str]:
+def calls_of_a_commit(stacks: int, *, with_objects: bool = False) -> Counter[str]:
     """Return the calls of each function of stackd from a commit that changes one stack until it has converged."""
 
     def text(version: int) -> str:
         service = {"image": "app:1", "environment": [f"V={version}"], "deploy": {"update_config": {"monitor": "1s"}}}
-        return json.dumps({"services": {"web": service, "api": service}})
+        if not with_objects:
+            return json.dumps({"services": {"web": service, "api": service}})
+        uses = {"volumes": ["data:/data"], "secrets": ["s"], "ports": ["80"], "x-stackd": {"route": "HOST.example.com:80"}}
+        job = {"image": "app:1", "depends_on": {"web": {"condition": "service_healthy"}}}
+        objects = {"volumes": {"data": {}}, "secrets": {"s": {"file": "../token"}}}
+        return json.dumps({"services": {"web": service | uses, "api": service | job}, **objects})
 
     async def story(manager):
         await PlannedSource(manager).add()
         repository = Repository(manager)
-        repository.files = {f"s{number}/stack.yaml": text(0) for number in range(stacks)}
+        repository.files = {f"s{number}/stack.yaml": text(0).replace("HOST", f"s{number}") for number in range(stacks)}
         for version in range(4):
-            repository.files = repository.files | {"s0/stack.yaml": text(version)}
+            repository.files = repository.files | {"s0/stack.yaml": text(version).replace("HOST", "s0"), "token": "1"}
             with cProfile.Profile() if version == 3 else nullcontext() as profile:
                 await repository.runner.sync_now(force=False)
                 await manager.until(lambda: all(row.finished_at for row in manager.view.revisions.values()))
@@ -227,9 +232,12 @@ def calls_of_a_commit(stacks: int) -> Counter[str]:
     return calls
 
 
-def test_a_commit_does_almost_no_work_for_the_stacks_that_it_does_not_change() -> None:
-    few, many = calls_of_a_commit(3), calls_of_a_commit(23)
+def test_a_commit_does_not_load_admit_or_diagnose_the_stacks_that_it_does_not_change() -> None:
+    few, many = (calls_of_a_commit(stacks, with_objects=True) for stacks in (2, 6))
     for name in ("load_stack", "_Decider.decide", "manifest_of", "_Deployment.put_stack", "service_condition", "stack_view"):
         assert many[name] == few[name] > 0, name
-    growth = many - few
+
+
+def test_an_unchanged_stack_adds_only_a_few_calls_to_a_commit() -> None:
+    growth = calls_of_a_commit(23) - calls_of_a_commit(3)
     assert growth.total() / 20 <= 15, growth.most_common(10)

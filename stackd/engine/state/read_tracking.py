@@ -26,7 +26,7 @@ def reads_affected_by(table: str, key: str, buckets: Iterable[str]) -> tuple[int
 
 
 class Reads(NamedTuple):
-    """What one call has read, and the cluster times (`since` <= time < `until`) at which it would have the same result."""
+    """The reads of one call, and the cluster times (`since` <= time < `until`) at which it would have the same result."""
 
     hashes: array[int]
     since: int
