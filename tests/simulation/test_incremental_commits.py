@@ -21,7 +21,8 @@ from stackd.base.errors import StackdError
 from stackd.engine.admit import inputs
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.memo import Memo
-from stackd.engine.state.model import Blob
+from stackd.engine.state.model import ENTRY_LABEL, Blob
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
 from stackd.gitops.reader import StackReader
@@ -70,6 +71,11 @@ def a_stack(name: str) -> dict:
 
 _SHARED = {"secrets": ["s"], "networks": ["n"]}
 
+_ROUTER = {
+    "traefik.http.routers.web.rule": "Host(`three.example.com`)",
+    "traefik.http.routers.web.middlewares": "zip",
+    "traefik.http.services.web.loadbalancer.server.port": "80",
+}
 _SERVICE_KEYS = {
     "image": ["app:1", "app:2", "app:2", "bad"],
     "environment": [["A=1"], ["A=2"]],
@@ -77,6 +83,7 @@ _SERVICE_KEYS = {
     "x-stackd": [{}, {"route": "one.example.com:80"}, {"route": "two.example.com:80"}, {"pin_image": True}],
     "volumes": [[], ["/srv/x:/x"]],
     "expose": [[], ["90"]],
+    "labels": [{}, _ROUTER, _ROUTER | {"traefik.http.middlewares.zip.compress": "true"}],
 }
 _SETTINGS = ["{}", "{}", "on_error: skip-stack", "stacks: {d: {approval: manual}}"]
 
@@ -92,6 +99,7 @@ class History:
 
     async def run(self, steps: int) -> list:
         await PlannedSource(self.manager).add(allowed=("/srv",))
+        await self.manager.submit(inputs.UpdateNode(id=NODE, principal=USER, labels=((ENTRY_LABEL, "on"),)))
         await self.put_config(inputs.CreateFile)
         await self.sync()
         for _ in range(steps):
@@ -223,10 +231,14 @@ def calls_of_a_commit(stacks: int, *, with_objects: bool = False) -> Counter[str
                 await repository.runner.sync_now(force=False)
                 await manager.until(lambda: all(row.finished_at for row in manager.view.revisions.values()))
                 assert (await manager.calls.call(STATUS, Empty(), ANN)).converged
-        return profile.getstats()
+        return _named_calls(profile)
 
+    return play(story)
+
+
+def _named_calls(profile: cProfile.Profile) -> Counter[str]:
     calls = Counter()
-    for entry in play(story):
+    for entry in profile.getstats():
         if "/stackd/" in getattr(entry.code, "co_filename", "") and not entry.code.co_name.startswith("<"):
             calls[entry.code.co_qualname] += entry.callcount
     return calls
@@ -241,3 +253,25 @@ def test_a_commit_does_not_load_admit_or_diagnose_the_stacks_that_it_does_not_ch
 def test_an_unchanged_stack_adds_only_a_few_calls_to_a_commit() -> None:
     growth = calls_of_a_commit(23) - calls_of_a_commit(3)
     assert growth.total() / 20 <= 15, growth.most_common(10)
+
+
+def test_a_task_report_does_not_scan_other_stacks_that_roll_out_from_an_earlier_commit() -> None:
+    def calls(replicas: int) -> int:
+        def text(number: int) -> str:
+            return json.dumps({"services": {"web": {"image": "app:1", "deploy": {"replicas": number}}}})
+
+        async def story(manager):
+            await PlannedSource(manager).add()
+            repository, manager.node_works = Repository(manager), False
+            for name, number in (("a", replicas), ("b", replicas), ("c", 0)):
+                repository.files |= {f"{name}.yaml": text(number)}
+                await repository.runner.sync_now()
+            with cProfile.Profile() as profile:
+                for task in (manager.tasks(f"{name}_web")[slot] for slot in range(2) for name in "ab"):
+                    status = replace(manager.view.status_of(task.id), state=TaskState.RUNNING)
+                    await manager.submit(inputs.ReportTasks(node_id=NODE, statuses=(status,)))
+            return _named_calls(profile)["_slot_condition"]
+
+        return play(story)
+
+    assert calls(30) == calls(5) > 0

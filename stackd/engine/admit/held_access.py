@@ -86,11 +86,10 @@ def admission_only_access(view: View, spec: TaskSpec) -> Iterator[HostAccess]:
 
 def may_run_on_node_files(view: View, service: Service, spec: TaskSpec, node: NodeId) -> bool:
     """Return True if the node could run the task's command directly on the host's file system instead of inside the image."""
-    status = view.node_statuses.get(node)
     return (
         chosen_executor(service, spec) in (PER_NODE, PROCESS)
         and has_command(spec)
-        and status is not None
+        and (status := view.node_statuses.get(node)) is not None
         and PROCESS in status.description.executors
         and node_matches(view, spec, node)
     )

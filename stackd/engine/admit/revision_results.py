@@ -134,7 +134,8 @@ def _marked_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str
 
 def _overall_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> _Result:
     """Return the present result of a revision, judging by all of its services."""
-    members = list(_members(view, revision, _stacks_to_judge(view, revision, stacks)))
+    judged = _stacks_to_judge(view, revision, stacks)
+    members = list(_members(view, revision, judged))
     replaced = [one.service for one in members if one.is_replaced]
     present = [(one.service, one) for one in members if one.service is not None and not one.is_replaced]
     own = [(service, one) for service, one in present if service.revision == revision.id]
@@ -152,34 +153,40 @@ def _overall_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[st
         return result
     if replaced:
         return _Result(RevisionState.SUPERSEDED, _superseded_reason(view, revision, replaced))
-    return _progress_first(whole(others))
+    result = _progress_first(whole(others))
+    if result is _ROLLING or judged is None or not (rest := _unconverged_stacks(view, revision, but=judged)):
+        return result
+    return _progress_first(_service_result(view, one, None) for one in _members(view, revision, judged | rest))
 
 
 def _stacks_to_judge(view: View, revision: Revision, marked: Set[str]) -> Set[str] | None:
-    """Return the stacks that can affect the result of a revision, or None for all. Those that a commit didn't change, and that
-    run as it defines them, can't.
+    """Return the stacks that are `marked`, that a revision has changed, or that no longer have its definition. None means all.
+
+    The other stacks can only delay or fail a revision whose own changes have converged.
     """
     if not (revision.source and revision.manifests):
         return None
-    own = {row.stack for row in map(view.services.get, revision.services) if row is not None} | marked
-    others = {name: (digest,) for name, digest in zip(revision.stacks, revision.manifests, strict=True) if name not in own}
-    found = view.memoized(_revisions_if_converged, others, revision.source)
-    return own | {name for name, revisions in found.items() if revisions is None or revision.id in revisions}
+    calls = {name: (digest,) for name, digest in zip(revision.stacks, revision.manifests, strict=True)}
+    found = view.memoized(_revisions_if_defined, calls, revision.source)
+    return {name for name, revisions in found.items() if revisions is None or revision.id in revisions} | marked
 
 
-def _revisions_if_converged(view: View, digest: ManifestDigest) -> tuple[RevisionId, ...] | None:
-    """Return the revisions that last changed the services of a stack definition, or None unless all have converged with it."""
-    if (row := view.manifests.get(digest)) is None:
-        return None
-    revisions = []
-    for wanted in row.stack.services:
-        service = view.service_named(f"{row.stack.name}_{wanted.name}")
-        if service is None or not has_definition(view, service, wanted):
-            return None
-        if _service_result(view, _Member(service), None) is not _CONVERGED:
-            return None
-        revisions.append(service.revision)
-    return tuple(revisions)
+def _unconverged_stacks(view: View, revision: Revision, but: Set[str]) -> set[str]:
+    """Return the stacks of a revision, except those in `but`, that have a service which hasn't converged."""
+    calls = {name: (digest,) for name, digest in zip(revision.stacks, revision.manifests, strict=True) if name not in but}
+    return {name for name, is_done in view.memoized(_has_converged, calls, revision.source).items() if not is_done}
+
+
+def _revisions_if_defined(view: View, digest: ManifestDigest) -> tuple[RevisionId, ...] | None:
+    """Return the revisions that last changed the services of a stack definition, or None unless all still match it."""
+    pairs = list(_services_in(view, (digest,)))
+    matching = tuple(row.revision for row, wanted in pairs if row is not None and has_definition(view, row, wanted))
+    return matching if len(matching) == len(pairs) else None
+
+
+def _has_converged(view: View, digest: ManifestDigest) -> bool:
+    services = (row for row, _ in _services_in(view, (digest,)))
+    return all(row is not None and _service_result(view, _Member(row), None) is _CONVERGED for row in services)
 
 
 def _failure_first(results: Iterable[_Result]) -> _Result:
@@ -230,11 +237,16 @@ def _definitions(
     digests: Iterable[ManifestDigest] = revision.manifests
     if stacks is not None:
         digests = compress(revision.manifests, map(stacks.__contains__, revision.stacks))  # both have the same order
-    for row in filter(None, map(view.manifests.get, digests)):
-        yield from ((view.service_named(f"{row.stack.name}_{one.name}"), one) for one in row.stack.services)
+    yield from _services_in(view, digests)
     if not revision.manifests:
         present = [row.id for stack in revision.stacks for row in view.services_of_stack(stack) if not row.removing]
         yield from ((view.services.get(key), None) for key in dict.fromkeys((*revision.services, *present)))
+
+
+def _services_in(view: View, digests: Iterable[ManifestDigest]) -> Iterator[tuple[Service | None, ServiceManifest]]:
+    """Yield each service of stored stack definitions, or None if it doesn't exist, with its definition."""
+    for row in filter(None, map(view.manifests.get, digests)):
+        yield from ((view.service_named(f"{row.stack.name}_{one.name}"), one) for one in row.stack.services)
 
 
 def _later_revision(view: View, service: Service, revision: Revision) -> Revision | None:

@@ -44,6 +44,9 @@ class Memo:
         other._results, other._journal = self._results.copy(), self._journal[:]
         return other
 
+    def clear(self) -> None:
+        self._results = {}
+
     def record_change(self, table: str, key: str, buckets: Iterable[str]) -> None:
         """Record that a record has changed, and has entered or left the index `buckets`."""
         if not self._results:

@@ -20,7 +20,7 @@ from stackd.engine.state.addresses import proxy_attachments
 from stackd.engine.state.ledger import Ledger, account_of, is_schedulable
 from stackd.engine.state.log_entry import pack, unpack
 from stackd.engine.state.memo import Memo
-from stackd.engine.state.model import AttachedContainer, AuditEntry, Event, Node, Row, Task
+from stackd.engine.state.model import AttachedContainer, AuditEntry, Event, Node, Row, Source, Task
 from stackd.engine.state.shared_values import with_shared_values
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, TaskStatus
 from stackd.engine.state.tables import Index
@@ -156,6 +156,8 @@ class Tables(View):
             self.event_seq = max(self.event_seq, row.seq)
         elif isinstance(row, AuditEntry):
             table[key] = with_shared_values(row)
+        elif row is None and isinstance(previous, Source):
+            self._memo.clear()  # it has the source's stack files, and no later commit would replace them
 
     def _count_addresses(self, row: Row | None, by: int) -> None:
         """Add `by` to the use counts of the IP addresses in a record: a service's virtual IPs, a standalone container's

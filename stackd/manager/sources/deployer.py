@@ -184,7 +184,8 @@ class SourceDeployer:
     ) -> StackDrafts:
         owners = (Owner(source=source, file=stack.file) for stack in stacks)
         prepared = self._preparer.prepare(zip(decrypted, owners, strict=True))
-        return StackDrafts(self._writer.view, source, (stack.spec for stack in stacks), prepared, keeps_images=keeps_images)
+        group = f"plan of {source}" if self._is_dry_run else source
+        return StackDrafts(self._writer.view, group, (stack.spec for stack in stacks), prepared, keeps_images=keeps_images)
 
     async def refused_stacks(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], *, adopt: bool = False

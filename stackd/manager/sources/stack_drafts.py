@@ -22,8 +22,9 @@ from stackd.spec.stack import StackSpec
 
 
 class StackDrafts:
-    """The stacks of a commit of `source`, with their Compose keys applied. `prepared` has the deployable form of each one by
+    """The stacks of a commit, with their Compose keys applied. `prepared` has the deployable form of each one by
     name. Without `keeps_images`, all stacks count as changed, because the commit dictates their image digests.
+    Work is reused from the previous commit in the same `group`.
 
     - `changed`: the stacks whose image tags have yet to be pinned.
     - `ignored`, `violations`: the Compose keys of all stacks that stay ignored, and that are unsupported.
@@ -32,14 +33,14 @@ class StackDrafts:
     def __init__(
         self,
         view: View,
-        source: str,
+        group: str,
         stacks: Iterable[StackSpec],
         prepared: Mapping[str, PreparedStacks],
         *,
         keeps_images: bool,
     ) -> None:
         calls = {stack.name: (stack, prepared[stack.name], keeps_images) for stack in stacks}
-        self._drafts = drafts = view.memoized(_draft_stack, calls, source).values()
+        self._drafts = drafts = view.memoized(_draft_stack, calls, group).values()
         self.changed = merge([one.prepared for one in drafts if one.is_changed])
         self.ignored = tuple(keys for one in drafts for keys in one.ignored)
         self.violations = [violation for one in drafts for violation in one.violations]

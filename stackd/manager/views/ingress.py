@@ -120,9 +120,11 @@ def _unserved_reason(view: View, route: ResolvedRoute, winner: ResolvedRoute) ->
     return next((f"{one.name} has no running task" for one in needed if not view.ledger.running.count(one.id)), "")
 
 
-def route_warnings(view: View, stack: str) -> Iterator[WarningView]:
-    """Yield a warning for each route of a stack that is not served, or is served without one of its settings."""
-    resolver = RouteResolver(view)
+def route_warnings(view: View, stack: str, resolver: RouteResolver | None = None) -> Iterator[WarningView]:
+    """Yield a warning for each route of a stack that is not served, or is served without one of its settings. Calls for
+    several stacks are faster if they share a `resolver`.
+    """
+    resolver = resolver or RouteResolver(view)
     for service in view.services_of_stack(stack) if has_ingress_node(view) else ():
         for one in dict.fromkeys(_service_warnings(view, resolver, service)) if not service.removing else ():
             yield WarningView(message=f"{service.name}: {one.message}", hint=one.hint)

@@ -10,13 +10,17 @@ from stackd.base.records import encode
 from stackd.engine.slots.health import ServiceCondition, service_condition
 from stackd.engine.state.faults import label_fault
 from stackd.engine.state.model import Service, Stack
-from stackd.engine.state.ownership import route_claims, volume_claims
-from stackd.engine.state.routes import routers_of, routes_from_labels
+from stackd.engine.state.ownership import volume_claims
+from stackd.engine.state.routes import label_routing, routes_from_labels
 from stackd.engine.state.view import View
+from stackd.manager.ingress.resolve import RouteResolver
 from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.ingress import route_warnings
 from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.sharing import sharing_warnings
 from stackd.manager.views.stacks import stack_view
+from stackd.spec.proxy_labels import LabelRoutes
+from stackd.spec.routing.router import Routing
 
 
 class Overview(NamedTuple):
@@ -29,13 +33,13 @@ class Overview(NamedTuple):
 
 class _Summary(NamedTuple):
     """The view of a stack by itself, and the diagnoses of its services. `is_quiet` means that none of them has a problem
-    or a route, and `may_share` that they have volumes or host names.
+    or a route, and `is_alone` that they have neither volumes nor routes, whose warnings depend on other stacks.
     """
 
     shown: StackView
     troubles: dict[ServiceId, ServiceCondition | None]
     is_quiet: bool
-    may_share: bool
+    is_alone: bool
 
 
 def overview_of(show: ContainedViews, troubles: Troubles | None = None) -> Overview:
@@ -51,9 +55,10 @@ def overview_of(show: ContainedViews, troubles: Troubles | None = None) -> Overv
     services = [row for row in view.services.values() if row.stack not in quiet or row.one_off is not None]
     known |= {row.id: show.condition(row) for row in services if row.id not in known}
     failing = {status.name for status in view.source_statuses.values() if status.error or status.error_code}
+    resolver = RouteResolver(view)
 
     def shown(row: Stack, summary: _Summary | None) -> StackView:
-        if summary is None or row.owner.source in failing or (summary.may_share and _shares(view, row)):
+        if summary is None or row.owner.source in failing or not (summary.is_alone or _is_unaffected(view, row, resolver)):
             return show.stack(row, known if summary is None else summary.troubles)
         return summary.shown
 
@@ -70,16 +75,20 @@ def _summarize(view: View, stack: Stack) -> _Summary | None:
         has_problem = any(troubles.values()) or any(
             service_problem(view, row, None) or label_fault(routes_from_labels(view, row)) for row in services
         )
-        has_routes = any(routers_of(view, row) or route_claims(view, row) for row in services)
+        has_routes = any(row.settings.routes or _has_proxy_labels(view, row) for row in services)
         has_volumes = any(volume_claims(view, row) for row in services)
     except Exception:
         return None
-    return _Summary(shown, troubles, is_quiet=not (has_problem or has_routes), may_share=has_routes or has_volumes)
+    return _Summary(shown, troubles, is_quiet=not (has_problem or has_routes), is_alone=not (has_routes or has_volumes))
 
 
-def _shares(view: View, stack: Stack) -> bool:
-    """Return True if a stack shares a volume or host name with another source, or if checking that raises."""
+def _has_proxy_labels(view: View, service: Service) -> bool:
+    return label_routing(view, service) != Routing() or routes_from_labels(view, service) != LabelRoutes()
+
+
+def _is_unaffected(view: View, stack: Stack, resolver: RouteResolver) -> bool:
+    """Return True if a stack's volumes and routes cause neither a warning nor an internal error."""
     try:
-        return any(sharing_warnings(view, stack.name))
+        return not (any(sharing_warnings(view, stack.name)) or any(route_warnings(view, stack.name, resolver)))
     except Exception:
-        return True
+        return False

@@ -44,7 +44,7 @@ def stack_view(
     """Return the API representation of a stack. `troubles` has its services' health diagnoses, if the caller has already
     computed them. A stack with a service that was rolled back after a failure is degraded, because it runs a mix of versions.
 
-    With `alone`, assume that its source has no error, and that it shares nothing with other sources.
+    With `alone`, assume that its source has no error, and that its volumes and routes cause no warnings.
     """
     services = view.services_of_stack(stack.name)
     if troubles is None:
@@ -62,7 +62,7 @@ def stack_view(
         sync=_stack_sync(view, stack, None if alone else view.source_statuses.get(stack.owner.source)),
         message=_message(troubles) or next((message for _, message in (*healths, *failed_updates) if message), ""),
         updated_at=rfc3339(stack.updated_at),
-        warnings=warnings_of(view, stack.name, sharing=not alone),
+        warnings=warnings_of(view, stack.name, alone=alone),
         environment=stack.environment,
         preview=preview_view(view, stack),
     )

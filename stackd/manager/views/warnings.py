@@ -30,20 +30,20 @@ MAX_NODES_SHOWN = 3
 _HINT = "place them on one node with a constraint (node.hostname == NAME), or publish a port"
 
 
-def warnings_of(view: View, stack: str, *, sharing: bool = True) -> tuple[WarningView, ...]:
+def warnings_of(view: View, stack: str, *, alone: bool = False) -> tuple[WarningView, ...]:
     """Return all warnings for a stack: services that cannot reach each other, secrets, volumes and host names shared with other
     git repositories, privileged settings, obstacles to backups, and unsupported reverse proxy labels.
 
-    Without `sharing`, leave out the shared volumes and host names, which depend on all other stacks.
+    With `alone`, leave out the warnings about volumes and routes, which depend on all other stacks.
     """
     return (
         *ignored_key_warnings(view, stack),
         *_unreachable_services(view, stack),
         *_secrets_of_others(view, stack),
-        *(sharing_warnings(view, stack) if sharing else ()),
+        *(() if alone else sharing_warnings(view, stack)),
         *host_access_warnings(view, stack),
         *backup_warnings(view, stack),
-        *route_warnings(view, stack),
+        *(() if alone else route_warnings(view, stack)),
     )
 
 

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from stackd.base.time import Instant
 from stackd.engine.state import memo
 from stackd.engine.state.draft import drafting
-from stackd.engine.state.model import Stack, Task
+from stackd.engine.state.model import Source, Stack, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Tables
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import Owner
+from stackd.engine.state.values import Owner, SourceKind
 from stackd.engine.state.view import TABLE_OF
 
 
@@ -113,3 +113,10 @@ def test_a_change_is_not_lost_when_the_journal_is_shortened(monkeypatch, later_c
     for version in range(2, 8):
         put(state, a_stack("a", version), *(a_stack(f"b{number}", version) for number in range(later_changes)))
         assert counted.on(state) == version
+
+
+def test_removing_a_source_drops_the_results_that_hold_its_files() -> None:
+    state, counted = put(Tables(), Source(name="main", kind=SourceKind.GIT, location="x")), Counted(version_of)
+    counted.on(state)
+    state.write(TABLE_OF[Source], "main", None)
+    assert (counted.on(state), counted.runs) == (None, 2)
