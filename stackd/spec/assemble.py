@@ -49,7 +49,7 @@ many services extend could exhaust memory.
 MAX_ENV_BYTES = 64 * 1024 * 1024
 """Maximum total size of a stack's env files, counting each use separately."""
 
-_CONFLICT_HINT = "rename one of them, or set `env_file: compose` to merge them as Compose does"
+_CONFLICT_HINT = "rename one of the two definitions, or set `env_file: compose` to merge them as Compose does"
 
 Parse = Callable[[bytes, str, Problems], Node]
 
@@ -146,7 +146,7 @@ class _Assembler:
         return self.env_file_format == COMPOSE_FORMAT
 
     def _project_name(self, roots: Sequence[Node], place: _FileContext) -> str:
-        """Return the stack's name before the rest of its files is interpolated."""
+        """Return the stack's name, which is needed before the other values in its files can be interpolated."""
         for root in reversed(roots):
             if (
                 isinstance(root, MappingNode)
@@ -267,8 +267,9 @@ class _Assembler:
         return None if stack is None else with_defaults(stack)
 
     def _warn_of_foreign_files(self, upper: StackDocument, path: str, folder: str) -> None:
-        """Warn if the override file `path` names a secret or config in `folder`, the directory of the file that it overrides. A
-        staging override with `file: ./secrets.yaml` gets the production secrets.
+        """Warn if the override file `path` takes a secret or config from `folder`, the base file's directory.
+
+        That is probably unintended: a staging override with `file: ./secrets.yaml` gets the production secrets.
         """
         own = posixpath.normpath(posixpath.dirname(path))
         for section, items in (("secrets", upper.secrets), ("configs", upper.configs)):
@@ -277,9 +278,10 @@ class _Assembler:
                 if item.file and own != (folder or ".") and posixpath.dirname(file) == folder:
                     key = f"{section}.{name}.file"
                     message = (
-                        f"{key} is {self._load_context.shown(file)}: paths in an override start at the first file's directory"
+                        f"{key} is {self._load_context.shown(file)}: "
+                        "paths in an override file are relative to the base file's directory"
                     )
-                    hint = f"for a file next to {self._load_context.shown(path)}, write its path from that directory"
+                    hint = f"to use a file next to {self._load_context.shown(path)}, write its path relative to the base file"
                     self._problems.warning("spec.include.path", message, self.sources.position(key), hint)
 
     def _included_environment(self, located: Located[Include], file: _File, folder: str) -> Mapping[str, str]:
@@ -360,7 +362,10 @@ class _Assembler:
         return merge_services(lower, service, as_compose=self._as_compose)
 
     def _base_file(self, located: Located[Base], file: _File) -> _File | None:
-        """Return the file that `extends` refers to. Its services are read on demand, since the others may be anything."""
+        """Return the file that `extends` refers to.
+
+        Only the extended services are parsed, since the others need not be valid.
+        """
         if not located.value.file:
             return file
         path = posixpath.normpath(posixpath.join(file.context.folder, located.value.file))

@@ -14,7 +14,10 @@ CANARY_TIME_MIN, CANARY_TIME_MAX = Duration(SECOND), Duration(7 * DAY)
 
 
 class CanarySettings(Record):
-    """An update first runs `tasks` new tasks beside the old ones for `time_ns`. If `waits`, it then waits for a user."""
+    """The settings of a canary deployment: an update first runs `tasks` new tasks alongside the old ones for `time_ns`.
+
+    If `waits` is set, it then waits for a user's approval.
+    """
 
     needs_level: ClassVar[int] = 6
 

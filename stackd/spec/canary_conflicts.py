@@ -23,7 +23,7 @@ def canary_conflicts(spec: TaskSpec, mode: ServiceMode) -> Iterator[CanaryConfli
         yield CanaryConflict("a job has no rolling update", "use mode: replicated")
     for mount in filter(_is_written, spec.container.mounts):
         reason = f"the old and the new task would both write to the volume at {shortened(mount.target)}"
-        yield CanaryConflict(reason, "mount it read-only")
+        yield CanaryConflict(reason, "mount the volume read-only")
     for port in spec.ports:
         if port.mode is PublishMode.HOST:
             yield CanaryConflict(f"port {port.target} is published with mode: host", "use a route or mode: ingress")
@@ -36,7 +36,7 @@ def canary_conflicts(spec: TaskSpec, mode: ServiceMode) -> Iterator[CanaryConfli
     if spec.network_of:
         yield CanaryConflict("the old and the new task would listen in the same network namespace", "remove `network_mode`")
     if spec.fence:
-        yield CanaryConflict("`fence` forbids two tasks of one replica", "remove `fence`")
+        yield CanaryConflict("`fence` forbids running a replica's old and new task at the same time", "remove `fence`")
 
 
 def _is_written(mount: Mount) -> bool:

@@ -74,7 +74,10 @@ def _file_paths(root: Node) -> Iterator[Node | None]:
 
 
 def drop_repeated_items(root: Node) -> None:
-    """Remove the items of services' lists that a later item repeats. In `volumes`, the last mount of a target wins."""
+    """Remove duplicates from the list settings of services, keeping the last occurrence.
+
+    In `volumes`, the last mount of a target wins.
+    """
     for service in _children(_child(root, "services")):
         for key in (*_SETS, "volumes"):
             if isinstance(node := _child(service, key), Sequence):
@@ -83,8 +86,9 @@ def drop_repeated_items(root: Node) -> None:
 
 
 def mark_cleared_entrypoints(root: Node) -> None:
-    """Write each `entrypoint: []` or `entrypoint: ""` as `[""]`, Docker's notation for no entrypoint at all. To the Docker CLI,
-    the first two select the image's entrypoint.
+    """Write each `entrypoint: []` or `entrypoint: ""` as `[""]`, Docker's notation for no entrypoint at all.
+
+    The Docker CLI would treat an empty list or string as the image's entrypoint.
     """
     for service in _children(_child(root, "services")):
         node = _child(service, "entrypoint")
@@ -159,7 +163,10 @@ def _with_restart(service: ServiceDocument) -> ServiceDocument:
 
 
 def _as_job(service: ServiceDocument) -> ServiceDocument:
-    """Make a job of a service whose completion others wait for. As a service, it would be restarted whenever it exits."""
+    """Turn a service into a job if other services wait for it to complete.
+
+    As a long-running service, it would be restarted whenever it exits.
+    """
     if service.deploy.mode or service.deploy.restart_policy is not None:
         return service
     return replace(service, deploy=replace(service.deploy, mode=str(ServiceMode.REPLICATED_JOB)))

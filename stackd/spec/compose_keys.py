@@ -17,12 +17,12 @@ from stackd.spec.names import PREDEFINED_NETWORKS
 from stackd.spec.stack import ComposeKey, Dependency, KeyEffect, NetworkAttachment, ServiceSettings, ServiceSpec, TaskSpec
 
 NAMESPACE_KEYS = {"pid": "pid", "ipc": "ipc", "cgroupns_mode": "cgroup", "userns_mode": "userns"}
-"""Maps each formerly ignored key to the kernel namespace that its value `host` shares with the node."""
+"""Maps Compose keys such as `pid` to the kernel namespace that a task shares with its node if the key's value is `host`."""
 
 ADDRESS_KEYS = ("ipv4_address", "ipv6_address", "mac_address")
 
 CONFIRMABLE = ("container_name", "domainname", "expose", *ADDRESS_KEYS, "links", "network_mode", *NAMESPACE_KEYS)
-"""The keys that `x-stackd.confirm` may name."""
+"""The Compose keys that earlier releases ignored, and that a service can enable by listing them in `x-stackd.confirm`."""
 
 MAC_ADDRESS = re.compile(r"[0-9a-f][02468ace](:[0-9a-f]{2}){5}")
 """Matches a unicast MAC address in its canonical form."""
@@ -33,7 +33,10 @@ UNSUPPORTED = "spec.key.unsupported"
 
 
 def with_keys(task: TaskSpec, settings: ServiceSettings, keys: Iterable[ComposeKey]) -> tuple[TaskSpec, ServiceSettings]:
-    """Return a service's task spec and settings with `keys` in effect. Applying a key twice changes nothing."""
+    """Return a service's task spec and settings with `keys` applied, which are Compose keys that earlier releases ignored.
+
+    Applying a key twice changes nothing.
+    """
     for key in keys:
         if key.effect is KeyEffect.UNSUPPORTED:
             continue

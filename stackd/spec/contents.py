@@ -81,7 +81,7 @@ class Contents:
             return True
         message = f"{section}.{key} is encrypted with SOPS, but configs are not decrypted"
         self._problems.warning(
-            "spec.config.encrypted", message, f"{section}.{key}.file", "define it as a secret to have it decrypted"
+            "spec.config.encrypted", message, f"{section}.{key}.file", "move the config to `secrets`, which are decrypted"
         )
         return False
 

@@ -36,7 +36,7 @@ _PART = re.compile(r"(\*|\w+)(?:-(\w+))?(?:/(\d+))?")
 _FORM = 'five fields, such as "0 3 * * *" for daily at 03:00, or one of ' + ", ".join(_SHORT)
 
 _CLOCK_SHIFT = timedelta(minutes=30)
-"""The most that a daylight saving change within an hour can move one of its minutes beyond its first and last."""
+"""Margin around an hour's first and last minute within which a daylight saving change can move that hour's runs."""
 
 YEARS = 8
 """Number of years to search for a cron schedule's next run, enough to always include February 29."""

@@ -1,4 +1,6 @@
-"""The choice of what answers on a mounted `/var/run/docker.sock`: stackd's Docker-compatible API, or the bare Docker Engine."""
+"""Selects which API a task reaches through a mounted `/var/run/docker.sock`: stackd's Docker-compatible API, or the Docker
+Engine itself.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ DOCKER_SOCKETS = (CLUSTER, ENGINE)
 """The values of `x-stackd.docker_socket`."""
 
 SOCKET_LABEL = "stackd.docker_socket"
-"""Service label with the same meaning, for Docker clients, which drop `x-stackd`."""
+"""Service label equivalent to `x-stackd.docker_socket`, for Docker clients, which drop `x-stackd`."""
 
 USUAL_PATHS = ("/var/run/docker.sock", "/run/docker.sock")
 

@@ -45,7 +45,8 @@ def with_variable_files(
     """Return the variables for `${VAR}` in a stack file: the caller's environment, plus those that only `.env` files set. Also
     return the paths looked up in the Compose project directory, so that they can be watched.
 
-    Errors in the files are added to `problems`. With `skip_encrypted`, an encrypted `.env` is none: it is meant for `env_file`.
+    Errors in the files are added to `problems`. With `skip_encrypted`, an encrypted `.env` is ignored, because it is meant for
+    `env_file`.
     """
     found: dict[str, str] = {}
     name = around.named_environment.name

@@ -36,7 +36,7 @@ def reject_encrypted(text: str, file: str) -> None:
     if _SOPS_MARKER.decode() not in text:
         return
     if _SERVICES.search(text) is None:
-        hint = "reference it from a stack file as the file of a secret"
+        hint = "use the encrypted file in a stack file, as the `file:` of a secret"
         why = "the file contains encrypted secrets, not a stack"
         raise StackdError("spec.yaml.no_stack", why, position=Position(file), hint=hint)
     if _SECTION.search(text):

@@ -90,7 +90,10 @@ class LoadedStack:
     env_file_format: str = DOCKER_FORMAT
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
-        """Return an error for each key that the cluster refuses, unless the service is already deployed without it."""
+        """Return an error for each unsupported Compose key.
+
+        The cluster refuses these keys, unless the service was already deployed while they were ignored.
+        """
         return tuple(
             Problem(UNSUPPORTED, f"{path}: {key.value} is not supported", self.sources.position(path), key.reason)
             for service in self.spec.services
@@ -120,7 +123,7 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
 
 
 def _with_built_images(loaded: LoadedDocument, builds: Mapping[str, BuildDocument]) -> StackDocument:
-    """Return the document with the image STACK-SERVICE, as in Compose, for each service in `builds` that names none."""
+    """Return the document with a default image name, STACK-SERVICE as in Compose, for each service in `builds` without one."""
     services = dict(loaded.document.services)
     for name in builds:
         default = built_image_name(stack_name(loaded.document, loaded.around, loaded.problems), name)
@@ -184,7 +187,7 @@ def scan(source: SourceText, read: Callable[[Iterator[Event]], T]) -> T:
 def _text(text: bytes, file: str) -> str:
     if len(text) > MAX_BYTES:
         message = f"the file is {len(text)} bytes; the limit is {MAX_BYTES}"
-        raise StackdError("spec.limit.size", message, position=Position(file), hint="split it into several stacks")
+        raise StackdError("spec.limit.size", message, position=Position(file), hint="split the file into several stacks")
     return decoded(text, file)
 
 
@@ -192,7 +195,7 @@ def _check_characters(source: SourceText) -> None:
     found = _UNPRINTABLE.search(source.text)
     if found is not None:
         message = f"the character U+{ord(found[0]):04X} is not allowed in a stack file"
-        hint = 'write it as an escape in double quotes, such as "\\x1b"'
+        hint = 'write the character as an escape in double quotes, such as "\\x1b"'
         if found[0] == "\0":
             hint = "the file is corrupt from here on, or continues in UTF-16 (as written by >> on Windows): save it as UTF-8"
         raise StackdError("spec.yaml.character", message, position=source.place(found.start()), hint=hint)

@@ -84,7 +84,7 @@ def mount_target(text: str) -> str:
         raise _bad(text, "is not an absolute path in the container", "start the target with /")
     normal = "/" + posixpath.normpath(text).lstrip("/")
     if normal == "/":
-        raise _bad(text, "would replace the container's root directory", "mount it on a subdirectory")
+        raise _bad(text, "would replace the container's root directory", "use a subdirectory as the mount target")
     return normal
 
 

@@ -26,7 +26,10 @@ class RunSettings(Record):
 
 
 class RunDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """The long form of `x-stackd.run` as it is written. The defaults stand for absent keys, which an override file keeps."""
+    """The mapping form of `x-stackd.run` as written in a stack file.
+
+    A field at its default means that the key is absent, so merging an override file leaves the base value.
+    """
 
     schedule: str = ""
     time_zone: str = ""
@@ -34,7 +37,10 @@ class RunDocument(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def run_settings(written: str | RunDocument) -> RunSettings | None:
-    """Return the settings for a value of `x-stackd.run`, or None if deployments run the job."""
+    """Convert `x-stackd.run` to the settings of a scheduled or manually started job.
+
+    Return None if the job runs on deployment instead.
+    """
     if isinstance(written, str):
         return RunSettings() if written == BY_HAND else None
     return RunSettings(

@@ -322,7 +322,9 @@ CONTAINER = "container"
 DOCKER, PROCESS = "docker", "process"
 
 AUTO = "auto"
-"""The value of `x-stackd.executor` that lets a node without Docker Engine run the command on its own files."""
+"""The value of `x-stackd.executor` that lets a node without Docker Engine run the command directly on the host, without an
+image.
+"""
 
 EXECUTORS = (DOCKER, PROCESS, CONTAINER, AUTO)
 
@@ -526,8 +528,9 @@ class ServiceSettings(Record):
 
 
 class KeyEffect(enum.StrEnum):
-    """A Compose key's effect on a service: it only adds names or information, changes what the service can reach or how it is
-    reached, gives access to the host, or can't be honored. SEED stands for the changed files of a seeded volume.
+    """The kind of effect that a Compose key has on a service: it only adds names or information, changes the service's
+    connectivity, gives access to the host, or is unsupported. SEED means that the git files from which a volume was initially
+    populated have changed.
     """
 
     NAMES = "names"

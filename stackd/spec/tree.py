@@ -260,7 +260,7 @@ class _Builder:
         if "\0" in event.text:
             message = "NUL bytes are not allowed in a stack file, even as an escape"
             self._problems.error(
-                "spec.yaml.character", message, self._position(event), "remove it: a NUL byte cannot be passed to a program"
+                "spec.yaml.character", message, self._position(event), "remove the NUL byte: it cannot be passed to a program"
             )
         if not event.text.isascii():
             self._check_lookalikes(event)
@@ -324,9 +324,7 @@ class _Builder:
     def _count(self, values: int, event: Event) -> None:
         self._values += values
         if self._values > MAX_VALUES:
-            message = (
-                f"the file has more than {MAX_VALUES} values, counting each use of an alias and long strings several times"
-            )
+            message = f"the file has more than {MAX_VALUES} values (aliases are expanded, and a long string counts as several)"
             self._fail(event, "spec.limit.values", message, "split the stack, or use fewer aliases inside of anchors")
 
     def _check_depth(self, levels: int, event: Event) -> None:

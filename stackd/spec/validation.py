@@ -98,10 +98,10 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
     yield from _invalid_kernel_settings(spec)
     memory, swap = spec.limits.memory_bytes, spec.limits.memory_swap_bytes
     if swap and (not memory or 0 < swap < memory):
-        message = "the service's memswap_limit needs a memory limit that is not larger; change both in its stack file"
+        message = "the service's memswap_limit needs a memory limit of the same size or smaller; change both in its stack file"
         yield InvalidValue("spec.resources.conflict", message)
     if spec.network_of and (spec.networks or spec.ports):
-        message = f"a service in the network of {shortened(spec.network_of)} cannot have networks or ports of its own"
+        message = f"a service that shares the network of {shortened(spec.network_of)} cannot have networks or ports of its own"
         yield InvalidValue("spec.key.unsupported", message)
     if not all(1 <= port <= LARGEST_PORT for port in settings.exposed_ports):
         yield InvalidValue(RANGE, f"exposed ports must be between 1 and {LARGEST_PORT}")

@@ -1,4 +1,4 @@
-"""Checks that the services with a canary can have one."""
+"""Checks that services with a canary deployment have no settings that keep old and new tasks from running side by side."""
 
 from __future__ import annotations
 

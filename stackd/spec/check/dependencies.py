@@ -31,7 +31,7 @@ def _report_undefined(
     path = f"{service.path}.depends_on"
     near = nearest(name, document.services)
     message = f'{path}: undefined service "{name}"'
-    hint = f'did you mean "{near}"?' if near else "remove it, or define the service"
+    hint = f'did you mean "{near}"?' if near else "remove the dependency, or define the service"
     if name in document.inactive:
         message = f'{path}: the service "{name}" has no active profile'
         hint = "add one of its profiles to COMPOSE_PROFILES, or set required: false"

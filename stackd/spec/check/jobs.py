@@ -14,7 +14,9 @@ _CRONJOB_WORDS = {"@midnight": "@daily", "@yearly": "0 0 1 1 *", "@annually": "0
 
 
 def check_jobs(document: StackDocument, problems: PathProblems) -> None:
-    """Report triggered jobs that could never run, dependencies on such jobs, and schedules in swarm-cronjob's labels."""
+    """Report scheduled or manually started jobs that could never run, dependencies on such jobs, and schedules given in
+    swarm-cronjob's labels.
+    """
     triggered = {name for name, service in document.services.items() if service.extension.trigger is not None}
     for service in document.services.values():
         if service.name in triggered:

@@ -154,12 +154,14 @@ class _Listeners:
 
 
 def _family(port: PortDocument) -> str:
-    """Return the pseudo-address under which all ports of the same IP version are recorded."""
+    """Return the placeholder address under which the duplicate port check records all ports of the same IP version."""
     return "IPv6" if ":" in port.host_ip else "IPv4"
 
 
 def _overlapping(port: PortDocument) -> tuple[str, ...]:
-    """Return the addresses and pseudo-addresses on which another use of the port's number conflicts with it."""
+    """Return the host addresses, including the wildcard placeholders, on which publishing the same port number would conflict
+    with this port.
+    """
     if port.host_ip in ("", EVERY_IPV4):
         return (_family(port),) if port.host_ip else (_ANY_ADDRESS,)
     return (port.host_ip, "") if ":" in port.host_ip else (port.host_ip, "", EVERY_IPV4)

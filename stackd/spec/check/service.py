@@ -73,7 +73,9 @@ class _Checker:
         if self._service.extension.run and mode not in JOB_MODES:
             path = f"{self._path}.x-stackd.run"
             message = f"{path} has no effect: the service is not a job"
-            self._problems.key_warning("spec.key.ignored", message, path, "remove it, or set deploy.mode: replicated-job")
+            self._problems.key_warning(
+                "spec.key.ignored", message, path, "remove x-stackd.run, or set deploy.mode: replicated-job"
+            )
 
     def check_restart(self) -> None:
         """Warn about `restart: "no"`, which the Docker CLI treats as unset, so tasks are still restarted."""
@@ -128,8 +130,11 @@ class _Checker:
                 self._problems.key_error("spec.resources.exceeded", message, path, "raise the limit or lower the reservation")
         swap = limits.memory_swap_bytes
         if swap and (not limits.memory_bytes or 0 < swap < limits.memory_bytes):
-            at, hint = f"{self._path}.memswap_limit", "it limits memory and swap together: set mem_limit to at most this size"
-            self._problems.error("spec.resources.conflict", f"{at} needs a memory limit that is not larger", at, hint)
+            at, hint = (
+                f"{self._path}.memswap_limit",
+                "memswap_limit covers memory and swap together: set mem_limit to at most that size",
+            )
+            self._problems.error("spec.resources.conflict", f"{at} needs a memory limit of the same size or smaller", at, hint)
 
     def check_synonyms(self) -> None:
         """Report service-level keys, such as `mem_limit`, that contradict the key under `deploy` with the same meaning."""
@@ -150,14 +155,14 @@ class _Checker:
         ):
             if value is not None and other is not None and value != other:
                 message = f"{self._path}.{name} conflicts with {self._path}.deploy.{other_name}"
-                self._problems.error("spec.resources.conflict", message, f"{self._path}.{name}", "remove one of them")
+                self._problems.error("spec.resources.conflict", message, f"{self._path}.{name}", "remove one of the two keys")
 
     def check_healthcheck(self, item: HealthcheckDocument) -> None:
         """Validate `healthcheck`. Docker Engine rejects durations below 1 ms, except 0 for the default (semantics 27)."""
         path = f"{self._path}.healthcheck"
         if item.disable and item.test and item.test != ("NONE",):
             message = f"{path} sets both test and disable"
-            self._problems.key_error("spec.healthcheck.bad", message, f"{path}.disable", "remove one of them")
+            self._problems.key_error("spec.healthcheck.bad", message, f"{path}.disable", "remove either test or disable")
         for name in ("interval", "timeout", "start_period", "start_interval"):
             if 0 < (getattr(item, name) or 0) < MILLISECOND:
                 at = f"{path}.{name}"

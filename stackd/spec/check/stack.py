@@ -73,7 +73,10 @@ def _check_names(stack: str, section: str, items: Mapping[str, Named], problems:
         if other != key:
             message = f"{section}.{key} and {section}.{other} have the same name in the cluster"
             problems.key_error(
-                "spec.name.taken", message, f"{section}.{key}", "define it once and reference it from both places"
+                "spec.name.taken",
+                message,
+                f"{section}.{key}",
+                "keep one of the two definitions, and reference that one everywhere",
             )
 
 

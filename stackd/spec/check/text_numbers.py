@@ -39,5 +39,5 @@ def _report(path: str, values: Mapping[str, str], found: Iterable[InvalidValue],
                 one.code,
                 message,
                 at,
-                "correct the number: it is accepted only if the deployed object already has the same value",
+                "use a number in the valid range; this one is accepted only if the deployed service or network already has it",
             )

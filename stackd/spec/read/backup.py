@@ -23,7 +23,9 @@ def read_backup(value: Value) -> BackupSettings | None:
     before = fields.read("before", Value.text, "")
     stops = fields.read("hold", lambda field: field.choice(_HOLDS), "") == "stop"
     if before and stops:
-        fields["hold"].meaning_error("spec.backup.hold", "`hold: stop` cannot be combined with `before`", "remove one of them")
+        fields["hold"].meaning_error(
+            "spec.backup.hold", "`hold: stop` cannot be combined with `before`", "remove either `hold` or `before`"
+        )
     return BackupSettings(
         schedule=fields.read("schedule", lambda field: field.sound_text(parse_schedule), ""),
         time_zone=fields.read("time_zone", lambda field: field.sound_text(load_time_zone), "") or "UTC",

@@ -41,7 +41,9 @@ BUILD = frozenset(["context", "dockerfile", "args", "labels", "cache_from", "ext
 may build.
 """
 
-DEPENDENCY = _keys("condition required", ignored={"restart": "a service is not restarted when its dependencies are"})
+DEPENDENCY = _keys(
+    "condition required", ignored={"restart": "a service is not restarted when one of its dependencies restarts"}
+)
 
 HEALTHCHECK = _keys("test interval timeout start_period start_interval retries disable")
 
@@ -132,8 +134,8 @@ CONFIG = _keys(f"name file content environment external labels template_driver {
 
 SECRET = _keys(f"name file content environment external labels driver driver_opts template_driver {EXTENSION}")
 
-_APPROVAL = "set it in .stackd.yaml in the source's root: stacks: {STACK: {approval: manual}}"
-_PRUNE = "set it in .stackd.yaml in the source's root: stacks: {STACK: {prune: manual}}; volumes are never removed"
+_APPROVAL = "set approval in the repository's .stackd.yaml: stacks: {STACK: {approval: manual}}"
+_PRUNE = "set prune in the repository's .stackd.yaml: stacks: {STACK: {prune: manual}}; volumes are never removed"
 _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condition to the depends_on of later services"
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
@@ -148,7 +150,7 @@ STACK_EXTENSION = _keys(
 
 SERVICE_EXTENSION = _keys(
     "executor fence pin_image drain drain_time docker_socket volumes update run backup confirm route",
-    moved_from="remove it: a renamed service keeps the data in its volumes",
+    moved_from="remove moved_from: a renamed service keeps the data in its volumes",
     approval=_APPROVAL,
     health_gate=_ORDER,
     hooks=_JOBS,
@@ -165,7 +167,7 @@ ROUTE = _keys(
     " middlewares",
     elsewhere={
         "drain": "use drain_time, at the same level as route",
-        "websocket": "remove it: WebSockets work without configuration",
+        "websocket": "remove the key: WebSockets work without configuration",
     },
 )
 
@@ -182,7 +184,7 @@ BACKUP_KEEP = _keys("last daily weekly monthly")
 OBJECT_EXTENSION = _keys(
     "",
     moved_from="keep the old name with `name: OLD_NAME`",
-    prune="remove it: volumes are never pruned, and other objects are removed once unused",
+    prune="remove prune: volumes are never pruned, and other objects are removed once unused",
 )
 
 _DEPLOY = _keys("mode replicas endpoint_mode update_config rollback_config restart_policy resources placement labels")
@@ -191,9 +193,9 @@ _SERVICE_WITHOUT_EFFECT = {
     "attach": "use `stackd service logs` to see the output of all tasks",
     "build": "only `stackd apply --build` builds images",
     "cgroup_parent": "the container runtime manages the cgroups of tasks",
-    "develop": "it is only used by `docker compose watch`",
+    "develop": "only `docker compose watch` uses this key",
     "external_links": "services on the same network reach each other by name",
-    "mem_swappiness": "the node's setting applies, as with Docker on cgroup v2",
+    "mem_swappiness": "the node's swappiness setting applies, as with Docker on cgroup v2",
 }
 
 SERVICE = _keys(
@@ -219,13 +221,13 @@ SERVICE = _keys(
 )
 
 DEPLOY = replace(
-    _DEPLOY, elsewhere=dict.fromkeys(SERVICE.known, "move it out of deploy, to the service level") | _WITHIN_DEPLOY
+    _DEPLOY, elsewhere=dict.fromkeys(SERVICE.known, "move the key out of deploy, to the service level") | _WITHIN_DEPLOY
 )
 
 STACK = _keys(
     f"version name include services networks volumes configs secrets {EXTENSION}",
     "models",
-    elsewhere=dict.fromkeys(SERVICE.known, "move it into a service, under services")
+    elsewhere=dict.fromkeys(SERVICE.known, "move the key into a service, under services")
     | dict.fromkeys(
         ("apiVersion", "kind", "metadata", "spec"), "this looks like a Kubernetes manifest; stack files use the Compose format"
     ),

@@ -22,7 +22,7 @@ def read_cpus(value: Value) -> str:
     """Validate a `cpus` value and return it as written."""
     text = written(value, shorthand.nano_cpus)
     if 0 < shorthand.parse_or_default(shorthand.nano_cpus, text, 0) < _MIN_NANO_CPUS:
-        value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 0.001", "omit it for no limit")
+        value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 0.001", "omit cpus for no limit")
     return text
 
 
@@ -74,7 +74,9 @@ def read_device_requests(value: Value) -> tuple[DeviceRequestDocument, ...]:
 def _device_request(value: Value) -> DeviceRequestDocument:
     fields = value.fields(keys.DEVICE_REQUEST)
     if "count" in fields and "device_ids" in fields:
-        value.meaning_error("spec.device.bad", f"{value.path} has both count and device_ids", "remove one of them")
+        value.meaning_error(
+            "spec.device.bad", f"{value.path} has both count and device_ids", "remove either count or device_ids"
+        )
     return DeviceRequestDocument(
         capabilities=fields.read("capabilities", Value.texts, ()),
         driver=fields.read("driver", Value.text, ""),

@@ -12,7 +12,7 @@ _WORDS = ("on-change", "each-deploy", BY_HAND)
 
 
 def read_run(value: Value) -> str | RunDocument:
-    """Read the short form, which is one word, or the long form with a schedule."""
+    """Read `x-stackd.run`, which says when a job runs: either a single keyword, or a mapping with a schedule."""
     if value.is_mapping():
         return _read_settings(value)
     if value.is_text() and (value.text().startswith("@") or len(value.text().split()) > 1):

@@ -308,10 +308,10 @@ class Value:
         location = f"under {self.path}" if self.path else "at the top level"
         hint: str | None
         if name == EXTENSION:
-            hint = "move it to the top level, or into a service, network, volume, config or secret"
+            hint = "move x-stackd to the top level, or into a service, network, volume, config or secret"
             value.key_error("spec.key.unknown", f'the key "{name}" is not allowed {location}', hint)
         elif name in keys.later:
-            hint = keys.later[name] or "remove it, or move it under a key that starts with x-"
+            hint = keys.later[name] or "remove the key, or move it under a key that starts with x-"
             value.key_error("spec.key.unsupported", f'the key "{name}" {location} is not supported yet', hint)
         else:
             near = (

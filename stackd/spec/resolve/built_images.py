@@ -1,4 +1,7 @@
-"""Names the images of `build` services in stacks that are read as Compose reads them. Nodes never build."""
+"""Names the images of services that have a `build` section, in stacks that use Docker Compose semantics.
+
+Nodes never build images.
+"""
 
 from __future__ import annotations
 

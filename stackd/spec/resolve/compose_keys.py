@@ -37,7 +37,10 @@ _NETWORK_KEYS = ("networks", "ports", "hostname", "dns", "extra_hosts")
 
 
 def compose_keys_of(document: StackDocument, stack: str, problems: PathProblems) -> dict[str, tuple[ComposeKey, ...]]:
-    """Return the formerly ignored keys of each service. The alias of a link is a key of the service that it points to."""
+    """Return, for each service, its Compose keys that earlier releases ignored, such as `network_mode`.
+
+    A `links` alias is listed under the service that it points to.
+    """
     found = {
         name: [*_own_keys(service, document, stack), *_mac_addresses(service, document, stack, problems)]
         for name, service in document.services.items()
@@ -84,7 +87,9 @@ def _network_mode(service: ServiceDocument, document: StackDocument) -> ComposeK
 
 
 def _shared_network(service: ServiceDocument, document: StackDocument) -> ComposeKey:
-    """Return the key for `network_mode: service:NAME`, or for `container:NAME` with the `container_name` of a service."""
+    """Resolve `network_mode: service:NAME` or `container:NAME` to the service whose network namespace is shared, and return it
+    as a ComposeKey. The result is marked unsupported if sharing is impossible.
+    """
     mode, owner = service.network_mode, document.service_for(service.network_mode)
     if owner is None:
         return _unsupported("network_mode", mode, "name a service of the same stack; move it here if another stack has it")
@@ -158,9 +163,10 @@ def _address_obstacle(text: str, version: int, network: NetworkDocument) -> str:
 def _mac_addresses(
     service: ServiceDocument, document: StackDocument, stack: str, problems: PathProblems
 ) -> Iterator[ComposeKey]:
-    """Yield a key for each network on which the service sets a MAC address. The service's own key is for its first network.
+    """Yield a ComposeKey for each network on which the service sets a MAC address. A service-level `mac_address` applies to its
+    first network.
 
-    If the address can't be used, that is only a warning on a network where no other machine would see it.
+    An unusable address causes only a warning if no other machine would see it on that network.
     """
     for index, (key, attachment) in enumerate(sorted(networks_of(service).items())):
         own = attachment.mac_address if attachment is not None else ""
@@ -186,7 +192,7 @@ def _mac_obstacle(address: str, service: ServiceDocument) -> str:
 
 
 def _replica_obstacle(service: ServiceDocument) -> str:
-    """Return why two tasks of `service` would need a fixed address at the same time, or ""."""
+    """Return the reason why `service` can't have a fixed IP or MAC address, such as several replicas, or "" if it can."""
     settings = settings_of(service)
     if settings.mode in GLOBAL_MODES or settings.replicas > 1:
         return "only one task can have the address; use a single replica, or connect by service name"
@@ -205,8 +211,9 @@ def _exposed_ports(entries: tuple[str, ...]) -> list[int]:
 
 
 def _links(document: StackDocument) -> Iterator[tuple[str, ComposeKey]]:
-    """Yield a key for each `SERVICE:ALIAS` link, with the name of the service that gets the key. An alias is visible to the
-    whole network, so it must not name two services.
+    """Yield a ComposeKey for each `SERVICE:ALIAS` entry of `links`, with the name of the service that it applies to.
+
+    An alias is visible to the whole network, so it must not name two services.
     """
     taken = {name: name for name in document.services}
     for service in document.services.values():

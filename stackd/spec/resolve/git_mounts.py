@@ -23,7 +23,10 @@ from stackd.spec.shorthand import MAX_OBJECT_NAME
 from stackd.spec.stack import Mount, MountType
 
 _FILE_NAME = re.compile(r".*\.(?:cfg|cnf|conf|crt|db|env|ini|json|key|log|pem|php|py|sh|sock|sqlite3?|toml|txt|xml|ya?ml)")
-"""Matches a path that is probably a file. If git doesn't have it, an empty volume in its place would only hide the mistake."""
+"""Matches a bind mount source that looks like a file name.
+
+If such a path is missing from the commit, replacing it with an empty volume would only hide the mistake.
+"""
 
 
 class GitMounts:
@@ -46,7 +49,7 @@ class GitMounts:
         mounts = [item.value for service in document.services.values() for item in service.volumes]
         mounted = {one.source for one in mounts if one.type == MountType.VOLUME}
         self._owners = {name_of(stack, key, one): f"volumes.{key}" for key, one in document.volumes.items() if key in mounted}
-        """The owner of each volume name: a volume that a service mounts, or a directory."""
+        """The named volume or bind-mounted directory that uses each volume name, for detecting name collisions."""
         self._written = {
             posixpath.normpath(one.source)
             for one in mounts
@@ -63,7 +66,10 @@ class GitMounts:
                 if not mount.read_only:
                     message = f'{said.path}: "{mount.source}" is a file from git, so it is mounted read-only'
                     self._problems.warning(
-                        "spec.mount.read_only", message, said.path, "if the service writes to it, mount its directory"
+                        "spec.mount.read_only",
+                        message,
+                        said.path,
+                        "if the service writes to the file, mount the file's directory instead",
                     )
                 return with_packed_content(mount, path, self._pack(mount.source))
             return self._volume(mount, path, top)
@@ -72,8 +78,9 @@ class GitMounts:
             return mount
 
     def _written_top(self, path: str) -> str | None:
-        """Return the outermost path at or above `path` that a service writes to, or None. The stack's own directory and its
-        parents don't count for the paths in them.
+        """Return the outermost directory that contains or equals `path` and that a service mounts as writable, or None.
+
+        A mount of the stack's own directory or of one of its parents doesn't make the paths inside it count as writable.
         """
         parts = path.split("/")
         above = ("/".join(parts[:length]) for length in range(1, len(parts)) if parts[length - 1] != "..")

@@ -169,8 +169,8 @@ class ReferenceResolver:
         return self._references("secret", SECRETS_FOLDER, service.secrets, self._document.secrets, {})
 
     def route_secrets(self, routes: tuple[Route, ...]) -> tuple[Route, ...]:
-        """Return HTTP routes in which `users` has the cluster-wide name of a secret that the stack file declares. Any other
-        name is that of a secret in the cluster.
+        """Resolve the secret named in each HTTP route's `users` (basic authentication) to its cluster-wide name, and return the
+        routes. A name that the stack file doesn't declare refers to an existing secret in the cluster.
         """
         known = self._document.secrets
         names = {one.users: name_of(self._stack, one.users, known[one.users]) for one in routes if one.users in known}
@@ -242,4 +242,4 @@ def _target(text: str) -> str:
 
 def _undefined_hint(kind: str, key: str, names: list[str]) -> str:
     near = nearest(key, names)
-    return f'did you mean "{near}"?' if near else f"define it at the top level, under {kind}s"
+    return f'did you mean "{near}"?' if near else f"define the {kind} at the top level, under {kind}s"

@@ -185,7 +185,10 @@ class _Resolver:
         ]
 
     def _needed(self, section: str) -> Iterable[tuple[str, FileObjectDocument]]:
-        """Return the stack's own `configs` or `secrets`, except those that lack their file and belong to inactive profiles."""
+        """Return the stack's non-external `configs` or `secrets`.
+
+        Skip those whose file is missing and that only services of inactive profiles use.
+        """
         optional = {key for kind, key in self._document.inactive_files if kind == section}
         own = _own(getattr(self._document, section))
         return [(key, item) for key, item in own if key not in optional or not self.contents.is_missing(item)]

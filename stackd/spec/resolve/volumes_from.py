@@ -39,7 +39,10 @@ class _Expander:
         self._known: dict[str, Mounts] = {}
 
     def mounts_of(self, service: ServiceDocument, chain: tuple[str, ...]) -> Mounts:
-        """Return a service's inherited mounts and its own, which win. `chain` has the services that inherit from it."""
+        """Return the mounts that a service inherits through `volumes_from`, overridden by its own.
+
+        `chain` has the services that inherit from it.
+        """
         if service.name not in self._known:
             inherited = {
                 mount.value.target: mount

@@ -1,4 +1,7 @@
-"""Reads a service's labels for caddy-docker-proxy into routers. A snippet, `(name)`, is a middleware that `import` names."""
+"""Converts a service's caddy-docker-proxy labels to HTTP routers.
+
+A Caddy snippet, `(name)`, becomes a middleware, which `import` refers to.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,10 @@ _ORDER = re.compile(r"^\d+_|_\d+$")
 _WORD = re.compile(r'\{\{[^{}]*\}\}|"([^"]*)"|`([^`]*)`|\S+')
 _UPSTREAMS = re.compile(r"\{\{\s*upstreams(?:\s+(https?|h2c))?()(?:\s+(\d+))?\s*\}\}")
 _NAMED_UPSTREAM = re.compile(r"(?:(https?|h2c)://)?([A-Za-z][\w.-]*)(?::(\d+))?", re.ASCII)
-"""Both patterns capture the scheme, the host name and the port."""
+"""Matches a Caddy upstream given by host name.
+
+Like the pattern for `{{upstreams}}`, it captures the scheme, the host name and the port.
+"""
 
 _ADDRESS = re.compile(r"(?:(https?)://)?([^/:]+)(?::(80|443))?/?")
 _MAX_DEPTH = 8
@@ -35,12 +41,12 @@ _LOG_DIRECTIVES = ("log", "log_append", "log_name", "log_skip", "skip_log")
 _AUTOMATIC_PROXY_OPTIONS = ("flush_interval", "health_", "lb_", "transport", "trusted_proxies")
 _PRIVATE_RANGES = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "127.0.0.0/8", "fd00::/8", "::1/128")
 _STATUSES = {"": 302, "temporary": 302, "permanent": 301, "301": 301, "302": 302, "303": 303, "307": 307, "308": 308}
-_HINT = "remove it, or use x-stackd.route with its keys for rules"
+_HINT = "remove the label, or configure the route with x-stackd.route instead"
 
 
 @dataclass(slots=True)
 class _Directive:
-    """One line of the Caddyfile that the labels stand for, with its block."""
+    """One directive of the Caddyfile that a service's Caddy labels describe, with its nested block."""
 
     name: str
     label: str
@@ -142,12 +148,15 @@ class _Site:
         self._site = site
         self._matchers: dict[str, _Directive] = {}
         self._fallback: list[Rules] = []
-        """The rules of the `handle` without a matcher."""
+        """The rules of the site's catch-all Caddy `handle` block, which has no matcher."""
         self._is_in_fallback = False
         self._read_block(site, _ROOT)
 
     def routers(self) -> Iterator[Router]:
-        """Yield a router without a host name for each path that leads somewhere. A path inherits from the paths above it."""
+        """Yield an HTTP router, without a host name yet, for each path of the Caddy site that has a backend or a redirect.
+
+        A path inherits the rules of its parent paths.
+        """
         served = 0
         for (path, match), own in self.scopes.items():
             above = [scope for key, scope in sorted(self.scopes.items()) if scope is own or _covers(key, path)]
@@ -184,7 +193,7 @@ class _Site:
                     self._read_directive(directive, words[has_matcher:], one, scope)
 
     def _matched(self, directive: _Directive, word: str, outer: _Path) -> tuple[list[_Path], tuple[str, ...], bool]:
-        """Return the paths and client networks that a matcher selects, and whether it selects the clients outside of them."""
+        """Return the paths and client IP ranges that a Caddy matcher selects, and whether the IP ranges are negated."""
         if word == "*":
             return [outer], (), False
         if word.startswith("/"):

@@ -16,7 +16,7 @@ from stackd.spec.routing.values import location
 
 _TOKEN = re.compile(r"(?:\\[./-]|\.|\[\^?[\w./\\-]{1,20}\]|[\w:/-])[*+?]?|\((?:\?:)?|\)\??|[|^$]", re.ASCII)
 _MAX_LENGTH, _MAX_REPEATS, _MAX_CHOICES = 200, 2, 6
-"""Limits that keep backtracking short. No group may repeat."""
+"""Limits on the size of a `redirectregex` expression, which keep backtracking short. No group may repeat."""
 
 _PATH_PART = re.compile(r"/((?:[\w./-]|\((?:\?:)?[\w.|-]+\))+?)(?:/\??)?")
 _ANY_SEGMENT = re.compile(r"/\(?\[[\w-]+\][*+]\)?")
@@ -68,7 +68,9 @@ def redirects_for(rule: RegexRedirect, host: str, path: str) -> tuple[Redirect, 
 
 
 def _path_part(regex: str) -> str:
-    """Return the part of an expression that follows the host name, without escapes, `$` and the ends of enclosing groups."""
+    """Return the path part of a `redirectregex` expression, which follows the host name, without escapes, `$` and the closing
+    parentheses of enclosing groups.
+    """
     rest = regex.replace("\\", "").replace("$", "").replace("[^/]", ".").split("://", 1)[-1]
     tail = re.sub(r"^.*?(?=\(?/|$)", "", rest, count=1)
     while tail.endswith(")") and tail.count(")") > tail.count("("):
@@ -103,5 +105,5 @@ def _alternatives(text: str) -> list[str]:
 
 
 def _too_complex(regex: str) -> StackdError:
-    message = f'the expression "{regex[:80]}" redirects neither a whole host name nor fixed paths'
+    message = f'the expression "{regex[:80]}" is not supported: it must redirect a whole host name or fixed paths'
     return StackdError("spec.route.bad", message, hint="use x-stackd.route with `redirect: HOST`, or redirect in the service")

@@ -11,7 +11,9 @@ from stackd.spec.stack import Route
 
 
 class PathMatch(enum.StrEnum):
-    """The way a route's path is compared with a request's: /api matches /api/x by segments, and also /apix as text."""
+    """The way a route's path prefix is compared with a request's path: by whole segments (/api matches /api/x), or as plain
+    text (/api also matches /apix).
+    """
 
     SEGMENTS = "segments"
     TEXT = "text"
@@ -19,14 +21,14 @@ class PathMatch(enum.StrEnum):
 
 
 class Unsupported(NamedTuple):
-    """Something in a service's routing that stackd cannot do, and what to write instead."""
+    """A routing setting of a service that stackd doesn't support, with a hint on what to write instead."""
 
     message: str
     hint: str
 
 
 class Middleware(NamedTuple):
-    """A named set of rules. `chain` names further middlewares.
+    """A named, reusable set of rules for HTTP routes, like a Traefik middleware. `chain` names further middlewares.
 
     A route that uses a middleware with a `problem` is not served. `skipped` lists settings that stackd ignores, none of which
     restricts access.
@@ -74,7 +76,7 @@ class Routing(NamedTuple):
 
     @property
     def routes(self) -> tuple[Route, ...]:
-        """Return the host names and paths that the service claims, each once."""
+        """Return the distinct host name and path combinations that are routed to the service."""
         usable = sorted((one for one in self.routers if one.unusable is None), key=lambda one: one.terminates_tls)
         routes = {(one.route.host, one.route.path): one.route for one in usable}
         return tuple(routes[key] for key in sorted(routes))

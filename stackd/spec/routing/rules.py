@@ -87,7 +87,7 @@ class Rules(Record):
 
     @property
     def access(self) -> Rules:
-        """Return only the rules that decide who may use the route."""
+        """Return only the route's access control rules, such as IP allowlists and authentication."""
         return Rules(allow=self.allow, basic_auth=self.basic_auth, forward_auth=self.forward_auth)
 
     @property
@@ -96,7 +96,7 @@ class Rules(Record):
 
     @property
     def redirects_everything(self) -> bool:
-        """Return True if no request reaches a task."""
+        """Return True if the route redirects all requests, so that none reaches a task."""
         return any(not redirect.path for redirect in self.redirects)
 
     @property
@@ -134,7 +134,10 @@ def rules_of(route: Route) -> Rules:
 
 
 def combine(parts: Iterable[Rules]) -> Rules:
-    """Return the rules that have the effect of all `parts`. Raises StackdError if two of them authenticate in the same way."""
+    """Merge several sets of HTTP route rules into one.
+
+    Raises StackdError if two of them set basic authentication, or two set forward authentication.
+    """
     combined = NO_RULES
     for part in parts:
         changes = {}
@@ -143,7 +146,7 @@ def combine(parts: Iterable[Rules]) -> Rules:
             if not value or value == before:
                 continue
             if before and name in ("basic_auth", "forward_auth"):
-                raise StackdError("spec.route.bad", f"it has {_NAMES.get(name, name)} twice", hint="remove one of them")
+                raise StackdError("spec.route.bad", f"the route has {_NAMES.get(name, name)} twice", hint="remove one of them")
             changes[name] = before + value if isinstance(value, tuple) else value
         combined = msgspec.structs.replace(combined, **changes)
     return combined

@@ -67,7 +67,11 @@ def read_traefik(labels: Mapping[str, str]) -> Routing:
         found += _routers(frontend.label, frontend.label, frontend.router, {frontend.label: frontend.service})
         middlewares |= middlewares_in(frontend.middlewares)
     if v1_labels and (routers or not found):
-        hint = "remove them: the routers of the later version apply" if routers else "add traefik.frontend.rule=Host:NAME"
+        hint = (
+            "remove the Traefik 1 labels: the traefik.http.routers labels apply"
+            if routers
+            else "add traefik.frontend.rule=Host:NAME"
+        )
         skipped.append(Unsupported(f"these labels of Traefik 1 are ignored: {', '.join(v1_labels)}", hint))
     return Routing(tuple(found), tuple(middlewares.items()), tuple(skipped))
 
@@ -138,7 +142,7 @@ def _backend(router: str, written: str, services: Mapping[str, Mapping[str, str]
         if name.endswith("@internal"):
             raise StackdError("spec.route.bad", f"{name} exists only inside Traefik", hint="remove the router")
         hint = f"move the router's labels to the service that should get the requests, or {_ROUTE_HINT}"
-        raise StackdError("spec.route.bad", f'its Traefik service "{name}" is not defined in these labels', hint=hint)
+        raise StackdError("spec.route.bad", f'the Traefik service "{name}" is not defined in these labels', hint=hint)
     options = services[name]
     if "server.port" not in options and "server.url" in options:
         url = values.url(options["server.url"].replace("h2c://", "http://"))
@@ -149,5 +153,5 @@ def _backend(router: str, written: str, services: Mapping[str, Mapping[str, str]
     scheme = options.get("server.scheme", "http").lower()
     if port is None or scheme not in ("http", "https", "h2c"):
         hint = "set server.port to the port on which the service listens, and server.scheme to http, https or h2c"
-        raise StackdError("spec.route.bad", f'its Traefik service "{name}" has an invalid port or scheme', hint=hint)
+        raise StackdError("spec.route.bad", f'the Traefik service "{name}" has an invalid port or scheme', hint=hint)
     return _Backend(port, scheme)

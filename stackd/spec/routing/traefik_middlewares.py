@@ -55,9 +55,9 @@ _OPTIONAL_TYPES = {
     "contenttype": "set Content-Type in the service",
     "errors": "serve error pages from the service",
     "inflightreq": "use a ratelimit middleware",
-    "retry": "remove it: failed connections are always retried",
+    "retry": "remove the retry middleware: failed connections are always retried",
 }
-"""Types of middleware without which a route is still served, and what to do instead."""
+"""Unsupported Traefik middleware types that are skipped without blocking the route, each with a hint on what to do instead."""
 
 _INSTEAD = {
     "accesscontrolalloworigin": "list the origins in accesscontrolalloworiginlist",
@@ -68,7 +68,7 @@ _INSTEAD = {
 }
 """The hints for unsupported types and options."""
 
-_OTHERWISE = "remove it from the router, or replace it with a forwardauth middleware"
+_OTHERWISE = "remove the middleware from the router, or replace it with a forwardauth middleware"
 
 
 class _Options:
@@ -138,7 +138,9 @@ def _flatten(label: str, value: Any) -> Iterator[tuple[str, str]]:
 
 def _middleware(name: str, kinds: Mapping[str, Mapping[str, str]]) -> Middleware:
     if len(kinds) > 1:
-        return Middleware(problem=Unsupported(f"middleware {name} has more than one type", "define one for each type"))
+        return Middleware(
+            problem=Unsupported(f"middleware {name} has more than one type", "define a separate middleware for each type")
+        )
     ((kind, written),) = kinds.items()
     options = _Options(written)
     if kind == "errors" and options.text("status").startswith("401"):
@@ -181,7 +183,7 @@ def _basic_auth(options: _Options) -> Middleware:
     file, header = options.text("usersfile"), options.text("headerfield")
     if not (file.startswith(_SECRETS_FOLDER) if file else logins):
         hint = f"store the users with `stackd secret create NAME FILE`, and set usersfile to {_SECRETS_FOLDER}NAME"
-        raise _invalid("the users are neither listed nor in a secret", hint)
+        raise _invalid("basicauth needs a list of users, or a usersfile that is a secret", hint)
     auth = BasicAuth(
         secret=values.reference(file.removeprefix(_SECRETS_FOLDER)) if file else "",
         logins=logins,
@@ -198,7 +200,9 @@ def _forward_auth(options: _Options) -> Middleware:
     headers = [values.header_name(name) for name in options.items("authresponseheaders")]
     if pattern := options.text("authresponseheadersregex"):
         if (prefixes := _HEADER_PREFIXES.fullmatch(pattern)) is None:
-            raise _invalid("authresponseheadersregex is not a prefix such as ^X-Auth-", "list them in authresponseheaders")
+            raise _invalid(
+                "authresponseheadersregex is not a prefix such as ^X-Auth-", "list the headers in authresponseheaders"
+            )
         headers += (f"{values.header_name(prefix)}*" for prefix in (prefixes[1] or prefixes[2]).split("|"))
     auth = ForwardAuth(url=address, headers=tuple(headers), sign_in=values.location(sign_in) if sign_in else "")
     return Middleware(Rules(forward_auth=auth))
@@ -271,7 +275,9 @@ def _replace_path_regex(options: _Options) -> Middleware:
     if old is None or new is None or bool(old[2]) != bool(new[2]):
         raise _invalid("only expressions such as ^/old/(.*) to /new/$1 are supported", "use stripprefix and addprefix")
     if old[1] and new[1]:
-        raise _invalid("it both removes and adds a prefix", "use a stripprefix and an addprefix middleware")
+        raise _invalid(
+            "replacepathregex cannot both remove and add a path prefix", "use a stripprefix and an addprefix middleware"
+        )
     stripped = (values.path_prefix(old[1]),) if old[1] else ()
     return Middleware(Rules(strip_prefixes=stripped, add_prefix=values.path_prefix(new[1]) if new[1] else ""))
 
@@ -283,7 +289,7 @@ def _compress(options: _Options) -> Middleware:
 
 def _chain(options: _Options) -> Middleware:
     if not (names := options.items("middlewares")):
-        raise _invalid("the chain is empty", "list its middlewares")
+        raise _invalid("the middleware chain is empty", "list its middlewares")
     return Middleware(chain=tuple(names))
 
 

@@ -30,8 +30,9 @@ class Condition(NamedTuple):
 
 
 class Alternative(NamedTuple):
-    """A set of requests that a rule matches. `path` is as written, and `unsupported` names the matchers that narrow the set
-    further in a way that stackd can't.
+    """One OR branch of a Traefik rule, with the conditions that a request must meet.
+
+    `path` is as written, and `unsupported` names the branch's matchers that stackd can't evaluate.
     """
 
     host: str = ""
@@ -46,7 +47,7 @@ Conjunctions = list[tuple[Condition, ...]]
 
 
 def parse_rule(rule: str) -> list[Alternative]:
-    """Return the alternatives of which a request must match one. Raises StackdError for a syntax error."""
+    """Parse a Traefik rule into its OR branches; a request must match one of them. Raises StackdError for a syntax error."""
     merged: dict[Alternative, tuple[str, ...]] = {}
     for one in map(_alternative, _Parser(rule).parse()):  # alternatives that differ only in ClientIP become one
         key = one._replace(clients=())
@@ -126,8 +127,9 @@ class _Parser:
 
 
 def _simplified(matcher: str, argument: str) -> list[tuple[str, str]]:
-    """Return the matchers of which one must hold. A `PathRegexp` that only lists paths, such as `^/(api|admin)(/|$)`, becomes
-    `Path` or `PathPrefix` matchers.
+    """Expand a Traefik matcher into a list of alternative matchers.
+
+    A `PathRegexp` that only lists paths, such as `^/(api|admin)(/|$)`, becomes `Path` or `PathPrefix` matchers.
     """
     listed = _LISTED_PATHS.fullmatch(argument) if matcher.lower() == "pathregexp" else None
     if listed is None:

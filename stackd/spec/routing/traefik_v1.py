@@ -28,8 +28,8 @@ _MIDDLEWARE_OPTIONS = (
 
 
 class Frontend(NamedTuple):
-    """A frontend as the options of a `router` and of its `service`, and the labels of its `middlewares`. `label` is the prefix
-    of its original labels.
+    """A Traefik 1 frontend, translated to the options of a Traefik 2 `router` and `service` and the labels of its
+    `middlewares`. `label` is the prefix of its original labels.
     """
 
     label: str
@@ -39,7 +39,9 @@ class Frontend(NamedTuple):
 
 
 def is_v1_label(label: str) -> bool:
-    """Return True if `frontends_in` reads a label, or the label sets something that stackd does by itself."""
+    """Return True if this is a supported Traefik 1 label: one that is translated to a route, or that sets something that stackd
+    does automatically.
+    """
     return bool(_LABEL.fullmatch(label) or _AUTOMATIC.fullmatch(label))
 
 
@@ -59,7 +61,10 @@ def frontends_in(labels: Mapping[str, str]) -> Iterator[Frontend]:
 
 
 def _frontend(segment: str, written: Mapping[str, str]) -> Frontend:
-    """Translate one frontend. An unknown option stays an option of the router, where it blocks the route."""
+    """Translate one Traefik 1 frontend to a router.
+
+    An unknown option is kept on the router, so that the route is not served.
+    """
     options = {key.removeprefix("frontend."): value for key, value in written.items() if key.startswith("frontend.")}
     rule, middlewares = _rule(options.pop("rule", ""))
     router = {"rule": rule, "entrypoints": "http,https"}
@@ -93,7 +98,10 @@ def _middleware_option(key: str) -> str:
 
 
 def _rule(text: str) -> tuple[str, dict[str, str]]:
-    """Return a rule such as `Host:a,b;PathPrefixStrip:/c` in the later syntax, and the middleware options for its modifiers."""
+    """Translate a Traefik 1 rule such as `Host:a,b;PathPrefixStrip:/c` to Traefik 2 syntax.
+
+    Also return the middleware options that replace its modifiers, such as stripping a prefix.
+    """
     matchers, middlewares = [], {}
     for part in filter(None, map(str.strip, text.split(";"))):
         name, _, arguments = map(str.strip, part.partition(":"))

@@ -1,4 +1,4 @@
-"""Validation of a stored HTTP route, whichever entry point it came from."""
+"""Validation of an HTTP route, whether it came from a stack file or through the API."""
 
 from __future__ import annotations
 
@@ -38,7 +38,9 @@ def route_errors(route: Route) -> Iterator[StackdError]:
 
 
 def contradictions(route: Route) -> Iterator[tuple[str, StackdError]]:
-    """Yield the rules that make no sense on this route, each with its key in the stack file."""
+    """Yield an error for each setting of an HTTP route that conflicts with another or is out of range, with its key in the
+    stack file.
+    """
     if route.users and route.tls == TLS_OFF:
         yield "users", _error("`users` with `tls: off` would send passwords unencrypted", "remove `tls: off`")
     if route.redirect and route.redirect == route.host:

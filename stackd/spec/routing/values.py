@@ -51,7 +51,7 @@ def host_name(text: str) -> str:
 def path_prefix(text: str) -> str:
     """Validate a route's path prefix and strip its trailing slash."""
     if not _PATH.fullmatch(text) or "//" in text or len(text) > MAX_PATH:
-        raise _invalid(text, "path", "start it with /, as in /api")
+        raise _invalid(text, "path", "start the path with /, as in /api")
     return text.rstrip("/") or "/"
 
 
@@ -75,7 +75,7 @@ def header_name(text: str) -> str:
     if not _HEADER.fullmatch(text):
         raise _invalid(text, "header name", "use letters, digits and -")
     if text.lower() in _FRAMING_HEADERS:
-        raise _invalid(text, "header for a rule", "remove it: the proxy manages this header")
+        raise _invalid(text, "header for a rule", "remove the header: the ingress proxy manages it")
     return text
 
 

@@ -24,7 +24,7 @@ def stack(canary, *lines):
         ("{tasks: 2, time: 30s, then: wait}", CanarySettings(tasks=2, time_ns=30 * SECOND, waits=True)),
     ],
 )
-def test_canary_is_a_setting_that_replaces_no_task(written, expected):
+def test_changing_canary_settings_replaces_no_task(written, expected):
     (service,), (plain,) = load(stack(written)).spec.services, load(stack("false")).spec.services
     assert (service.settings.canary, service.task) == (expected, plain.task)
 

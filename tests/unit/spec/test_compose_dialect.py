@@ -35,17 +35,17 @@ def codes(call, *args, **options):
         ("", "docker", ""),
     ],
 )
-def test_project_name_variable_is_set_only_as_in_compose(rest, syntax, expected):
+def test_compose_project_name_variable_is_set_only_in_compose_mode(rest, syntax, expected):
     assert container("environment: ['P=${COMPOSE_PROJECT_NAME}']", rest, syntax=syntax).env == (f"P={expected}",)
 
 
-def test_working_directory_in_a_path_is_the_project_directory_even_in_an_included_file():
+def test_pwd_variable_in_a_path_is_the_project_directory_even_in_an_included_file():
     files = {"parts/a.yaml": "services: {app: {image: app, volumes: ['${PWD}/data:/data', './own:/own']}}"}
     mounts = load("include: [parts/a.yaml]", files).services[0].task.container.mounts
     assert [mount.source for mount in mounts] == ["/project/data", "/project/parts/own"]
 
 
-def test_lone_dollar_sign_is_literal_only_as_in_compose():
+def test_lone_dollar_sign_is_literal_only_in_compose_mode():
     settings = "labels: ['path=^/a$', 'cost=$$5 or $6']"
     assert container(settings).labels == (("cost", "$5 or $6"), ("path", "^/a$"))
     assert set(codes(container, settings, syntax="docker")) == {"spec.variable.syntax"}
@@ -56,7 +56,7 @@ def test_repeated_list_items_are_dropped_and_the_last_mount_of_a_target_wins():
     assert (found.env, [mount.source for mount in found.mounts]) == (("A=1",), ["/new"])
 
 
-def test_template_of_another_program_is_passed_on_and_stackds_own_is_still_checked():
+def test_go_template_for_another_program_is_passed_through_while_stackds_templates_are_validated():
     found = container("environment: {A: '{{.Title}}', B: '{{.Task.Slot}}'}")
     assert found.env == ('A={{"{{"}}.Title}}', "B={{.Task.Slot}}")
     assert codes(container, "environment: {A: '{{.Task.Slto}}'}") == ["spec.template.bad"]
@@ -71,14 +71,14 @@ def test_included_definitions_are_merged_and_the_including_file_wins():
     assert "spec.include.conflict" in codes(load, text, files, "docker")
 
 
-def test_service_whose_completion_is_awaited_is_a_job_only_as_in_compose():
+def test_service_that_others_wait_to_complete_becomes_a_job_only_in_compose_mode():
     text = "services: {app: {image: app, depends_on: {init: {condition: service_completed_successfully}}}, init: {image: app}}"
     assert [one.settings.mode for one in load(text).services] == [ServiceMode.REPLICATED, ServiceMode.REPLICATED_JOB]
     assert {one.settings.mode for one in load(text, syntax="docker").services} == {ServiceMode.REPLICATED}
 
 
 @pytest.mark.parametrize(("syntax", "expected"), [("compose", RestartCondition.NONE), ("docker", RestartCondition.ANY)])
-def test_restart_no_takes_effect_only_as_in_compose(syntax, expected):
+def test_restart_no_takes_effect_only_in_compose_mode(syntax, expected):
     assert load("services: {app: {image: app, restart: 'no'}}", syntax=syntax).services[0].task.restart.condition is expected
 
 
@@ -94,7 +94,7 @@ def test_secret_of_an_inactive_profile_needs_no_file():
     assert codes(container, "secrets: [key]", rest) == ["spec.file.missing"]
 
 
-def test_every_required_variable_of_a_value_is_reported():
+def test_every_missing_required_variable_in_one_value_is_reported():
     assert codes(container, "user: '${A:?}:${B:?}'") == ["spec.variable.required"] * 2
 
 
@@ -108,7 +108,7 @@ def test_volume_name_may_be_a_template():
 
 
 @pytest.mark.parametrize("written", ["[]", "''"])
-def test_empty_entrypoint_clears_that_of_the_image_only_as_in_compose(written):
+def test_empty_entrypoint_clears_the_images_entrypoint_only_in_compose_mode(written):
     assert container(f"entrypoint: {written}").entrypoint == ("",)
     assert container(f"entrypoint: {written}", syntax="docker").entrypoint is None
 

@@ -35,12 +35,12 @@ def test_contradicting_resource_keys_are_an_error(settings):
 
 
 @pytest.mark.parametrize("settings", ["gpus: all", "deploy: {resources: {reservations: {devices: [{capabilities: [gpu]}]}}}"])
-def test_both_ways_to_request_all_gpus_are_equal(settings):
+def test_gpus_key_and_device_reservation_for_all_gpus_are_equivalent(settings):
     assert a_service(settings).task.container.device_requests == (DeviceRequest(capabilities=("gpu",), count=-1),)
 
 
 @pytest.mark.parametrize("key", ["container_name: x", "network_mode: none", "pid: host", "expose: [1]", "ipc: service:x"])
-def test_formerly_ignored_key_is_listed_beside_an_unchanged_task_spec(key):
+def test_compose_key_that_older_releases_ignored_is_recorded_without_changing_the_task_spec(key):
     service, plain = a_service(key), a_service()
     assert (service.task, service.settings, len(service.compose_keys)) == (plain.task, plain.settings, 1)
 
@@ -62,7 +62,7 @@ def test_link_alias_becomes_a_name_of_the_linked_service():
         ("external_links: ['other:db']", "", 'the network alias "db"'),
     ],
 )
-def test_key_that_cannot_be_honored_is_reported_with_its_line_and_the_reason(settings, rest, reason):
+def test_unsupported_compose_key_is_reported_with_its_line_and_the_reason(settings, rest, reason):
     (problem,) = load(service_file(settings, rest)).unsupported_keys()
     assert reason in problem.hint
     assert problem.position.line == 4
@@ -76,7 +76,7 @@ def test_key_that_cannot_be_honored_is_reported_with_its_line_and_the_reason(set
         ("b.example.com:80", ["a.example.com", "b.example.com"]),
     ],
 )
-def test_merge_tags_work_on_a_route(upper, hosts):
+def test_reset_and_override_tags_work_on_an_http_route(upper, hosts):
     base = service_file("x-stackd: {route: 'a.example.com:80'}").encode()
     override = FileText(f"services:\n  web:\n    x-stackd:\n      route: {upper}\n".encode(), "b.yaml")
     (web,) = load_stack(base, LoadContext("a.yaml", "a", DictFiles({}), {}), (override,)).spec.services
@@ -91,7 +91,7 @@ def test_merge_tags_work_on_a_route(upper, hosts):
         ("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1777}}]", "1777 is a decimal"),
     ],
 )
-def test_setting_that_does_not_mean_what_it_seems_causes_a_warning(settings, message):
+def test_misleading_stack_file_setting_causes_a_warning(settings, message):
     (warning,) = load(service_file(settings)).warnings
     assert message in warning.message
 
@@ -101,7 +101,7 @@ def test_empty_yaml_documents_are_ignored_but_a_second_one_with_content_is_an_er
     assert problem_of(f"{service_file()}---\na: b\n").code == "spec.yaml.documents"
 
 
-def test_tab_after_a_dash_is_named():
+def test_yaml_error_points_out_a_tab_after_a_list_dash():
     assert problem_of(service_file("ports:\n  -\t'80:80'")).code == "spec.yaml.tab"
 
 
@@ -112,7 +112,7 @@ def test_no_break_space_in_an_env_file_causes_a_warning_that_hides_the_value(hea
     assert "hunter" not in repr(warning)
 
 
-def test_included_override_that_names_a_file_of_the_first_directory_causes_a_warning():
+def test_included_override_file_that_uses_a_secret_from_the_base_files_directory_causes_a_warning():
     files = {
         "shop/stack.yaml": b"services: {web: {image: a, secrets: [db]}}\nsecrets: {db: {file: db.txt}}\n",
         "shop/db.txt": b"production",
@@ -130,7 +130,7 @@ def test_cdi_name_under_devices_becomes_a_device_request():
 
 
 @pytest.mark.parametrize("written", ["400ms", "400000", "'400000'"])
-def test_real_time_budget_is_a_duration_or_a_number_of_microseconds(written):
+def test_cpu_rt_runtime_accepts_a_duration_or_a_number_of_microseconds(written):
     assert a_service(f"cpu_rt_runtime: {written}").task.container.cpu_rt_runtime == 400_000
 
 
@@ -191,7 +191,7 @@ def test_mac_address_of_the_service_is_for_its_first_network_and_needs_a_single_
     ("first", "second", "is_conflict"),
     [("0.0.0.0", "[::]", False), ("[::1]", "0.0.0.0", False), ("", "[::]", True), ("127.0.0.1", "0.0.0.0", True)],
 )
-def test_port_on_all_ipv4_addresses_leaves_the_ipv6_addresses_free(first, second, is_conflict):
+def test_port_published_on_all_ipv4_addresses_does_not_conflict_with_an_ipv6_address(first, second, is_conflict):
     text = service_file(f"ports: ['{first}:80:80', '{second}:80:80']")
     assert problem_of(text).code == "spec.port.duplicate" if is_conflict else load(text)
 
@@ -201,14 +201,14 @@ def shared_network(app, vpn=""):
 
 
 @pytest.mark.parametrize("mode", ["service:vpn", "container:gate"])
-def test_service_in_the_network_of_another_has_no_networks_and_starts_after_it(mode):
+def test_service_sharing_another_services_network_has_no_own_networks_and_starts_after_it(mode):
     app, _ = shared_network(f"network_mode: '{mode}'").spec.services
     task, settings = with_keys(app.task, app.settings, app.compose_keys)
     assert (task.network_of, task.networks, [one.service for one in settings.depends_on]) == ("vpn", (), ["vpn"])
     assert with_keys(task, settings, app.compose_keys) == (task, settings)
 
 
-def test_service_in_the_network_of_one_on_the_host_network_needs_host_access_itself():
+def test_sharing_the_network_of_a_host_network_service_requires_host_access():
     app, _ = shared_network("network_mode: 'service:vpn'", "network_mode: host").spec.services
     assert denied_access(host_access_of(effective_task(app)), [])
 

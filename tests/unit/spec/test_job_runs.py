@@ -21,7 +21,7 @@ JOB = "deploy: {mode: replicated-job}\n"
         ("each-deploy", None),
     ],
 )
-def test_run_key_gives_the_settings_of_a_triggered_job(text: str, expected: RunSettings | None) -> None:
+def test_x_stackd_run_key_sets_the_schedule_and_settings_of_a_job(text: str, expected: RunSettings | None) -> None:
     assert a_service(f"{JOB}x-stackd: {{run: {text}}}").settings.run == expected
 
 
@@ -34,7 +34,9 @@ def test_run_key_gives_the_settings_of_a_triggered_job(text: str, expected: RunS
         (JOB, RestartCondition.ANY),
     ],
 )
-def test_triggered_job_is_retried_only_if_its_file_says_so(keys: str, condition: RestartCondition) -> None:
+def test_scheduled_or_manual_job_is_retried_only_if_the_stack_file_sets_a_restart_policy(
+    keys: str, condition: RestartCondition
+) -> None:
     assert a_service(keys).task.restart.condition is condition
 
 
@@ -55,13 +57,13 @@ def test_service_that_extends_a_scheduled_job_can_run_by_hand_instead() -> None:
         ("x-stackd: {run: by-hand}", "spec.deploy.mode", "replicated-job"),
     ],
 )
-def test_unusable_run_settings_are_an_error_with_advice(keys: str, code: str, advice: str) -> None:
+def test_invalid_job_run_settings_are_an_error_with_a_hint(keys: str, code: str, advice: str) -> None:
     problem = problem_of(service_file(keys))
     assert problem.code == code
     assert advice in (problem.hint or "")
 
 
-def test_dependency_on_a_triggered_job_is_an_error() -> None:
+def test_dependency_on_a_scheduled_or_manual_job_is_an_error() -> None:
     text = service_file(f"{JOB}x-stackd: {{run: by-hand}}") + "  api: {image: api, depends_on: [web]}"
     assert problem_of(text).code == "spec.dependency.triggered"
 
@@ -77,7 +79,7 @@ def test_dependency_on_a_triggered_job_is_an_error() -> None:
         ("@every 7m", "MINUTE HOUR DAY MONTH WEEKDAY"),
     ],
 )
-def test_swarm_cronjob_labels_get_a_warning_with_the_equivalent(written: str, equivalent: str) -> None:
+def test_swarm_cronjob_labels_cause_a_warning_that_shows_the_equivalent_stackd_setting(written: str, equivalent: str) -> None:
     labels = f"[swarm.cronjob.enable=true, 'swarm.cronjob.schedule={written}']"
     (warning,) = load(service_file(f"deploy: {{replicas: 0, labels: {labels}}}")).warnings
     assert warning.hint == (

@@ -20,7 +20,7 @@ def test_route_with_a_redirect_needs_no_port() -> None:
     assert route_of("redirect: B.test") == Route(host="a.test", port=0, redirect="b.test")
 
 
-def test_all_rules_of_a_route_are_read() -> None:
+def test_all_rules_of_an_http_route_are_parsed_from_the_stack_file() -> None:
     route = route_of(
         "port: 80, path: /x, strip_path: true, allow: [10.1.2.3/8, '::1'], users: admins, hsts: true, security_headers: true,"
         " compress: true, timeout: 30m, headers: {Server: '', X-A: 1}, middlewares: shared@file,"
@@ -54,7 +54,7 @@ def test_all_rules_of_a_route_are_read() -> None:
         ("redirect: b.test/path", "redirect target"),
     ],
 )
-def test_invalid_or_empty_rule_is_an_error(keys: str, words: str) -> None:
+def test_invalid_or_empty_http_route_rule_is_an_error(keys: str, words: str) -> None:
     assert words in problem_of(service_file(f"x-stackd: {{route: {{host: a.test, {keys}}}}}")).message
 
 

@@ -45,7 +45,7 @@ def test_service_has_no_routes_by_default() -> None:
         ("192.0.2.1:80", "letters, digits"),
         ("münchen.example.com:80", "xn--"),
         ("{host: a.test}", "app.example.com:8000"),
-        ("{host: a.test, port: 80, path: api}", "start it with /"),
+        ("{host: a.test, port: 80, path: api}", "start the path with /"),
         ("{host: a.test, port: 80, drain: 30s}", "drain_time"),
     ],
 )

@@ -125,7 +125,7 @@ from tests.support.builders.spec import load, problem_of, problems_of, service_f
         ),
         ("ports: [80]\ndeploy: {endpoint_mode: dnsrr}", "spec.port.dnsrr", "services.web.ports.0", "mode: host"),
         # Mounts
-        ("volumes: ['data:/data']", "spec.reference.undefined", 'undefined volume "data"', "define it at the top level"),
+        ("volumes: ['data:/data']", "spec.reference.undefined", 'undefined volume "data"', "define the volume at the top"),
         ("volumes: ['./a:b']", "spec.mount.bad", '"b" is not an absolute path in the container', None),
         ("volumes: ['./a:/']", "spec.mount.bad", "would replace the container's root", None),
         ("volumes: ['./a:/a:r0']", "spec.mount.bad", 'unknown option "r0"', "ro, rw or nocopy"),
@@ -139,7 +139,7 @@ from tests.support.builders.spec import load, problem_of, problems_of, service_f
         ("volumes: [{type: tmpfs, target: /a, volume: {nocopy: true}}]", "spec.mount.options", "incompatible with", None),
         ("volumes: [/a, /a]", "spec.mount.duplicate", "/a is already used by services.web.volumes.0", None),
         # References
-        ("configs: [sight]", "spec.reference.undefined", 'undefined config "sight"', "define it at the top level"),
+        ("configs: [sight]", "spec.reference.undefined", 'undefined config "sight"', "define the config at the top level"),
         ("configs: ['']", "spec.value.form", "services.web.configs.0 must not be empty", None),
         ("env_file: ''", "spec.value.form", "services.web.env_file must not be empty", None),
         ("healthcheck: {test: ''}", "spec.value.form", "services.web.healthcheck.test must not be empty", None),

@@ -86,7 +86,10 @@ def test_redirect_of_fixed_paths_leaves_the_others_to_the_service() -> None:
         (["basicauth.users=ann:"], "htpasswd"),
         (["basicauth.usersfile=/etc/users"], "/run/secrets/NAME"),
         (["forwardauth.address=https://elsewhere.example/verify"], "names no service"),
-        (["forwardauth.address=http://web/", "forwardauth.authresponseheadersregex=User$"], "list them in authresponseheaders"),
+        (
+            ["forwardauth.address=http://web/", "forwardauth.authresponseheadersregex=User$"],
+            "list the headers in authresponseheaders",
+        ),
         (["redirectregex.regex=^(a+)+$", "redirectregex.replacement=x"], "`redirect: HOST`"),
     ],
 )

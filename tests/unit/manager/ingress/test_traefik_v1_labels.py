@@ -64,7 +64,7 @@ def test_traefik_v1_segment_labels_inherit_from_the_labels_without_a_segment_nam
     ("option", "words"),
     [
         ("auth.digest.users=ann:realm:0", "use a basicauth"),
-        ("auth.basic=", "neither listed nor in a secret"),
+        ("auth.basic=", "needs a list of users"),
         ("whiteList.sourceRange=office", "not a valid network"),
         ("whitelsit.sourceRange=10.0.0.0/8", "traefik.frontend.whitelsit.sourcerange"),
     ],
