@@ -225,7 +225,9 @@ class Agent:
         return tuple(runner.assignment.name for runner in (await self._restored_tasks()).started())
 
     async def stop_for_host(self) -> tuple[str, ...]:
-        """Stop all tasks because the host is shutting down, and return the names of those that didn't stop in time."""
+        """Stop all of this node's tasks because the host is shutting down, and return the names of those that didn't stop in
+        time.
+        """
         self._describer.is_host_stopping = True
         return tuple(runner.assignment.name for runner in await self._shutdown.stop_tasks(await self._restored_tasks()))
 

@@ -31,7 +31,7 @@ from stackd.spec.stack import Mount, MountType, TaskSpec
 log = logging.getLogger(__name__)
 
 BACKLOG = 1024
-"""Number of connections that can wait for a daemon."""
+"""Listen backlog of the tasks' Docker API socket: the number of connections that can wait while the daemon is down."""
 
 _KEEPER = str(Path(__file__).with_name("socket_keeper.py"))
 _HANDOVER_SECONDS = 5.0
@@ -39,24 +39,31 @@ _RESTART_SECONDS = 1.0
 
 
 class TaskApiSocket:
-    """The listening socket for the tasks of the node in `data_dir`. Use only from the event loop."""
+    """The listening Unix socket through which tasks reach stackd's Docker-compatible API.
+
+    It is stored under `data_dir`. Use only from the event loop.
+    """
 
     def __init__(self, data_dir: Path) -> None:
         self.path = task_socket_path(data_dir.absolute())
         self._listener: socket.socket | None = None
         self._keeper: socket.socket | None = None
-        """The connection to the keeper, which tells it that a daemon is running."""
+        """The connection to the helper process that keeps the socket open. It tells the helper that a daemon is running."""
         self._restart: asyncio.TimerHandle | None = None
 
     def open(self) -> socket.socket:
-        """Return the listening socket: the one that a keeper holds, or else a new one. Raises OSError."""
+        """Return the listening Docker API socket for tasks: the one that a helper process has kept open across the daemon's
+        restart, or else a new one. Raises OSError.
+        """
         if self._listener is None:
             self.path.parent.mkdir(mode=0o700, exist_ok=True)
             self._listener = self._take_over() or _listen(self.path, BACKLOG)
         return self._listener
 
     def keep(self) -> None:
-        """Make the socket outlive this daemon, and give it the permissions of Docker's own socket. Raises OSError."""
+        """Start a helper process that keeps the tasks' Docker API socket open after this daemon exits, and give the socket the
+        permissions of Docker's own. Raises OSError.
+        """
         listener = self.open()
         with contextlib.suppress(OSError):  # the host has no Docker Engine, or the daemon may not use its group
             model = os.stat(USUAL_PATHS[0])
@@ -88,7 +95,9 @@ class TaskApiSocket:
             self._listener = None
 
     def _take_over(self) -> socket.socket | None:
-        """Return the socket that the previous daemon's keeper holds, or None if no keeper runs."""
+        """Return the Docker API socket that a helper process has kept open since the previous daemon, or None if no helper
+        runs.
+        """
         try:
             keeper = self._connect()
         except OSError:
@@ -122,11 +131,13 @@ class TaskApiSocket:
         self._restart = asyncio.get_running_loop().call_later(_RESTART_SECONDS, self._replace_keeper)
 
     def _replace_keeper(self) -> None:
-        log.warning("the keeper of the tasks' Docker API socket has exited, starting another")
+        log.warning("the helper process that keeps the tasks' Docker API socket open has exited, starting another")
         try:
             self.keep()
         except OSError as error:
-            log.warning("failed to start the socket keeper, tasks will lose the socket at the next restart: error=%s", error)
+            log.warning(
+                "failed to start a helper process, tasks will lose the Docker API socket at a daemon restart: error=%s", error
+            )
 
     def _disconnect(self) -> None:
         if self._keeper is not None:
@@ -148,8 +159,9 @@ def _listen(path: Path, backlog: int) -> socket.socket:
 
 
 class FilesWithApiSocket:
-    """A `MountedFiles` that also provides the tasks' Docker API socket, in place of the daemon's own `docker.sock` and, for a
-    service with `docker_socket: cluster`, in place of the Docker Engine's.
+    """Provides the files that tasks bind-mount, and also redirects their Docker socket mounts to stackd's API socket for tasks.
+
+    This applies to mounts of the daemon's own `docker.sock` and, with `docker_socket: cluster`, of the Docker Engine's socket.
     """
 
     def __init__(self, files: MountedFiles, api_socket: TaskApiSocket) -> None:

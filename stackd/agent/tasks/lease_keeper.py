@@ -74,7 +74,7 @@ class LeaseKeeper:
             self._store.save_lease(self._lease.record)
             self._saved = self._lease.record
         except OSError as exc:
-            log.warning("failed to save the lease: node=%s error=%s", self._node_id, exc)
+            log.warning("failed to save the node's heartbeat lease: node=%s error=%s", self._node_id, exc)
 
     def _remaining(self) -> Duration:
         return self._lease.remaining(self._clock.elapsed())

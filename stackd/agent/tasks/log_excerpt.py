@@ -45,7 +45,7 @@ def failure_excerpt(log: Sequence[str]) -> tuple[str, ...]:
 
 
 def _has_text(line: str) -> bool:
-    """Return False for an empty line, and for the marks that Python puts below a line of code."""
+    """Return False for an empty line, and for the carets (`^^^`) that a Python traceback prints below a line of code."""
     return bool(line.strip().strip("^~"))
 
 
@@ -68,7 +68,7 @@ def _following_trace(lines: Sequence[str], cause: int) -> dict[int, str]:
 
 
 def _within_limits(lines: Sequence[str], frames: range) -> dict[int, str]:
-    """Return the first lines in `frames` that fit the limits of a stack trace, and a mark in place of the rest."""
+    """Return the first lines in `frames` that fit the limits of a stack trace, and a placeholder for the omitted ones."""
     kept, length = dict[int, str](), 0
     for index in frames:
         length += len(lines[index])

@@ -338,7 +338,7 @@ class TaskRunner:
         await self._idle()
 
     async def _await_network_users(self) -> None:
-        self._set_message("waiting for the tasks that share its network to stop")
+        self._set_message("waiting for other tasks in this task's network namespace to stop")
         await self._idle()
 
     async def _await_volume(self) -> None:
@@ -379,7 +379,10 @@ class TaskRunner:
         await self._finish(await self.controller.wait(self._count_oom_kills))
 
     def _count_oom_kills(self, number: int) -> None:
-        """Report that the kernel has killed more of the task's processes. The count is saved with the next status."""
+        """Report that the kernel's OOM killer has killed more of the task's processes.
+
+        The count is saved with the next status.
+        """
         status = msgspec.structs.replace(self.status, oom_kills=self.status.oom_kills + number)
         self._task = msgspec.structs.replace(self._task, status=status)
         self._report(status)
@@ -397,7 +400,7 @@ class TaskRunner:
         manager didn't request the stop, so the task is FAILED.
         """
         ended = await self.controller.stop()
-        error = "fenced: this node was cut off from the cluster for longer than its lease"
+        error = "fenced: this node was cut off from the cluster for longer than its heartbeat lease"
         self._transition(TaskState.FAILED, "fenced", error=error, exit_code=None if ended is None else ended.code)
 
     async def _stop_for_host(self) -> None:
@@ -412,9 +415,12 @@ class TaskRunner:
             self._transition(TaskState.FAILED, "shutdown", error="stopped because the host shut down", exit_code=exit_code)
 
     async def _stop_without_network(self) -> None:
-        """Stop the task because the owner of its network namespace ends. It is FAILED, so that it is restarted."""
+        """Stop the task because the task whose network namespace it shares is ending.
+
+        It is marked FAILED, so that it is restarted.
+        """
         ended = await self.controller.stop()
-        error = f"stopped with the task of {self.spec.network_of}, whose network it shared"
+        error = f"stopped together with the task of service {self.spec.network_of}, whose network it shared"
         self._transition(TaskState.FAILED, "shutdown", error=error, exit_code=None if ended is None else ended.code)
 
     async def _remove(self) -> None:
@@ -540,7 +546,7 @@ class TaskRunner:
 
 
 async def _nothing() -> None:
-    """Do nothing. This is the default of the optional steps."""
+    """Do nothing. This is the default for the task runner's optional callbacks."""
 
 
 def _fault_of(error: Exception) -> TaskFault:

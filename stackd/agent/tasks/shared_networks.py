@@ -14,7 +14,7 @@ from stackd.engine.state.task_state import TaskState, is_terminal
 
 
 class SharedNetworks:
-    """The shared network namespaces among `runners`, a live view of the node's tasks."""
+    """Tracks which of a node's tasks run in another task's network namespace. `runners` is a live view of the node's tasks."""
 
     def __init__(self, runners: Mapping[TaskId, TaskRunner]) -> None:
         self._runners = runners
@@ -33,7 +33,9 @@ class SharedNetworks:
         self._users.pop(task, None)
 
     def reconsider(self) -> None:
-        """Let each task in a shared namespace, and its owner, react to a change of the other."""
+        """Make the tasks that share a network namespace re-evaluate their next step, because one of them may have changed
+        state.
+        """
         for user in self._users.values():
             user.reconsider()
             if (owner := self._runners.get(user.assignment.network_task)) is not None:

@@ -14,7 +14,7 @@ import socket
 import sys
 
 CHECK_SECONDS = 2.0
-"""Interval at which a keeper without a daemon checks whether a task still has the socket mounted."""
+"""Interval at which the helper process checks, while the daemon is down, whether a task still has the socket mounted."""
 
 _FIRST_DAEMON_SECONDS = 10.0
 

@@ -157,7 +157,7 @@ class FileTaskStateStore:
         except FileNotFoundError:
             return None
         except (OSError, ValueError) as exc:
-            log.warning("failed to read the lease file: error=%s", exc)
+            log.warning("failed to read the node's heartbeat lease file: error=%s", exc)
             return None
 
     def save_lease(self, note: LeaseRecord) -> None:

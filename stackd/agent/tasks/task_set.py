@@ -214,7 +214,7 @@ class TaskSet:
                 for runner in tuple(self._runners.values()):
                     await runner.adopted.wait()
         except TimeoutError:
-            log.warning("timed out waiting for existing tasks to be adopted: seconds=%s", ADOPTION_SECONDS)
+            log.warning("timed out looking up the existing tasks on this host: seconds=%s", ADOPTION_SECONDS)
 
     def apply(self, message: Assignments) -> None:
         """Add, update and remove this node's tasks as the manager's assignments message says. Raises OutOfSequence if an

@@ -50,7 +50,9 @@ _WATCHED = ("start", "die", "destroy")
 
 @dataclass
 class GatedCreation:
-    """The `body` of a request that creates a container with a start gate, and the ID of the `container` once it exists."""
+    """The `body` of a Docker request that creates a container with stackd's entrypoint wrapper, which delays the program until
+    its networks are ready. `container` is the container's ID once it exists.
+    """
 
     body: Body
     container: TaskId | None = None
@@ -74,7 +76,7 @@ class AttachedContainers:
         self._queue: dict[TaskId, None] = {}
         self._is_busy = False
         self._unfinished: set[TaskId] = set()
-        """The containers whose reconciliation is running or has failed."""
+        """The standalone containers whose network connections are being updated, or whose last update failed."""
         self._faults: dict[TaskId, TaskFault] = {}
         self._wakeup = asyncio.Event()
         self._reconciled = asyncio.Condition()
@@ -153,8 +155,10 @@ class AttachedContainers:
 
     @asynccontextmanager
     async def gated(self, body: Body, overlays: Collection[str], *, has_egress: bool) -> AsyncIterator[GatedCreation]:
-        """Provide the engine's form of a request that creates a container on the networks `overlays`. The block creates and
-        attaches the container; its start gate is deleted unless the block sets `container`. Raises Unavailable.
+        """Yield a container create request with stackd's entrypoint wrapper, which waits for the cluster networks `overlays`.
+
+        The request is in the form for the Docker Engine, without those networks. The block creates and attaches the container;
+        the wrapper's files are deleted unless the block sets `container`. Raises Unavailable.
         """
         try:
             image = await self._containers.image(body["Image"]) if body.get("Image") else {}
@@ -173,8 +177,8 @@ class AttachedContainers:
                 self._gates.discard(gate)
 
     async def wait_started(self, id: TaskId) -> None:
-        """Wait until a container that Docker has just started is connected and runs its program. Raises Refused on failure,
-        and Unavailable on timeout.
+        """Wait until a standalone container that Docker has just started is connected to its cluster networks and runs its
+        program. Raises Refused on failure, and Unavailable on timeout.
         """
         await self._wait(id, lambda: True)
 
@@ -208,7 +212,9 @@ class AttachedContainers:
         await self._wait(id, lambda: id in self._desired and any(at.network == network for at in self._desired[id].attachments))
 
     async def _wait(self, id: TaskId, is_known: Callable[[], bool]) -> None:
-        """Wait until the manager's list of containers makes `is_known` true, and the container has been reconciled since."""
+        """Wait until the manager's list of standalone containers satisfies `is_known`, and the container's network connections
+        have been updated to match.
+        """
 
         def is_settled() -> bool:
             return id not in self._queue and (id in self._faults or (id not in self._unfinished and is_known()))
@@ -279,7 +285,9 @@ class AttachedContainers:
         return attached is None or self._report_state(attached, container)
 
     async def _release_gate(self, id: TaskId, found: Body, *, is_attached: bool) -> None:
-        """Let a connected container run its program, or delete the start gate of a removed one. Raises OSError."""
+        """Let a standalone container run its program now that its networks are connected, or delete the entrypoint wrapper's
+        files if the container was removed. Raises OSError.
+        """
         if not found:
             await asyncio.to_thread(self._gates.remove, id)
             self._gated.discard(id)
@@ -309,11 +317,11 @@ def attach_refusal(found: Body, *, may_be_stopped: bool = False) -> tuple[str, s
     """Return a message and a hint if the container with the inspect data `found` can't be attached, else None."""
     name, mode = found["Name"].removeprefix("/"), str((found.get("HostConfig") or {}).get("NetworkMode", ""))
     if TASK_LABEL in ((found.get("Config") or {}).get("Labels") or {}):
-        return f"{name} is a task of the cluster", "set its networks in the stack file"
+        return f"container {name} is a task of a stackd service", "set the service's networks in the stack file"
     if not (found["State"]["Running"] or may_be_stopped):
         return f"container {name} has stopped", f"docker start {name}"
     if mode == "host":
-        return f"container {name} uses the host's network", "run it without `--network host`"
+        return f"container {name} uses the host's network", "run the container without `--network host`"
     if mode.startswith("container:"):
         return f"container {name} shares another container's network", "attach the container that owns the network"
     return None

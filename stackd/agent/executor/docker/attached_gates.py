@@ -1,4 +1,4 @@
-"""Start gates for standalone containers that are created on a cluster network (`docker run --network`).
+"""Start gates (entrypoint wrappers) for standalone containers that are created on a cluster network (`docker run --network`).
 
 The gate delays the container's program at each start until its interfaces exist, as for tasks (see `start_gate`). A container's
 entrypoint can't be changed later, so the gate of a container that leaves all cluster networks is left open for good.
@@ -23,18 +23,22 @@ from stackd.base.ids import TaskId
 
 
 class AttachedGates:
-    """The start gates in `directory`. All methods block, and raise OSError."""
+    """Manages the start gates of standalone containers, under `directory`.
+
+    A start gate is an entrypoint wrapper that delays the container's program until its networks are ready. All methods block,
+    and raise OSError.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
 
     def create(self) -> FileMount:
-        """Create a gate for a container that doesn't exist yet, and return its mount."""
+        """Create the entrypoint wrapper's files for a container that is about to be created, and return the mount for them."""
         self._directory.mkdir(mode=0o700, exist_ok=True)
         return start_gate.create_gate(self._directory / secrets.token_hex(8))
 
     def assign(self, gate: FileMount, id: TaskId) -> None:
-        """Record that a container was created with `gate`."""
+        """Record that a container was created with the entrypoint wrapper that is mounted by `gate`."""
         self._link(id).symlink_to(gate.source)
 
     def discard(self, gate: FileMount) -> None:
@@ -44,9 +48,10 @@ class AttachedGates:
         return [TaskId(link.stem) for link in self._directory.glob("*.gate")]
 
     def release(self, id: TaskId, pid: int, *, is_attached: bool) -> int:
-        """Let the container's process `pid`, if it has one, run its program. Return 0, or the errno of a failed exec.
+        """Tell the entrypoint wrapper in a container's process `pid`, if it has one, to run the real program. Return 0, or the
+        errno of a failed exec.
 
-        The next start waits at the gate only if the container `is_attached` to a cluster network.
+        The next start waits for the networks only if the container `is_attached` to a cluster network.
         """
         gate, passed, reason = self._link(id), self._link(id).with_suffix(".passed"), 0
         if not gate.exists():
@@ -60,11 +65,11 @@ class AttachedGates:
         return reason
 
     def abort(self, id: TaskId) -> None:
-        """Make a container exit that waits at its gate."""
+        """Make a container exit if its entrypoint wrapper is still waiting for the networks."""
         start_gate.abort_gate(self._link(id))
 
     def remove(self, id: TaskId) -> None:
-        """Delete the gate of a removed container."""
+        """Delete the entrypoint wrapper's files of a removed container."""
         link = self._link(id)
         if link.is_symlink():
             shutil.rmtree(link.readlink(), ignore_errors=True)

@@ -145,7 +145,10 @@ class DockerController:
         """Return the network mode that joins the namespace of the task whose network this one shares."""
         owner = await TaskContainer(self._host, self._context.assignment.network_task).find()
         if owner is None:
-            raise TaskFault("agent.docker.network", f"no container of {self._context.spec.network_of} to share a network with")
+            raise TaskFault(
+                "agent.docker.network",
+                f"cannot share the network of service {self._context.spec.network_of}: it has no container",
+            )
         return (NetworkEndpoint(f"container:{owner.id}"),)
 
     async def _adopt_offered(self, context: TaskContext, files: Sequence[FileMount]) -> TaskHandle | None:
@@ -181,7 +184,11 @@ class DockerController:
                 await self._host.container_networks.connect(self._context, container)
                 self._started_container = container
         except Exception as error:  # `start` will hit the same error and report it
-            log.info("prestart failed, the task will start normally: task=%s error=%s", self._context.assignment.name, error)
+            log.info(
+                "failed to start a container in advance, it will start normally: task=%s error=%s",
+                self._context.assignment.name,
+                error,
+            )
 
     async def start(self) -> TaskHandle:
         """Start the task and wait until it is healthy. A container whose program has already run isn't started again, because
@@ -352,7 +359,10 @@ class DockerController:
                 yield block
 
     async def _log_after_exit(self) -> list[LogLine] | None:
-        """Return the log of a container whose exit Docker has announced, or None if it must be requested from Docker."""
+        """Read the log of a container that has just exited directly from its file.
+
+        Return None if it must be requested through the Docker API instead.
+        """
         if self._started_container is None or self._host.watch.track(self._started_container.id).exit_code is None:
             return None
         files = await self.log_files()

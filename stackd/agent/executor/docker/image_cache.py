@@ -66,7 +66,9 @@ class DockerImageCache:
 
     @contextlib.asynccontextmanager
     async def adding(self, names: Iterable[str], *, is_pushed: bool) -> AsyncIterator[None]:
-        """Record the images that get one of `names` within the block as stackd's own, unless Docker had them before."""
+        """Record the images that the block pulls or loads under one of `names` as added by stackd, so that they may be removed
+        when unused. Images that Docker already had are not recorded.
+        """
         before = await self._list_if_possible()
         yield
         after, wanted = await self._list_if_possible(), _normalized(names)
@@ -84,7 +86,7 @@ class DockerImageCache:
         try:
             return await self._call(Lane.CONTROL, _list_images)
         except DockerApiError as error:
-            log.warning("failed to list images, so the next one will not be collected: reason=%s", error.message)
+            log.warning("failed to list images, so the new image will not be removed when unused: reason=%s", error.message)
             return None
 
     async def remove_unused(self, retained: Set[str], unused_seconds: float) -> CollectedImages:
@@ -117,7 +119,9 @@ class DockerImageCache:
         return True
 
     def _is_in_cluster(self, image: _Listed) -> bool:
-        """Return True if the cluster has a pushed image for a tag of `image`, or a later push has taken all its tags."""
+        """Return True if the cluster stores an uploaded image under one of this image's tags, or if newer uploads have taken
+        over all its tags.
+        """
         return not image.tags or any(self._pushed.find(tag) is not None for tag in image.tags)
 
     async def _is_in_registry(self, image: _Listed) -> bool:
@@ -148,7 +152,9 @@ def _read(file: Path) -> dict[str, _Owned]:
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, msgspec.MsgspecError) as error:
-        log.warning("failed to read the list of pulled images, which are kept: file=%s reason=%s", file, error)
+        log.warning(
+            "failed to read the list of pulled images, so they will not be removed when unused: file=%s reason=%s", file, error
+        )
         return {}
 
 
@@ -174,8 +180,9 @@ def _used_images(client: DockerApiClient) -> Collection[str]:
 
 
 def _remove_image(client: DockerApiClient, image: _Listed) -> None:
-    """Remove an image name by name, because Docker refuses to remove one with several names by its ID. A name that has moved to
-    another image meanwhile is left alone.
+    """Remove an image by removing each of its names, because Docker refuses to remove an image with several names by its ID.
+
+    A name that has moved to another image meanwhile is left alone.
     """
     for name in (*sorted(image.tags), *sorted(image.digests), image.id):
         if image_id_of(client, name) == image.id:

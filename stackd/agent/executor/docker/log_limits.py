@@ -8,7 +8,7 @@ from stackd.agent.executor.docker.engine.container_config import Body
 from stackd.agent.executor.docker.engine.engine import DockerEngine, Lane
 
 DEFAULT_LIMITS = {"max-size": "10m", "max-file": "3"}
-"""The same limits as for tasks without Docker."""
+"""The default size and number of a container's log files, the same as for tasks that run without Docker."""
 
 _UNBOUNDED_DRIVER = "json-file"
 

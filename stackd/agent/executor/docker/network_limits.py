@@ -1,4 +1,4 @@
-"""Tracks whether containers can use stackd's networks, and switches to them once the obstacle is gone."""
+"""Tracks whether containers can use stackd's overlay networks, and switches to them once the host supports them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ WAIT_SECONDS = 1.0
 PORTS_HELD_BY_DOCKER = NodeWarning(
     code="net.mode.no_mesh",
     effect="its published ports lead only to its own tasks, outside of the routing mesh",
-    cause="Docker itself publishes the ports of containers that were taken over, or started in a reduced mode",
+    cause="Docker itself publishes the ports of containers from Compose or Swarm, or started without stackd's networks",
     hint="replace those containers with `stackd service update --force SERVICE`",
 )
 
@@ -34,7 +34,10 @@ _RULES_MISSING = NodeWarning(
 
 
 class NetworkLimits:
-    """The limitations of this node's container networks. `state_dir` is the Docker executor's directory."""
+    """Detects and reports the networking features that containers on this node lack, such as overlay networks.
+
+    `state_dir` is the Docker executor's directory.
+    """
 
     def __init__(self, host: DockerHost, state_dir: Path) -> None:
         self._host = host
@@ -53,8 +56,9 @@ class NetworkLimits:
         return (*reduced, *([_RULES_MISSING] if self._lacks_rules else []))
 
     async def recheck(self) -> None:
-        """Look at the Docker Engine and the host again, and move to stackd's networks if that has become possible. If they are
-        slow to answer, the next call takes up the result.
+        """Check again whether the Docker Engine and the host support stackd's overlay networks, and switch to them if so.
+
+        If the check is slow, the next call collects its result.
         """
         engine, ports, networks = self._host.engine, self._host.ports, self._host.container_networks
         with suppress(DockerApiError, TaskFault, TimeoutError, RuntimeError):  # RuntimeError: no thread could be started

@@ -1,7 +1,8 @@
-"""Pure translation between what a Docker client says and reads about a container on cluster networks, and what the Docker
-Engine has, which knows nothing of them.
+"""Translates container JSON between Docker clients, which see cluster networks, and the Docker Engine, which doesn't know them.
+No I/O.
 
-To the engine, such a container is on the default bridge, which provides outbound access, and its entrypoint is the start gate.
+To the engine, such a container is on the default bridge, which provides outbound access, and its entrypoint is stackd's wrapper
+that waits for the networks (`start_gate`).
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ MODE_LABEL = "stackd.network_mode"
 """Label of a standalone container with the cluster network that its client gave as `NetworkMode`."""
 
 _STAND_INS = ("bridge", "none")
-"""The engine's networks that take the place of a container's cluster networks."""
+"""The Docker networks that a container on cluster networks is actually created on."""
 
 
 class OverlayEndpoint(NamedTuple):
@@ -40,8 +41,8 @@ class OverlayEndpoint(NamedTuple):
 
 
 def for_engine(body: Body, overlays: Collection[str], gate: FileMount, image: Body, *, has_egress: bool) -> Body:
-    """Return a container create request without the networks `overlays`, and with the start gate. `image` is the `Config` of
-    its image.
+    """Rewrite a client's container create request for the Docker Engine: remove the cluster networks `overlays`, and add the
+    entrypoint wrapper that waits for them. `image` is the `Config` of its image.
     """
     host, networking = body.get("HostConfig") or {}, body.get("NetworkingConfig") or {}
     endpoints = {name: one for name, one in (networking.get("EndpointsConfig") or {}).items() if name not in overlays}
@@ -62,8 +63,8 @@ def for_engine(body: Body, overlays: Collection[str], gate: FileMount, image: Bo
 
 
 def for_client(container: Body, endpoints: Sequence[OverlayEndpoint]) -> Body:
-    """Return a container's JSON from `GET /containers/json` or `/containers/ID/json` with its cluster networks, and without
-    the start gate.
+    """Rewrite a container's JSON from `GET /containers/json` or `/containers/ID/json` for Docker clients: add its cluster
+    networks, and hide stackd's entrypoint wrapper.
     """
     shown = _without_gate(container)
     holder = shown.get("Config") or shown

@@ -101,12 +101,15 @@ def open_gate(directory: Path, is_alive: Callable[[], bool], on_open: Callable[[
 
 
 def is_closed(directory: Path) -> bool:
-    """Return True if the gate in `directory` makes a starting container wait."""
+    """Return True if the entrypoint wrapper in `directory` is set to make a starting container wait for its networks."""
     return (directory / _OPEN).is_fifo()
 
 
 def set_closed(directory: Path, closed: bool) -> None:
-    """Choose whether the gate makes future starts wait. An open gate has a file with the go-ahead in place of its FIFO."""
+    """Set whether the entrypoint wrapper makes future starts of its container wait.
+
+    If not, its FIFO is replaced by a regular file that already contains the signal to continue.
+    """
     if closed != is_closed(directory):
         draft = directory / f"{_OPEN}.new"
         draft.unlink(missing_ok=True)

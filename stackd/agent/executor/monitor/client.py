@@ -21,7 +21,10 @@ _WINSIZE_BYTES = 8
 
 
 class AttachedClient:
-    """The monitor's side of the connection. It never blocks the monitor: output that the client has not taken is `pending`."""
+    """The supervising process's end of the connection to a client that is attached to a one-off command.
+
+    Writes never block: output that the client has not read yet is buffered in `pending`.
+    """
 
     def __init__(self) -> None:
         self._console, self.init_console = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -29,7 +32,9 @@ class AttachedClient:
         self.pending = b""
 
     def close_in_init(self) -> None:
-        """Close the monitor's end of the console socket, in the init process that has inherited it."""
+        """Close the supervising process's end of the console socket in the task's init process, which inherited it through
+        fork.
+        """
         self._console.close()
 
     def accept(self, connection: socket.socket) -> None:
@@ -50,7 +55,10 @@ class AttachedClient:
             self.flush()
 
     def flush(self) -> None:
-        """Send as much of the pending output as the client takes now. Discard it if the client has gone."""
+        """Send as much buffered output as the attached client accepts without blocking.
+
+        Discard it if the client has disconnected.
+        """
         if self.connection is None or not self.pending:
             return
         try:
@@ -61,14 +69,17 @@ class AttachedClient:
             self.connection, self.pending = None, b""
 
     def finish(self) -> None:
-        """Wait until the client has taken the rest of the output, or has gone."""
+        """Wait until the attached client has read the remaining output, or has disconnected."""
         while self.connection is not None and self.pending:
             self.connection.setblocking(True)
             self.flush()
 
 
 def hand_over_input(console: socket.socket, descriptor: int) -> None:
-    """Give the daemon the descriptor for the task's input, from the init process. A terminal first gets the client's size."""
+    """Send the file descriptor for the task's stdin from its init process to the daemon.
+
+    If it is a terminal, first set it to the client's window size.
+    """
     with console:
         try:
             size = console.recv(_WINSIZE_BYTES, socket.MSG_DONTWAIT)

@@ -50,7 +50,7 @@ class TaskInit:
         self._output = output
         self._errors = errors
         self._console = console
-        """The socket through which an attached client gets the task's input (see `client`)."""
+        """The socket over which the file descriptor for the task's stdin is passed on for an attached client (see `client`)."""
         self._main: MainProcess | None = None
         self._task = 0
         self._terminal = -1

@@ -26,7 +26,10 @@ _MESSAGE_BYTES = 1 << 16
 
 
 class MainProcess:
-    """The init process's handle on the main process. `user` is the task's user, or None if the setup failed."""
+    """A handle with which a task's init process controls the child that will execute the task's program.
+
+    `user` is the task's user, or None if the setup failed.
+    """
 
     def __init__(self, plan: MonitorPlan, cgroups: list[int], report_error: Callable[[Exception], None]) -> None:
         """Fork the main process, and wait until it has built the root filesystem. It passes its errors to `report_error`."""

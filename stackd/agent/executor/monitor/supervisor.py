@@ -212,12 +212,15 @@ class TaskSupervisor:
         self._watch(waker, terminated)
 
     def _watch_network_owner(self, descriptor: int) -> None:
-        """Kill the task when the owner of its network ends. If that is a VPN client, traffic would bypass the tunnel."""
+        """Kill the task when the task whose network namespace it shares exits.
+
+        If that was a VPN client, traffic would otherwise bypass the tunnel.
+        """
 
         def ended() -> None:
             self._unwatch(descriptor)
             if self._init_pid:
-                self._error = self._error or "the task whose network it shared has ended"
+                self._error = self._error or "killed because the task that owns the shared network namespace has ended"
                 self._kill()
 
         self._watch(descriptor, ended)

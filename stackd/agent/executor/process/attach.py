@@ -22,7 +22,10 @@ _CHUNK = 4096
 
 
 class ProcessAttachment:
-    """The standard streams of a task's program. Implements `ExecSession`, except that the exit code is the task's to report."""
+    """A client's connection to the stdin, stdout and stderr of a task's program.
+
+    Implements `ExecSession`, but the exit code comes from the task's status instead.
+    """
 
     def __init__(self, reader: asyncio.StreamReader, connection: asyncio.StreamWriter, console: socket.socket) -> None:
         self._reader = reader
@@ -48,7 +51,9 @@ class ProcessAttachment:
                 console = on_failure.enter_context(socket.socket(fileno=descriptor))
                 console.send(_window_size(rows, columns))
             except OSError as error:
-                raise TaskFault("agent.command.not_running", "the task is not waiting for a client") from error
+                raise TaskFault(
+                    "agent.command.not_running", "cannot attach to the task: it is not waiting for a client"
+                ) from error
             reader, connection = await asyncio.open_unix_connection(sock=monitor)
             on_failure.pop_all()
         return cls(reader, connection, console)

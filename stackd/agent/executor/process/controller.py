@@ -175,7 +175,7 @@ class ProcessController:
         return await self._exit()
 
     async def _watch_memory(self, monitor: MonitorClient, report: Callable[[int], None] | None) -> None:
-        """Wait until the task has exited, and meanwhile report the kills in its memory cgroup, if it has one."""
+        """Wait until the task has exited, and meanwhile report out-of-memory kills in its cgroup, if it has one."""
         while self._context.spec.limits.memory_bytes and not await _ended_within(monitor, OOM_POLL_SECONDS):
             self._report_oom_kills(report)
         await monitor.ended()

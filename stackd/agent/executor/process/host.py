@@ -102,8 +102,8 @@ class ProcessHost:
         )
 
     async def retry_networks(self) -> None:
-        """Leave a reduced network mode if the host has gained what it lacked, such as nftables. New tasks then get the full
-        networks.
+        """Enable the networking features that the host didn't support earlier but does now, for example after nftables was
+        installed. Only new tasks get them.
         """
         try:
             if self._network is not None and not self.networks.features:

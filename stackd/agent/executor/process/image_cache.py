@@ -42,7 +42,9 @@ class ProcessImageCache:
         return CollectedImages(tuple(image.name for image in removed), freed_bytes)
 
     async def _can_be_fetched(self, image: Image) -> bool:
-        """Return True if the image's registry still has it, or the cluster has a pushed image of that name."""
+        """Return True if the image can be downloaded again: its registry still has it, or a user has uploaded an image of that
+        name to the cluster.
+        """
         from stackd.images.registry import resolve_digest  # lazy import: most daemons never need it
 
         if self._pushed.find(image.name) is not None:

@@ -23,7 +23,7 @@ _READ_BYTES = 1 << 15
 """Size of one log read. Parsing this much (about a thousand short lines) blocks the event loop for only milliseconds."""
 
 _BLOCK_LINES, _BLOCK_BYTES = 64, 1 << 18
-"""Limits of a block when sending a log's tail. Heartbeats share the same stream."""
+"""Maximum lines and bytes per message when sending a log's tail, so that heartbeats on the same stream aren't delayed."""
 
 _IN_MODIFY, _IN_CREATE = 0x2, 0x100
 _STREAMS = {b"o": "stdout", b"e": "stderr"}

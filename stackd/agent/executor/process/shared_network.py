@@ -24,7 +24,9 @@ _RESOLV_CONF_BYTES = 65536
 
 
 def without_own_network(host: ProcessHost, context: TaskContext) -> TaskContext:
-    """Return the task with the owner's host name, and with the network `host` so that it gets no namespace of its own."""
+    """Adjust a task that shares another task's network namespace: it gets that task's host name, and the network `host` so that
+    no namespace is created for it.
+    """
     owner = context.assignment.network_task
     record = host.directory(owner).record()
     container = msgspec.structs.replace(context.spec.container, hostname=(record.hostname if record else "") or owner[:12])
@@ -33,7 +35,9 @@ def without_own_network(host: ProcessHost, context: TaskContext) -> TaskContext:
 
 
 def in_owner_network(host: ProcessHost, context: TaskContext, plan: MonitorPlan) -> MonitorPlan:
-    """Return the plan with the owner's network namespace, hosts file and resolv.conf. Raises TaskFault and OSError."""
+    """Return a task's runtime configuration with the network namespace, hosts file and resolv.conf of the task whose network it
+    shares. Raises TaskFault and OSError.
+    """
     directory, pid = host.directory(context.assignment.network_task), owner_pid(host, context)
     own_hosts = str(host.directory(context.id).path / HOSTS_FILE)
     resolver = _resolv_conf(pid)  # a VPN client may have replaced it
@@ -48,14 +52,19 @@ def in_owner_network(host: ProcessHost, context: TaskContext, plan: MonitorPlan)
 
 
 def owner_pid(host: ProcessHost, context: TaskContext) -> int:
-    """Return the PID of the owner's init process. Raises TaskFault if that has ended, even if its PID was reused."""
+    """Return the init PID of the task whose network namespace this task shares.
+
+    Raises TaskFault if that process has exited, even if its PID was reused.
+    """
     record = host.directory(context.assignment.network_task).record()
     try:
         if record is not None and record.init and process_identity(pid := int(record.init.partition(" ")[0])) == record.init:
             return pid
     except OSError:
         pass
-    raise TaskFault("agent.process.prepare", f"no running task of {context.spec.network_of} to share a network with")
+    raise TaskFault(
+        "agent.process.prepare", f"cannot share the network of service {context.spec.network_of}: it has no running task"
+    )
 
 
 def _resolv_conf(pid: int) -> bytes:

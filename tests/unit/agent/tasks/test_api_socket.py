@@ -19,7 +19,9 @@ from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
         ("/srv/docker.sock", "cluster", False),
     ],
 )
-def test_mount_leads_to_the_kept_socket_if_it_asks_for_stackds_api(tmp_path, source, choice, is_replaced):
+def test_docker_socket_mount_is_redirected_to_stackds_api_socket_if_the_service_asks_for_it(
+    tmp_path, source, choice, is_replaced
+):
     api_socket = TaskApiSocket(tmp_path)
     mount = Mount(type=MountType.BIND, source=source.replace("DATA", str(tmp_path)), target="/s")
     spec = TaskSpec(container=ContainerSpec(image="a", mounts=(mount,)), docker_socket=choice)

@@ -22,7 +22,7 @@ SHUTDOWN = (
         "[1] FATAL:  bad permissions",
     ],
 )
-def test_error_above_the_shutdown_messages_is_included(cause: str) -> None:
+def test_failure_excerpt_includes_the_error_logged_before_the_shutdown_messages(cause: str) -> None:
     assert failure_excerpt(["ValueError: handled long ago", cause, "    raise HaltServer(reason)", *SHUTDOWN]) == (
         cause,
         *SHUTDOWN,
@@ -30,12 +30,12 @@ def test_error_above_the_shutdown_messages_is_included(cause: str) -> None:
     assert failure_excerpt(["ValueError: handled long ago", "a", cause, "b"]) == ("a", cause, "b")
 
 
-def test_log_without_a_recognized_error_gives_its_last_lines() -> None:
+def test_failure_excerpt_is_the_last_log_lines_if_no_error_is_recognized() -> None:
     assert failure_excerpt(["GET /Error 404", *SHUTDOWN]) == SHUTDOWN
 
 
 @pytest.mark.parametrize("error", ["KeyError: 'currency'", "shop.models.DoesNotExist: no such cart"])
-def test_python_traceback_is_included_without_its_carets(error):
+def test_failure_excerpt_includes_a_python_traceback_without_its_caret_lines(error):
     trace = ("Traceback (most recent call last):", '  File "app.py", line 3, in <module>', "    price['currency']", error)
     log = ["booting", *trace[:3], "    ~~~~~^^^^^^^^^^^^", error, "noise", *SHUTDOWN]
     assert failure_excerpt(log) == (*trace, *SHUTDOWN)
@@ -50,7 +50,7 @@ def test_python_traceback_is_included_without_its_carets(error):
         ("panic: nil map", "", "goroutine 1 [running]:", "main.(*Shop).load(0x1)", "\t/src/main.go:8 +0x1d"),
     ],
 )
-def test_stack_trace_after_the_error_is_included(trace):
+def test_failure_excerpt_includes_the_stack_trace_after_the_error(trace):
     expected = tuple(line.expandtabs(4) for line in trace if line)
     assert failure_excerpt(["booting", *trace, "noise", *SHUTDOWN]) == (*expected, *SHUTDOWN)
 

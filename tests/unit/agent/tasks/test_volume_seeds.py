@@ -19,7 +19,7 @@ def names(folder):
     return sorted(str(path.relative_to(folder)) for path in folder.rglob("*"))
 
 
-def test_empty_volume_is_seeded_only_the_first_time(volume, tmp_path):
+def test_empty_volume_is_populated_from_git_only_the_first_time(volume, tmp_path):
     seed_volume(volume, tmp_path / "seed", "", "logs/app")
     assert names(volume) == ["a", "logs", "logs/app", "sub", "sub/b"]
     for path in sorted(volume.rglob("*"), reverse=True):
@@ -28,13 +28,13 @@ def test_empty_volume_is_seeded_only_the_first_time(volume, tmp_path):
     assert names(volume) == []
 
 
-def test_volume_with_data_is_not_seeded(volume, tmp_path):
+def test_volume_with_data_is_not_populated_from_git(volume, tmp_path):
     write(volume, {"mine": "x"})
     seed_volume(volume, tmp_path / "seed", "")
     assert names(volume) == ["mine"]
 
 
-def test_interrupted_seeding_continues(volume, tmp_path):
+def test_interrupted_copy_of_git_files_into_a_volume_is_resumed(volume, tmp_path):
     write(volume.parent, {"_data/a": "1", "stackd-seed/sub/b": "2"})
     seed_volume(volume, tmp_path / "seed", "")
     assert names(volume) == ["a", "sub", "sub/b"]

@@ -79,7 +79,10 @@ def _host_config_differences(body: Body, container: Body) -> Iterator[str]:
 
 
 def _any_socket(mounts: set[tuple[str, str, str, bool]]) -> set[tuple[str, str, str, bool]]:
-    """Treat stackd's Docker socket as the engine's, which an adopted container keeps until it is replaced."""
+    """Normalize a bind mount's source so that stackd's Docker API socket and the Docker Engine's compare equal.
+
+    A container taken over from Compose or Swarm keeps the engine's socket until it is replaced.
+    """
     return {
         (kind, USUAL_PATHS[0] if source in USUAL_PATHS or source.endswith(f"/{TASK_SOCKET_NAME}") else source, target, writable)
         for kind, source, target, writable in mounts

@@ -12,12 +12,16 @@ from stackd.base.errors import TaskFault
 from stackd.spec.stack import ContainerSpec
 
 _DETACH_KEYS = "ctrl-^,ctrl-@,ctrl-^,ctrl-_"
-"""Docker has no way to turn off its keys for detaching. Its default starts with Ctrl-P, which shells and editors need."""
+"""The key sequence that detaches a client from a container.
+
+Docker can't disable detaching, and its default sequence starts with Ctrl-P, which shells and editors need.
+"""
 
 
 class DockerAttachment(HijackedStreams):
-    """The standard streams of a container's program. Implements `ExecSession`, except that the exit code is the task's to
-    report.
+    """A client's connection to the stdin, stdout and stderr of a container's program.
+
+    Implements `ExecSession`, but the exit code comes from the task's status instead.
     """
 
     def __init__(self, engine: str, container_id: str, spec: ContainerSpec, size: tuple[int, int]) -> None:

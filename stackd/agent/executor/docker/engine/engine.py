@@ -227,7 +227,7 @@ class DockerEngine:
         return self.submit(Lane.CONTROL, lambda client: parse_container(client.inspect_container(container_id)))
 
     def history(self) -> Future[EngineHistory]:
-        """Return the past events that Docker remembers."""
+        """Return the recent events that the Docker Engine still has in memory."""
 
         def read(client: DockerApiClient) -> EngineHistory:
             info = client.info()

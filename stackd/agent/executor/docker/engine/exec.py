@@ -39,7 +39,9 @@ class HijackedStreams:
         self._writer: asyncio.StreamWriter
 
     async def _hijack(self, target: str, body: bytes) -> None:
-        """Send the request whose connection then carries the streams. Raises TaskFault or CommandFailed."""
+        """Send the HTTP request that upgrades (hijacks) a connection to Docker, so that it carries the program's standard
+        streams. Raises TaskFault or CommandFailed.
+        """
         try:
             self._reader, self._writer = await send_request(self._engine, "POST", target, body, UPGRADE)
             with contextlib.ExitStack() as on_failure:

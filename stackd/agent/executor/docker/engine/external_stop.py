@@ -24,7 +24,8 @@ class EngineHistory(NamedTuple):
 
 
 def was_stopped_unobserved(container: ContainerInfo, history: EngineHistory, booted_at: Instant) -> bool:
-    """Return True if a container whose exit stackd didn't witness was stopped from outside.
+    """Return True if a container that exited while stackd wasn't watching was stopped externally, rather than finishing by
+    itself.
 
     If the host or dockerd has restarted since the exit, that is taken to be the cause: repeating a job that had finished does
     less harm than calling an interrupted one complete.

@@ -37,7 +37,7 @@ class EngineNetwork:
 
 @dataclass(frozen=True, slots=True)
 class Obstacle:
-    """A reason why containers must use Docker's networks instead of stackd's, with the instruction that removes it."""
+    """A reason why containers must use Docker's networks instead of stackd's, with a hint on how to fix it."""
 
     cause: str
     hint: str
@@ -58,8 +58,8 @@ def docker_networks_warning(obstacle: Obstacle) -> NodeWarning:
 
 
 def parse_engine_network(info: Mapping[str, Any], bridge: object) -> EngineNetwork | Obstacle:
-    """Parse the responses of `GET /info` and `GET /networks/bridge`. Return the obstacle if Docker has to publish all ports
-    itself.
+    """Parse the responses of `GET /info` and `GET /networks/bridge`. If Docker has to publish all ports itself, return the
+    reason instead of its network settings.
 
     That is the case if container addresses are unreachable (Docker is remote, in another network namespace, or has no bridge),
     or if Docker preserves client addresses with NAT rules and stackd can't.
@@ -102,9 +102,9 @@ def start_gate_obstacle(info: Mapping[str, Any], data_dir: Path) -> Obstacle | N
     if info.get("OSType") != "linux" or "BuildahVersion" in info:  # Podman stores container files elsewhere
         return Obstacle("the engine is Podman, or does not run Linux containers", "use Docker Engine for Linux")
     if any("selinux" in option for option in info.get("SecurityOptions") or ()):
-        return Obstacle("SELinux keeps containers from running stackd's start gate", "turn off Docker's `selinux-enabled`")
+        return Obstacle("SELinux blocks stackd's entrypoint wrapper in containers", "turn off Docker's `selinux-enabled`")
     if os.statvfs(data_dir).f_flag & os.ST_NOEXEC:
-        return Obstacle("stackd's data directory is mounted noexec", "mount it without noexec, or choose another --data-dir")
+        return Obstacle("stackd's data directory is mounted noexec", "remount without noexec, or choose another --data-dir")
     return None
 
 

@@ -60,7 +60,7 @@ class DnsKeeperClient:
             client.connect(address)
             send_with_sockets(client, request, sockets)
             if client.recv(len(_RESPONSE)) != _RESPONSE:
-                raise ConnectionError("the DNS keeper has exited")
+                raise ConnectionError("the helper process that serves container DNS has exited")
 
     def _start(self) -> None:
         """Start the helper process that serves DNS while the daemon is down. Its socket is created first, so requests can be

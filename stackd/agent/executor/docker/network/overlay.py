@@ -70,7 +70,8 @@ class ContainerNetworks:
         stackd version doesn't assign.
         """
         self._postponed: dict[TaskId, tuple[TaskContext, ContainerInfo]] = {}
-        """Running containers that are only on Docker networks, because stackd's were unavailable on this node."""
+        """Running containers that are only on Docker networks, because stackd's overlay networks were unavailable on this node.
+        """
         self._connecting: set[asyncio.Task[None]] = set()
 
     @property
@@ -80,13 +81,13 @@ class ContainerNetworks:
 
     @property
     def obstacle(self) -> Obstacle | None:
-        """Return the reason why this host can't give containers stackd's networks, if there is one."""
+        """Return the reason why containers on this host can't use stackd's overlay networks, or None if they can."""
         if self.features:
             return None
         if os.geteuid() != 0:
             return NOT_ROOT
         if start_gate.gate_binary() is None:
-            return Obstacle("stackd has no start gate for this processor", "use an x86-64 or ARM64 host")
+            return Obstacle("stackd has no entrypoint wrapper for this CPU architecture", "use an x86-64 or ARM64 host")
         return NO_NFTABLES if NO_NFTABLES.cause in self.overlay.error else Obstacle(self.overlay.error, KERNEL_HINT)
 
     def postpone(self, context: TaskContext, container: ContainerInfo) -> None:
@@ -94,7 +95,9 @@ class ContainerNetworks:
         self._postponed[context.id] = context, container
 
     async def retry(self) -> None:
-        """Start using stackd's networks if the host has gained what it lacked, and connect the running containers to them."""
+        """Start using stackd's overlay networks if the host now supports them, for example after nftables was installed, and
+        connect the running containers to them.
+        """
         if self.overlay.error:
             await self.open()
         await self.overlay.retry_tunnels()
@@ -204,7 +207,7 @@ class ContainerNetworks:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             return (start_gate.create_gate(directory / _START_GATE),)
         except OSError as error:
-            text = f"cannot create the task's start gate: {error.strerror}"
+            text = f"cannot create the container's entrypoint wrapper: {error.strerror}"
             raise TaskFault("agent.docker.entrance", text, retry=Retry.LATER) from error
 
     def has_start_gate(self, task_id: TaskId) -> bool:

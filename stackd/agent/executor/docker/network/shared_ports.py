@@ -92,8 +92,9 @@ class SharedPorts:
         self._forwards = DockerDnat(f"stackd-docker-{data_id[:8]}")
         self._redirects = SwarmRedirects(f"stackd-moves-{data_id[:8]}")
         self.listen_mode: Callable[[str], ListenMode] = lambda _service: ListenMode.OWN
-        """Returns whether a service listens on its published ports, on alternate ports or on both. It differs from OWN only
-        during a migration from Swarm.
+        """Returns whether a service listens on its published ports, on alternate ports or on both.
+
+        Alternate ports are used only during a migration from Swarm.
         """
         self._shared: dict[TaskId, SharedPortsRecord] = {}
         self._may_have_redirects = True
@@ -113,7 +114,7 @@ class SharedPorts:
             try:
                 shared = _decode(path.read_bytes())
             except (OSError, msgspec.DecodeError) as error:
-                log.warning("failed to read a task's shared ports: task=%s error=%s", path.name, error)
+                log.warning("failed to read the record of a task's published ports: task=%s error=%s", path.name, error)
                 continue
             self._shared[TaskId(path.name)] = shared
             self._relays.restore(path.name, _host(shared.address), _relay_ports(shared), is_open=shared.is_open)
@@ -317,7 +318,7 @@ class SharedPorts:
             self._records.mkdir(mode=0o700, exist_ok=True)
             write_atomic(self._records / task_id, encode(shared))
         except OSError as error:
-            log.warning("failed to save a task's shared ports: task=%s error=%s", task_id, error)
+            log.warning("failed to save the record of a task's published ports: task=%s error=%s", task_id, error)
 
 
 async def wait_drained(pid: int, targets: Set[int], timeout_seconds: float) -> None:

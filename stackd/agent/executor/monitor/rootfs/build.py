@@ -273,7 +273,9 @@ def _stage_etc_files(files: tuple[FilePlan, ...]) -> list[int]:
 
 
 def _mount_etc_files(plan: MonitorPlan, staged: list[int]) -> None:
-    """Mount the staged files, also on top of a volume at /etc, unless the service mounts something at the same path."""
+    """Bind-mount the task's generated /etc/hostname and /etc/resolv.conf, even over a volume at /etc, unless the service mounts
+    something at the same path.
+    """
     taken = {os.path.realpath(mount.target) for mount in plan.mounts}
     for file, descriptor in zip(plan.etc, staged, strict=False):
         if (target := os.path.realpath(file.target)) not in taken:
@@ -282,7 +284,7 @@ def _mount_etc_files(plan: MonitorPlan, staged: list[int]) -> None:
 
 
 def _add_docker_files(files: tuple[FilePlan, ...]) -> None:
-    """Add the files that Docker puts on top of every image. The `files` and /etc/hosts become mount points."""
+    """Add the files that Docker puts into every container, and create mount points for `files` and /etc/hosts."""
     for path in ("/.dockerenv", "/etc/hosts", *(file.target for file in files)):
         os.close(os.open(_cleared(path), os.O_WRONLY | os.O_CREAT, 0o755))
     os.symlink("/proc/mounts", _cleared("/etc/mtab"))

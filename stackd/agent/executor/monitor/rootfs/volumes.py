@@ -38,7 +38,10 @@ def open_source(mount: MountPlan, tree: int) -> int:
 
 
 def mount_volumes(mounts: Sequence[tuple[MountPlan, int]]) -> None:
-    """Seed the empty volumes, then mount all, parents first. Each mount comes with the descriptor of its source."""
+    """Populate empty volumes from the image, then mount all volumes, parents first.
+
+    Each mount comes with the file descriptor of its source.
+    """
     for mount, source in mounts:
         if mount.fill:
             _seed(os.path.realpath(mount.target), f"/proc/self/fd/{source}/.")

@@ -45,13 +45,16 @@ profile {PROFILE_NAME} flags=(attach_disconnected,mediate_deleted) {{
   deny /sys/{{firmware,kernel/security,devices/virtual/powercap}}/** rwklx,
 }}
 """
-"""Under /proc/sys only `kernel/shm*` stays writable, and under /sys only the cgroups. Since Linux 6.17, `network` alone may not
+"""The text of the default AppArmor profile.
+
+Under /proc/sys only `kernel/shm*` stays writable, and under /sys only the cgroups. Since Linux 6.17, `network` alone may not
 cover Unix sockets.
 """
 
 _ABI = Path("/etc/apparmor.d/abi/3.0")
-"""The feature set that the profile is written for, which AppArmor 2 lacks. Without it, a newer kernel denies whatever it has
-learned to mediate since, such as message queues.
+"""The AppArmor feature ABI that the profile declares; AppArmor 2 has no ABIs.
+
+Without the declaration, a newer kernel denies the operations that it has since learned to restrict, such as message queues.
 """
 
 _ENABLED = Path("/sys/module/apparmor/parameters/enabled")
@@ -82,7 +85,10 @@ def profile_of(container: ContainerSpec) -> str:
 
 
 def profile_obstacle() -> str:
-    """Return why containers get no profile although the kernel has AppArmor, or "" if they do or it hasn't."""
+    """Return the reason why containers get no AppArmor profile although the kernel supports AppArmor.
+
+    Return "" if they get one, or if the kernel has no AppArmor.
+    """
     if not _is_enabled():
         return ""
     if find_program("apparmor_parser") is None:

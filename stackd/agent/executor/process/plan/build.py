@@ -140,8 +140,9 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
 
 @cache
 def _init_program() -> FilePlan | None:
-    """Return the init program for `init: true`. Return None on other architectures, where the task's init process, which
-    the program cannot inspect, is process 1.
+    """Return the init program to run as PID 1 for `init: true`, or None if none is built for this CPU architecture.
+
+    In that case stackd's own init process, which the task's program cannot inspect, is PID 1.
     """
     path = Path(__file__).parents[1] / "init_binaries" / f"init-{os.uname().machine}"
     return FilePlan("/dev/init", path.read_bytes(), mode=0o755) if path.exists() else None

@@ -96,8 +96,8 @@ def _bits(names: AbstractSet[str]) -> int:
 
 
 def _no_new_privileges(container: ContainerSpec, *, has_image: bool) -> bool:
-    """Return True if no_new_privs should be set. It is the default only on the host's files, which have the host's setuid
-    programs.
+    """Return True if no_new_privs should be set. It is the default only for tasks without an image, which can see the host's
+    setuid programs.
 
     Raises TaskFault for an unsupported security option.
     """
@@ -115,7 +115,10 @@ def _no_new_privileges(container: ContainerSpec, *, has_image: bool) -> bool:
 
 
 def _open_files_limit() -> tuple[int, int, int]:
-    """Return the default `nofile` limit of an image: as under dockerd, not the soft limit of 1024 that shells have."""
+    """Return the default `nofile` limit for a task with an image.
+
+    It matches the limit under dockerd, rather than the soft limit of 1024 that shells have.
+    """
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     return resource.RLIMIT_NOFILE, min(hard, _OPEN_FILES), hard
 

@@ -64,7 +64,9 @@ def with_assigned_executor(context: TaskContext) -> TaskContext:
 
 
 def runs_image(spec: TaskSpec) -> bool:
-    """Return True if a task run without Docker uses its image as its root filesystem, and not the host's files."""
+    """Return True if a task run without Docker uses its image as its root filesystem, and False if it runs on the host's
+    filesystem.
+    """
     return spec.executor == CONTAINER
 
 
@@ -130,7 +132,10 @@ def _check_mount(mount: Mount) -> None:
             f"{where} is not supported: the process executor supports only bind mounts, local volumes and tmpfs",
         )
     if mount.type is MountType.VOLUME and (mount.driver not in ("", "local") or mount.driver_options):
-        raise TaskFault("agent.process.volume_driver", f"volume {mount.source}: only plain local volumes are supported here")
+        raise TaskFault(
+            "agent.process.volume_driver",
+            f"volume {mount.source}: the process executor supports only the local driver, without driver options",
+        )
     if mount.subpath and mount.type is not MountType.VOLUME:
         raise TaskFault("agent.process.unsupported", f"{where} can't have a subpath")
     if mount.type is not MountType.BIND:

@@ -168,7 +168,7 @@ def test_failed_network_attach_reports_the_reason_to_the_caller(monkeypatch: pyt
     ("found", "reason"),
     [
         (inspected(running=False), "has stopped"),
-        (inspected(label=TASK_LABEL), "is a task of the cluster"),
+        (inspected(label=TASK_LABEL), "is a task of a stackd service"),
         (inspected(mode="host"), "uses the host's network"),
         (inspected(mode="container:abc"), "shares another container's network"),
     ],

@@ -24,7 +24,7 @@ def log(driver: str, options: dict[str, str] | None = None) -> dict[str, object]
         (log("syslog"), log("json-file"), None),
     ],
 )
-def test_log_is_limited_unless_the_service_or_the_engine_says_otherwise(service, engine, options) -> None:
+def test_container_log_size_is_limited_unless_the_service_or_docker_engine_configures_logging(service, engine, options) -> None:
     body = {"HostConfig": {"LogConfig": service} if service else {}}
     assert with_log_limits(body, engine) == (
         body if options is None else {"HostConfig": {"LogConfig": log("json-file", options)}}

@@ -85,7 +85,7 @@ def test_secret_directory_is_on_a_tmpfs() -> None:
 
 
 @pytest.mark.needs("root")
-def test_file_owner_is_shifted_by_dockers_user_namespace(tmp_path: Path) -> None:
+def test_secret_file_owner_is_offset_by_dockers_userns_remap(tmp_path: Path) -> None:
     info = {"DockerRootDir": "/var/lib/docker/100000.200000"}
     assert remapped_root(info) == (0, 0)
     root = remapped_root(info | {"SecurityOptions": ["name=seccomp,profile=builtin", "name=userns"]})

@@ -30,7 +30,7 @@ def parser(tmp_path, monkeypatch):
 
 
 @pytest.mark.needs("apparmor")
-def test_profile_compiles(parser):
+def test_apparmor_profile_compiles(parser):
     apparmor.profile_of(ContainerSpec(image="app"))
     command = [REAL_PARSER, "--skip-kernel-load", "--skip-cache", parser.with_name("loaded")]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -38,7 +38,7 @@ def test_profile_compiles(parser):
 
 
 @pytest.mark.parametrize("has_abi", [False, True])
-def test_profile_declares_its_abi_where_apparmor_has_it(parser, monkeypatch, has_abi):
+def test_apparmor_profile_declares_an_abi_if_the_host_supports_it(parser, monkeypatch, has_abi):
     monkeypatch.setattr(apparmor, "_ABI", parser.with_name("3.0"))
     if has_abi:
         parser.with_name("3.0").touch()
@@ -56,18 +56,18 @@ def test_profile_declares_its_abi_where_apparmor_has_it(parser, monkeypatch, has
         ({"privileged": True}, ""),
     ],
 )
-def test_profile_follows_the_security_options(parser, settings, expected):
+def test_apparmor_profile_is_selected_by_the_security_opt_setting(parser, settings, expected):
     assert apparmor.profile_of(ContainerSpec(image="app", **settings)) == expected
     assert parser.with_name("loaded").exists() == (expected == "stackd-default")
 
 
-def test_task_does_not_start_if_the_profile_cannot_be_loaded(parser):
+def test_task_does_not_start_if_its_apparmor_profile_cannot_be_loaded(parser):
     parser.write_text("#!/bin/sh\necho no memory >&2; exit 1\n")
     with pytest.raises(TaskFault, match="cannot load the AppArmor profile stackd-default: no memory"):
         apparmor.profile_of(ContainerSpec(image="app"))
 
 
-def test_profile_is_loaded_once_and_again_after_the_host_has_unloaded_it(parser):
+def test_apparmor_profile_is_loaded_once_and_reloaded_if_the_host_unloads_it(parser):
     loaded = parser.with_name("loaded")
     apparmor.profile_of(ContainerSpec(image="app"))
     loaded.unlink()
@@ -78,7 +78,7 @@ def test_profile_is_loaded_once_and_again_after_the_host_has_unloaded_it(parser)
     assert loaded.exists()
 
 
-def test_host_that_cannot_load_profiles_names_the_obstacle_and_uses_none(parser):
+def test_host_that_cannot_load_apparmor_profiles_reports_why_and_runs_tasks_unconfined(parser):
     assert apparmor.profile_obstacle() == ""
     parser.with_name("_POLICY").unlink()
     assert apparmor.profile_obstacle().endswith("_POLICY is not writable")
