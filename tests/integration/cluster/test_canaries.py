@@ -139,7 +139,7 @@ def shop(tmp_path_factory):
 
 
 @pytest.mark.parametrize("replicas", [1, 3])
-def test_release_that_answers_500_is_stopped_after_at_most_20_failed_requests(shop, replicas):
+def test_canary_release_that_answers_http_500_is_stopped_after_at_most_20_failed_requests(shop, replicas):
     shop.apply("one", "false", replicas=replicas)
     before = shop.tasks()
     assert "1 new task runs beside the old ones for 2:00" in shop.cli(
@@ -154,7 +154,7 @@ def test_release_that_answers_500_is_stopped_after_at_most_20_failed_requests(sh
     assert "started as a canary" in shop.cli("why", "shop_web", code=None)
 
 
-def test_good_release_is_not_blamed_for_a_database_that_fails_during_its_canary(shop):
+def test_canary_of_a_good_release_passes_although_a_shared_database_fails_meanwhile(shop):
     with shop.load() as responses:
         shop.cli("apply", "--detach", "-f", shop.file("two", "{time: 15s}"))
         shop.cluster.eventually(lambda: responses[200, "two"], "the canary answers")
@@ -168,7 +168,7 @@ def test_good_release_is_not_blamed_for_a_database_that_fails_during_its_canary(
     assert shop.get() == (200, "two")
 
 
-def test_release_that_does_not_listen_on_the_routes_port_is_stopped(shop):
+def test_canary_release_that_does_not_listen_on_the_port_of_its_http_route_is_stopped(shop):
     before = shop.tasks()
     with shop.load():
         output = shop.apply("deaf", code=ROLLED_BACK)
@@ -176,12 +176,12 @@ def test_release_that_does_not_listen_on_the_routes_port_is_stopped(shop):
     assert shop.tasks() == before
 
 
-def test_canary_without_requests_is_not_judged(shop):
+def test_canary_that_gets_no_requests_lets_the_update_finish_without_a_verdict(shop):
     assert "converged: canary not judged: 0 requests" in shop.apply("three", "{time: 2s}")
 
 
 @pytest.mark.parametrize(("release", "command", "served"), [("four", "rollback", "three"), ("five", "resume", "five")])
-def test_waiting_canary_is_reached_with_the_header_until_a_user_decides(shop, release, command, served):
+def test_canary_header_routes_requests_to_a_paused_canary_until_a_user_resumes_or_rolls_back(shop, release, command, served):
     shop.apply("three", "false")
     with shop.load():
         output = shop.cli("apply", "--timeout", "15s", "-f", shop.file(release, "{time: 8s, then: wait}"), code=TIMED_OUT)

@@ -77,7 +77,7 @@ def mixed() -> Iterator[tuple[Cluster, Host]]:
 
 
 @pytest.mark.needs("docker", "ufw", "wireguard")
-def test_cluster_reports_closed_ports_and_works_beside_ufw_and_after_a_flush(
+def test_cluster_reports_blocked_ports_and_works_with_ufw_and_after_an_nftables_flush(
     mixed: tuple[Cluster, Host], tmp_path: Path
 ) -> None:
     cluster, client = mixed
@@ -134,7 +134,7 @@ def start_without_nftables(node: ClusterNode) -> Callable[[], object]:
 @pytest.mark.parametrize(
     "mode", ["userspace relay", pytest.param("Docker's networks", marks=pytest.mark.needs("docker"))], ids=["process", "docker"]
 )
-def test_node_leaves_its_reduced_mode_by_itself_once_nftables_is_installed(mode: str) -> None:
+def test_node_regains_full_networking_without_a_restart_once_nftables_is_installed(mode: str) -> None:
     with ExitStack() as stack:
         network = stack.enter_context(network_of_hosts(2))
         client, engine = network.hosts.pop(), None

@@ -204,7 +204,7 @@ services:
 """
 
 
-def test_rules_from_a_stack_file_labels_and_cluster_settings_reach_the_proxy_and_errors_reach_status(cluster: Cluster) -> None:
+def test_ingress_proxy_applies_rules_from_stack_files_labels_and_settings_and_status_shows_errors(cluster: Cluster) -> None:
     leader, client = cluster[0], cluster[2].host_of.address
     (leader.home / "admins.txt").write_text("ann:secret\n")
     deploy(leader, GUARDED)
@@ -234,7 +234,7 @@ def test_rules_from_a_stack_file_labels_and_cluster_settings_reach_the_proxy_and
 
 
 @pytest.mark.long
-def test_label_without_a_port_gets_the_images_on_both_executors(cluster: Cluster) -> None:
+def test_traefik_label_without_a_port_uses_the_images_exposed_port_with_and_without_docker(cluster: Cluster) -> None:
     command = ["sh", "-c", "echo found > /tmp/index.html; exec httpd -f -p 8081 -h /tmp"]
     image = busybox_image(form=docker_archive, name="exposing:1", Cmd=command, ExposedPorts={"8081/tcp": {}, "9000/tcp": {}})
     services = {}

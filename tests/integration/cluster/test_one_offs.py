@@ -21,7 +21,7 @@ secrets: {key: {external: true}}
 """
 
 
-def test_command_runs_on_another_node_and_leaves_only_its_log():
+def test_one_off_command_runs_on_another_node_and_leaves_only_its_log_behind():
     with cluster_of(2) as cluster:
         cluster.form(1)
         node = cluster[0]

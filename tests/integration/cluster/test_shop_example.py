@@ -114,7 +114,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
         yield shop
 
 
-def test_shop_keeps_its_requests_and_its_data_through_ordinary_operations(shop: Shop) -> None:
+def test_example_shop_stack_loses_no_requests_or_data_during_routine_cluster_operations(shop: Shop) -> None:
     _release_and_roll_back(shop)
     _crash_and_rename_the_proxy(shop)
     _run_the_report_and_a_command(shop)

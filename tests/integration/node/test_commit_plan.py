@@ -14,7 +14,7 @@ pytestmark = pytest.mark.needs("root", "net", "git")
 
 
 @pytest.mark.parametrize("idle_node", ["process"], indirect=True)
-def test_branch_checkout_and_waiting_commit_have_the_same_plan(idle_node: RunningNode) -> None:
+def test_plan_is_the_same_for_a_git_branch_a_local_checkout_and_a_commit_awaiting_approval(idle_node: RunningNode) -> None:
     node, port, repository = idle_node, free_port(), Repository(idle_node.home / "infra")
     node.follows = ("--git", str(repository.path), "--ref", "main", "--interval", "1h")
     idle = "services: {web: {image: none, command: [sleep, '9'], volumes: ['./etc:/srv:ro'], deploy: {replicas: 0}}}"

@@ -33,7 +33,7 @@ def running(node, *names):
 
 
 @pytest.mark.needs("root", "net")
-def test_imported_repository_with_every_layout_deploys_and_lists_what_it_skipped():
+def test_imported_compose_repository_with_mixed_layouts_deploys_and_lists_skipped_files():
     files = {path: text for layout in LAYOUTS.values() for path, text in layout.files.items()}
     links = {path: target for layout in LAYOUTS.values() for path, target in layout.links.items()}
     stacks = {name for layout in LAYOUTS.values() for name in layout.stacks}
@@ -51,7 +51,7 @@ def test_imported_repository_with_every_layout_deploys_and_lists_what_it_skipped
         assert "mkdocs.yml: matches /mkdocs.yml under exclude" in status
 
 
-def test_seeded_volume_keeps_its_data_when_the_commit_changes(idle_node):
+def test_volume_populated_from_git_keeps_its_data_when_a_new_commit_is_deployed(idle_node):
     def compose(version):
         return f"services:\n  app: {{{SLEEPER}, user: '1000', environment: {{V: '{version}'}}, volumes: [./data:/data]}}\n"
 
@@ -67,7 +67,7 @@ def test_seeded_volume_keeps_its_data_when_the_commit_changes(idle_node):
 
 
 @pytest.mark.long
-def test_network_keys_have_their_effect_and_a_fixed_address_survives_an_update(node):
+def test_compose_network_settings_take_effect_and_a_static_ip_survives_an_update(node):
     def apply(version):
         file = node.home / "lan.yaml"
         file.write_text(f"""\
@@ -123,7 +123,7 @@ def test_apply_builds_an_image_names_it_by_its_content_and_pushes_it(docker_node
 
 
 @pytest.mark.long
-def test_service_in_the_network_of_another_follows_it_through_updates_crashes_and_daemon_restarts(node):
+def test_service_keeps_sharing_another_services_network_across_updates_crashes_and_daemon_restarts(node):
     def apply(vpn, app):
         file = node.home / "home.yaml"
         quick = "deploy: {restart_policy: {delay: 100ms}, update_config: {monitor: 2s}}"

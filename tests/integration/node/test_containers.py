@@ -56,7 +56,7 @@ def test_image_runs_identically_with_and_without_a_docker_engine(node: RunningNo
         assert node.cli("image", "rm", "shop/web:1").code == 3
 
 
-def test_plan_says_when_a_service_runs_on_the_host_files_instead_of_its_image(process_node: RunningNode) -> None:
+def test_plan_says_when_a_service_runs_directly_on_the_host_instead_of_in_its_image(process_node: RunningNode) -> None:
     file = process_node.home / "hello.yaml"
     file.write_text(web(free_port(), "hello"))
     plan = process_node.cli("plan", "-f", file).out

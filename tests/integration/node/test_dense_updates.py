@@ -29,7 +29,7 @@ def request_from(pid: str) -> str:
     return done.stdout[:5] or done.stderr
 
 
-def test_first_requests_of_idle_tasks_succeed_during_an_update_and_after_the_daemon_has_stopped() -> None:
+def test_idle_tasks_reach_a_virtual_ip_on_the_first_try_during_an_update_and_with_the_daemon_stopped() -> None:
     with cluster_of(1) as cluster:
         cluster.form(managers=1)
         node = cluster[0]

@@ -27,7 +27,7 @@ services:
 
 
 @pytest.mark.parametrize("executor", ["docker", "process"])
-def test_port_answers_on_both_ip_versions(executor):
+def test_published_port_answers_on_ipv4_and_ipv6(executor):
     with ExitStack() as stack:
         network = stack.enter_context(network_of_hosts(1))
         (host,) = network.hosts

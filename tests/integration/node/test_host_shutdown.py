@@ -36,7 +36,9 @@ services:
 """
 
 
-def test_task_gets_its_stop_signal_once_and_runs_again_after_the_boot(node: RunningNode, tmp_path: Path) -> None:
+def test_host_shutdown_sends_a_task_its_stop_signal_once_and_the_task_runs_again_after_boot(
+    node: RunningNode, tmp_path: Path
+) -> None:
     signals = tmp_path / "signals"
     signals.touch()
     node.write("shop.yaml", stack(tmp_path))

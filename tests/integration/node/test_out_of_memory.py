@@ -16,7 +16,7 @@ services:
 """
 
 
-def test_kill_of_a_child_is_reported_while_the_task_runs_and_completes(node: RunningNode) -> None:
+def test_oom_kill_of_a_child_process_is_reported_although_the_task_keeps_running_and_completes(node: RunningNode) -> None:
     node.write("work.yaml", STACK)
     (problem,) = node.eventually(lambda: [one for one in node.status().problems if one.kind == "out-of-memory"], "it is listed")
     assert (problem.subject, problem.why) == ("work_job", "the kernel has killed 1 of its processes")

@@ -18,7 +18,7 @@ def volumes(node: RunningNode) -> list[str]:
     return [path.name for path in node.data.glob("process/volumes/shop-pr-7*")]
 
 
-def test_a_preview_serves_on_its_url_and_takes_only_its_own_volume_with_it(node: RunningNode) -> None:
+def test_preview_environment_serves_its_url_and_its_removal_deletes_only_its_own_volume(node: RunningNode) -> None:
     if node.engine is not None:
         node.engine.docker("volume", "create", "shop-pr-7_data")
     before, file = volumes(node), node.home / "shop.yaml"

@@ -52,7 +52,9 @@ def test_crash_looping_service_is_never_reported_as_converged(process_node: Runn
     assert {services["shop_web"].health for services in seen} == {"degraded"}
 
 
-def test_good_change_is_deployed_beside_a_failed_service_but_converges_only_with_it(process_node: RunningNode) -> None:
+def test_good_change_is_deployed_despite_a_failed_service_but_sync_converges_only_once_that_is_fixed(
+    process_node: RunningNode,
+) -> None:
     node = process_node
     node.write("one.yaml", workers(name="one", replicas=1))
     node.converged("one_job")

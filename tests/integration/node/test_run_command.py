@@ -84,7 +84,7 @@ def newest_one_off(node: RunningNode) -> tuple[str, RunsView]:
     return found.name, found.runs
 
 
-def test_job_shows_its_output_exits_with_its_code_and_becomes_a_problem(shop: RunningNode) -> None:
+def test_running_a_failing_job_shows_its_output_returns_its_exit_code_and_reports_a_problem(shop: RunningNode) -> None:
     ended = shop.cli("run", "shop_report")
     assert ended == CommandResult(3, "first\n", "KeyError\nshop_report did not complete: task: non-zero exit (3)\n")
     (problem,) = [one for one in shop.status().problems if one.subject == "shop_report"]
@@ -101,7 +101,7 @@ def test_ctrl_c_stops_a_job_and_shows_its_last_output(shop: RunningNode) -> None
     assert (process.returncode, out) == (130, b"bye\n")
 
 
-def test_command_has_the_services_settings_and_passes_bytes_unchanged(shop: RunningNode) -> None:
+def test_one_off_command_inherits_the_services_settings_and_passes_binary_data_unchanged(shop: RunningNode) -> None:
     script = 'printf "%s %s %s " $THROUGH $COLOR $SIZE >&2; cat /run/secrets/key >&2; cat /data/file >&2; cat; exit 7'
     given = bytes(range(256)) * 4096
     with running(shop, "-i", "-e", "SIZE=9", "shop_web", "sh", "-c", script) as process:
@@ -114,7 +114,7 @@ def test_command_has_the_services_settings_and_passes_bytes_unchanged(shop: Runn
     assert any(event.kind == "job.started" and "one-off run of sh" in event.message for event in shop.events())
 
 
-def test_command_gets_a_terminal_with_the_local_size_and_keys(shop: RunningNode) -> None:
+def test_one_off_command_gets_a_terminal_with_the_clients_window_size_and_keystrokes(shop: RunningNode) -> None:
     ours, theirs = os.openpty()
     termios.tcsetwinsize(theirs, (31, 99))
     script = "trap 'exit 5' INT; printf 'name? '; read name; until stty size | grep '31 99'; do sleep 0.1; done; "
@@ -131,7 +131,7 @@ def test_command_gets_a_terminal_with_the_local_size_and_keys(shop: RunningNode)
         os.close(theirs)
 
 
-def test_command_is_stopped_when_its_client_is_killed(shop: RunningNode) -> None:
+def test_one_off_command_is_stopped_when_its_client_is_killed(shop: RunningNode) -> None:
     with running(shop, "shop_report", "sh", "-c", WAITING) as process:
         read_until(process.stdout.fileno(), b"ready\n")
     last = shop.eventually(lambda: newest_one_off(shop)[1].last, "the command has ended")
@@ -139,12 +139,12 @@ def test_command_is_stopped_when_its_client_is_killed(shop: RunningNode) -> None
 
 
 @pytest.mark.long
-def test_command_that_cannot_be_executed_exits_like_a_shell(shop: RunningNode) -> None:
+def test_one_off_command_that_cannot_be_executed_returns_the_same_exit_code_as_a_shell(shop: RunningNode) -> None:
     assert shop.cli("run", "shop_report", "no-such-program").code == 127
 
 
 @pytest.mark.long
-def test_command_times_out_with_its_last_lines(shop: RunningNode) -> None:
+def test_one_off_command_that_times_out_shows_its_last_output_lines(shop: RunningNode) -> None:
     ended = shop.cli("run", "--timeout", "5s", "shop_report", "sh", "-c", WAITING)
     assert ended == CommandResult(124, "ready\nbye\n", "timed out after 5.0s\n")
 
@@ -172,7 +172,7 @@ def test_detached_command_survives_a_restart_of_the_daemon_but_an_attached_one_i
 
 
 @pytest.mark.long
-def test_schedule_starts_a_run_at_the_full_minute(shop: RunningNode) -> None:
+def test_scheduled_job_starts_at_the_beginning_of_the_minute(shop: RunningNode) -> None:
     job = "{image: 'python:3-alpine', command: ['true'], deploy: {mode: replicated-job}, "
     job += "x-stackd: {run: {schedule: '* * * * *'}}}"
     shop.write("tick/stack.yaml", f"services:\n  job: {job}\n")
