@@ -16,7 +16,7 @@ use, because files may be deleted during the backup.
 
 _RETRY = re.compile(r"returned error, retrying after \S+: (.+)\n")
 _ACCESS_DENIED = re.compile(r"access key|access denied|signature we calculated|x509: ", re.IGNORECASE)
-"""Matches the reasons for which repeating a request can't help: the server's or the client's credentials are wrong."""
+"""Matches restic errors that a retry can't fix: rejected credentials or an untrusted server certificate."""
 
 _MISSING_REPOSITORY_TEXTS = ("no such file or directory", "does not exist", "file does not exist", "not exist")
 """Error texts that mean the repository doesn't exist yet, as opposed to an unreachable server. S3 uses the same text for an
@@ -43,7 +43,7 @@ def convert_error(code: int, text: str) -> StackdError:
         hint = "mount the repository's disk if it isn't mounted, or run `stackd backup target add` to create a repository"
         return StackdError("backup.repository.missing", "no restic repository found", hint=hint)
     if full := next((line for line in text.splitlines() if any(sign in line.lower() for sign in _FULL_DISK_TEXTS)), ""):
-        hint = "free space on that disk, and try again"
+        hint = "free up space on the full disk, and try again"
         return failure(f"the disk is full: {truncate_middle(full, _CAUSE_CHARACTERS)}", hint)
     if code == EXIT_UNREADABLE_FILES:
         return failure(f"some files could not be read: {words}")
@@ -63,7 +63,7 @@ def _extract_fatal_message(text: str) -> str:
 
 
 def retry_reason(text: str) -> str:
-    """Return the reason for the last request that restic says on stderr it will retry, or ""."""
+    """Extract from restic's stderr the cause of the last failed request that it is retrying, or return ""."""
     reasons = _RETRY.findall(text)
     return truncate_middle(reasons[-1], _CAUSE_CHARACTERS) if reasons else ""
 

@@ -54,7 +54,10 @@ class Snapshot(Record):
 
 
 def short_id(snapshot_id: str) -> str:
-    """Return the 8 digits by which restic lists a snapshot. From 0.15, `restic backup` reports all 64."""
+    """Return the first 8 hex digits of the snapshot's ID, as restic lists it.
+
+    Since restic 0.15, `restic backup` reports all 64.
+    """
     return snapshot_id[:8]
 
 
@@ -79,7 +82,7 @@ def select_expired_snapshots(
     """Return the IDs of a volume's snapshots to delete: leftovers of aborted backups, and those that the retention policy
     `keep` (last, daily, weekly, monthly) no longer covers. Days begin at midnight in the time zone `zone`.
 
-    Manual snapshots and the IDs in `exempt` are always kept, and take none of the policy's places.
+    Manual snapshots and the IDs in `exempt` are always kept, and don't count toward the policy's limits.
     """
     found = list(snapshots)
     restorable = restorable_snapshots(found)

@@ -165,7 +165,7 @@ class EventQuery:
 
     @property
     def replays(self) -> bool:
-        """Return True if past events are wanted, as they are in Docker with either limit."""
+        """Return True if the client wants past events too. As in Docker, it does if it sets `since` or `until`."""
         return self.since is not None or self.until is not None
 
     def selects(self, event: Body) -> bool:

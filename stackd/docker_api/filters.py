@@ -83,7 +83,10 @@ class PruneFilters:
         self.until = _parse_until(limits[0], now) if limits else None
 
     def selects(self, labels: Mapping[str, str], created_at: Instant) -> bool:
-        """Return True if an object is to be removed. As in Docker, `label!` spares only an object with all its labels."""
+        """Return True if a prune request should remove this object.
+
+        As in Docker, the `label!` filter excludes an object only if it has all the listed labels.
+        """
         filters = self._filters
         is_spared = "label!" in filters and filters.matches_labels(labels, "label!")
         return filters.matches_labels(labels) and not is_spared and (self.until is None or created_at <= self.until)

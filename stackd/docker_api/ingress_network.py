@@ -27,7 +27,7 @@ INGRESS = "ingress"
 REMOVED = NetworkSpec(name="")
 """The value of `Cluster.docker_ingress` after a client has removed the network."""
 
-NO_EFFECT = "the ingress network is only listed: stackd's routing mesh uses neither its subnet nor its options"
+NO_EFFECT = "the ingress network exists only for compatibility: stackd's routing mesh uses neither its subnet nor its options"
 
 _DEFAULT = NetworkSpec(name=INGRESS)
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")

@@ -1,4 +1,7 @@
-"""Cluster networks as a worker shows them: only those that its containers use, and only what a node is told about them."""
+"""Cluster networks in Docker's JSON format on a worker.
+
+A worker knows only the networks that its containers use, and only some of their fields.
+"""
 
 from __future__ import annotations
 

@@ -14,14 +14,14 @@ from stackd.http.messages import HttpError
 from stackd.spec.stack import ExternalKind, PublishMode, TaskSpec
 
 Wording = Mapping[str, HttpError]
-"""Swarm's errors by stackd's error code."""
+"""A mapping from stackd's error codes to the errors that Docker Swarm returns in the same situation."""
 
 _SIZE_LIMITS = {ExternalKind.SECRET: 500 * 1024, ExternalKind.CONFIG: 1000 * 1024}
 
 
 @contextmanager
 def worded(wording: Wording) -> Iterator[None]:
-    """Replace a StackdError of the block by Swarm's error for its code, followed by stackd's explanation."""
+    """Convert a StackdError raised in the block to Docker Swarm's equivalent error, with stackd's explanation appended."""
     try:
         yield
     except StackdError as error:

@@ -25,8 +25,10 @@ _NO = ("", "0", "no", "false", "none")
 
 
 Contain = Callable[[Row, Callable[[], bytes], Callable[[str], bytes]], bytes]
-"""Function that returns the JSON that its second argument encodes for a record. If that raises, it records the error and
-returns the placeholder that the third argument builds from the error's description.
+"""Function that encodes one record of a list as JSON, and keeps an exception from failing the whole list.
+
+Its second argument encodes the record. If that raises, the error is recorded, and the third argument builds a placeholder from
+the error's description.
 """
 
 ERROR_LABEL = "stackd.error"
@@ -53,7 +55,10 @@ class DockerApiRequest:
 
     @property
     def is_from_docker_client(self) -> bool:
-        """Return False for a request of `stackd service update`, which no node has relayed. It works with stackd's own JSON."""
+        """Return True if a node relayed this request from a Docker client.
+
+        Return False if it comes from `stackd service update`, which uses stackd's own form of the JSON.
+        """
         return bool(self.node)
 
     def list_item(self, row: Row, build: Callable[[], Body], placeholder: Callable[[dict[str, str]], Body]) -> msgspec.Raw:

@@ -149,7 +149,7 @@ _SERVICE = {
     "Mode": _object(ReplicatedJob=_object(MaxConcurrent=_NUMBER)),
     "EndpointSpec": _object(Mode=Field(str, "vip"), Ports=_PORTS),
 }
-"""The fields of a service spec that can have more than one spelling in a response."""
+"""The fields of a service spec whose JSON can be written in several equivalent ways, such as omitted or empty."""
 
 
 def normalize_spec(sent: Body) -> Body:
@@ -161,8 +161,8 @@ def normalize_spec(sent: Body) -> Body:
 
 
 def as_swarm_stores(own: Body, normalized: Body) -> Body:
-    """Complete a normalized spec with what the manager has resolved: the name, the labels, the mode and the IDs of networks.
-    `own` is stackd's JSON for the same service.
+    """Complete a client's normalized service spec, as Swarm does, with what the manager has resolved: the name, the labels, the
+    mode and the IDs of networks. `own` is stackd's JSON for the same service.
     """
 
     def with_network_ids(holder: Body) -> Body:

@@ -20,7 +20,9 @@ Path = tuple[str | int, ...]
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """The value that the client `sent` at `path`, where stackd's JSON has `own`. UNSET means that the field is absent."""
+    """One difference between a Docker client's JSON for a service and stackd's: at `path`, the client `sent` one value and
+    stackd has `own`. UNSET means that the field is absent.
+    """
 
     path: Path = msgspec.field(name="p")
     own: Any = msgspec.field(name="o", default=UNSET)
@@ -47,7 +49,9 @@ def _differences(path: Path, own: Any, sent: Any) -> Iterator[Difference]:
 
 
 def respell(own: Body, spelling: bytes) -> Body:
-    """Return stackd's JSON for a service spec in the client's spelling. `own` is not modified."""
+    """Return stackd's JSON for a service spec, rewritten to use the equivalent forms that the Docker client originally sent,
+    such as `{}` for an omitted object. `own` is not modified.
+    """
     for difference in _decode(spelling) if spelling else ():
         own = _apply(own, difference.path, difference)
     return own

@@ -106,7 +106,10 @@ def _spec(view: View, cluster: Cluster) -> Body:
 
 
 def _history_limit(wanted: int) -> int:
-    """Return the nearest task history that stackd can keep. For Docker, 0 means none and a negative number means all."""
+    """Convert Docker's task history limit to the nearest limit that stackd supports.
+
+    For Docker, 0 means none and a negative number means all.
+    """
     return HISTORY_MAX if wanted < 0 else max(wanted, 1)
 
 

@@ -1,4 +1,4 @@
-"""The error for a registry's rate limit, which both executors wait out."""
+"""The error for an image registry's rate limit. Pulls are retried after a delay, with or without Docker."""
 
 from __future__ import annotations
 

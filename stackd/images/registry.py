@@ -123,7 +123,10 @@ def _try_endpoints(
     timeout_seconds: float,
     operation: Callable[[RegistryClient], T],
 ) -> T:
-    """Run an operation on each mirror until it succeeds, and at last on the registry. `login` goes to no mirror."""
+    """Try a registry operation on each mirror in turn, and finally on the registry itself, until it succeeds.
+
+    The credentials in `login` are never sent to a mirror.
+    """
     *mirrors, registry = endpoints_of(reference.registry, folder)
     failures = []
     for mirror in mirrors:
@@ -142,7 +145,7 @@ def _try_endpoints(
 
 
 def _is_current(image: Image, name: str, root: Descriptor, platform: Platform) -> bool:
-    """Return True if a pull of `name`, which now points to `root`, would give the stored `image` again."""
+    """Return True if the stored `image` is up to date, given that its `name` now resolves to the manifest or index `root`."""
     platforms = (str(platform), f"{platform.os}/{platform.architecture}")
     return (image.name, image.digest) == (name, root.digest) and image.platform in platforms and not image.is_loaded
 

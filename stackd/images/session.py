@@ -100,7 +100,10 @@ class RegistrySession:
         raise ValueError("too many redirects")
 
     def _may_lead_to(self, source: str, target: str) -> bool:
-        """Return True if a response from `source` may name `target` for the next request: HTTPS must not lead to plain HTTP."""
+        """Return True if a response from the URL `source` may redirect or refer the client to `target`.
+
+        A downgrade from HTTPS to HTTP is not allowed.
+        """
         is_plain_allowed = source.startswith("http://") or self.endpoint.is_insecure
         return target.startswith("https://") or (target.startswith("http://") and is_plain_allowed)
 

@@ -29,7 +29,7 @@ class Channel(Generic[T]):
         self._changed.set()
 
     def close(self) -> None:
-        """Close the channel. Items that are already queued are still delivered."""
+        """Close the queue. Items that are already queued are still delivered."""
         self._closed = True
         self._changed.set()
 

@@ -169,7 +169,7 @@ def _in_use_error(data_dir: Path, holder: str) -> StackdError:
     return StackdError(
         "raft.directory.in_use",
         f"{data_dir} is in use by process {holder or 'unknown'}",
-        hint="stop that process first, or choose another directory with --data-dir",
+        hint="stop the process that uses the data directory, or choose another directory with --data-dir",
     )
 
 

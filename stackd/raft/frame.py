@@ -163,7 +163,7 @@ def read_header(path: str, data: bytes, magic: bytes) -> FileHeader:
             "raft.file.damaged_header", f"the first {HEADER_BYTES} bytes of {path} are damaged", hint=RESTORE_HINT
         )
     if level > FILE_LEVEL:
-        message = f"{path} needs feature level {level}, but this stackd supports only level {FILE_LEVEL}"
+        message = f"{path} needs feature level (data format version) {level}, but this stackd supports only level {FILE_LEVEL}"
         raise StackdError("raft.file.newer_feature_level", message, hint="upgrade stackd")
     _, _, _, number, term, cluster, member, key_id, _ = _HEADER.unpack_from(data)
     return FileHeader(magic, number, term, RaftIdentity(_unpadded(cluster), _unpadded(member)), _unpadded(key_id))
@@ -177,7 +177,11 @@ def check_owner(path: str, header: FileHeader, identity: RaftIdentity, keys: Key
     """
     if header.identity.cluster != identity.cluster:
         message = f"{path} belongs to cluster {header.identity.cluster}, not to {identity.cluster}"
-        raise StackdError("raft.file.other_cluster", message, hint="use the data directory that this file came from")
+        raise StackdError(
+            "raft.file.other_cluster",
+            message,
+            hint="restore this cluster's own Raft files, or start the daemon with the right --data-dir",
+        )
     if header.identity.member != identity.member:
         message = f"{path} belongs to node {header.identity.member}, not to {identity.member}"
         raise StackdError(

@@ -114,7 +114,8 @@ def check_level(membership: Membership, supported_level: int) -> None:
     """
     if membership.feature_level > supported_level:
         message = (
-            f"the cluster is at feature level {membership.feature_level}, but this stackd supports only level {supported_level}"
+            f"the cluster is at feature level (data format version) {membership.feature_level}, "
+            f"but this stackd supports only level {supported_level}"
         )
         raise StackdError("raft.feature_level.newer", message, hint="upgrade stackd")
 

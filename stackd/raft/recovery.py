@@ -128,7 +128,7 @@ class _Recovery:
         header = read_header(path, data, LOG_MAGIC)
         self.sealer = check_owner(path, header, self._identity, self._keys)
         if header.number != segment.number:
-            raise _damaged_error(path, 0, f"its header has segment number {header.number}")
+            raise _damaged_error(path, 0, f"the file header has the wrong segment number {header.number}")
         codec = RecordCodec(header, self.sealer)
         offset = HEADER_BYTES
         while offset < len(data) or offset == HEADER_BYTES:

@@ -130,7 +130,7 @@ class SnapshotReader:
         header = read_header(self._path, disk.read_part(self._name, 0, HEADER_BYTES), SNAPSHOT_MAGIC)
         self._codec = RecordCodec(header, check_owner(self._path, header, identity, keys))
         if header.number != index:
-            raise _damaged_error(self._path, 0, f"its header has snapshot index {header.number}")
+            raise _damaged_error(self._path, 0, f"the file header has the wrong snapshot index {header.number}")
         self.position = EntryPosition(index, header.term)
         self._start = HEADER_BYTES
         self.membership = b""

@@ -37,7 +37,9 @@ MIN_PREALLOCATE_BYTES = 128 * 1024
 PREALLOCATE_SEGMENT_DIVISOR = 2
 """At most the WAL segment size divided by this number is preallocated at once, because the space may never be used."""
 
-FREE_SPACE_HINT = "free some space on that disk; no acknowledged data was lost, and writes will resume automatically"
+FREE_SPACE_HINT = (
+    "free some space on the data directory's disk; no acknowledged data was lost, and writes will resume automatically"
+)
 
 
 class LogUnusable(Unavailable):

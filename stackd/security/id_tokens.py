@@ -20,7 +20,7 @@ from stackd.engine.state.user_limits import OidcBinding
 ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
 
 CLOCK_SKEW_SECONDS = 60
-"""Time by which the issuer's clock may be ahead of this one's. The end of a token's validity is not extended."""
+"""Time by which an OIDC token issuer's clock may be ahead of this node's. It does not extend a token's expiry."""
 
 _SHOWN_LENGTH = 80
 
@@ -30,7 +30,7 @@ _JOB_CLAIMS = {
     "commit": ("sha",),
     "run": ("run_id", "pipeline_id"),
 }
-"""The claims that identify a job, as GitHub and Forgejo, or else GitLab, name them."""
+"""The names of the OIDC claims that identify a CI job: those of GitHub and Forgejo, with GitLab's as alternatives."""
 
 _CLAIM_OF_ERROR = {
     jwt.ExpiredSignatureError: "exp",
@@ -44,7 +44,8 @@ JsonWebKey = Mapping[str, Any]
 
 
 class InvalidToken(Exception):
-    """Raised for a token that may not log in. The message may be shown to its sender, and `detail` only to the cluster's users.
+    """Raised for an OIDC token that is not accepted for a login. The message may be shown to its sender, and `detail` only to
+    the cluster's users.
 
     `claims` are the token's claims if its signature is valid, and None otherwise.
     """
@@ -56,15 +57,20 @@ class InvalidToken(Exception):
 
 
 def check_issuer(token: str, issuer: str) -> None:
-    """Raise InvalidToken unless a token claims to be from `issuer`. This needs no keys, and proves nothing."""
+    """Raise InvalidToken unless an OIDC token's `iss` claim is `issuer`.
+
+    The signature is not verified, so this doesn't authenticate the token.
+    """
     claimed = _unverified_claims(token).get("iss")
     if claimed != issuer:
         raise InvalidToken(f'its claim "iss" is {_shown(claimed)}', f"expected {_shown(issuer)}")
 
 
 def verify_token(token: str, keys: Sequence[JsonWebKey], binding: OidcBinding, audience: str) -> Claims:
-    """Return the claims of a token that one of `keys` has signed for `audience`, that is valid now, and that has all claims of
-    the `binding`. Raises InvalidToken.
+    """Verify an OIDC token and return its claims.
+
+    It must be signed by one of `keys`, be issued for `audience`, be valid now, and have all the claims that `binding` requires.
+    Raises InvalidToken.
     """
     claims = _unverified_claims(token)
     expected = {"iss": binding.issuer, "aud": audience}
@@ -123,7 +129,10 @@ def _candidate_keys(token: str, keys: Sequence[JsonWebKey]) -> list[jwt.PyJWK]:
 
 
 def _values_of(claim: object) -> list[str]:
-    """Return the texts that a claim matches. Issuers differ in whether they quote numbers and booleans."""
+    """Return the strings that a token claim's value counts as equal to.
+
+    Issuers differ in whether they quote numbers and booleans.
+    """
     items = claim if isinstance(claim, list) else [claim]
     return [item if isinstance(item, str) else json.dumps(item) for item in items if isinstance(item, str | int)]
 

@@ -156,7 +156,10 @@ class LocalContainerHandlers:
         overlays: dict[str, FoundNetwork],
         endpoints: Sequence[EndpointRequest],
     ) -> Response:
-        """Create a container with a start gate and attach it, or else leave nothing behind."""
+        """Create a container whose program waits until its networks are ready, and attach it to its cluster networks.
+
+        On failure, leave nothing behind.
+        """
         has_egress = not all(network.internal for network in overlays.values())
         async with self._containers.gated(data, overlays, has_egress=has_egress) as creation:
             status, body = await self._ask(request, json.dumps(creation.body).encode())
@@ -174,8 +177,9 @@ class LocalContainerHandlers:
         return Response(status, body, JSON)
 
     async def _attachable(self, name: str, caller: Caller) -> FoundNetwork | None:
-        """Return the cluster network with this name or ID, or None if the engine has to deal with the name. Raises HttpError
-        if containers can't join the network.
+        """Return the cluster network with this name or ID, or None if the name should be passed on to the Docker Engine.
+
+        Raises HttpError if containers can't join the network.
         """
         if name in _BUILT_IN or name.startswith("container:") or await self._is_local_network(name):
             return None
@@ -189,7 +193,10 @@ class LocalContainerHandlers:
         return network
 
     async def _is_local_network(self, name: str) -> bool:
-        """Return True if the engine has the network, unless it is stackd's own and the node has overlay networks."""
+        """Return True if the local Docker Engine has this network.
+
+        Docker networks that stackd created don't count on a node that supports overlay networks.
+        """
         status, body = await self._engine.request("GET", f"/networks/{quote(name, safe='')}")
         if status != 200:
             return status != 404

@@ -120,7 +120,10 @@ class NetworkHandlers:
         return json_response({"NetworksDeleted": removed or None})
 
     async def _create(self, request: Request, path: tuple[str, ...]) -> HandlerResult:
-        """Create a network in the cluster or in the Docker Engine, unless the other has one of that name."""
+        """Create a network in the cluster or in the local Docker Engine.
+
+        The name must not already be in use in the other of the two.
+        """
         body = await request.body(BODY_BYTES)
         data = {name.lower(): value for name, value in decode_json_object(body).items()}
         name = str(data.get("name") or "")

@@ -37,7 +37,7 @@ LIMITS = Limits(connections=1024, stalled_seconds=300.0)
 
 
 class _OnDemandApi:
-    """A `DockerApi` with these arguments, whose code is loaded at the first request. Most nodes never get one."""
+    """A lazy wrapper that imports and creates the `DockerApi` handler at the first request. Most nodes never get one."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         self._arguments, self._options = arguments, options
@@ -101,7 +101,10 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
 
 @asynccontextmanager
 async def _serving_tasks(api_socket: TaskApiSocket, api: _OnDemandApi) -> AsyncIterator[None]:
-    """Serve the socket that tasks mount for the duration of the block. Raises Refused("api.listen.failed")."""
+    """Serve the Docker-compatible API on the Unix socket that tasks mount, for the duration of the block.
+
+    Raises Refused("api.listen.failed").
+    """
     try:
         endpoint = api_socket.open().dup()
     except OSError as error:

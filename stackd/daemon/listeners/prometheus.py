@@ -84,7 +84,9 @@ def gather_manager(role: ManagerRole, members: Sequence[Member], gauges: Gauges)
     gauges.number(
         "stackd_raft_members_connected", "Number of Raft members connected to this manager, including itself.", connected
     )
-    gauges.number("stackd_inputs_waiting", "Number of inputs queued for the decision engine.", manager.writer.waiting)
+    gauges.number(
+        "stackd_inputs_waiting", "Number of requests and status reports waiting to be processed.", manager.writer.waiting
+    )
     dispatcher = manager.role.dispatcher
     agents = dispatcher.agents if dispatcher is not None else 0
     gauges.number("stackd_agents", "Number of nodes that have a session with this manager.", agents)
@@ -110,15 +112,15 @@ async def gather_state(view: View, gauges: Gauges) -> None:
     gauges.by("stackd_nodes", "Nodes by state.", "state", nodes)
     disks = ((node_name(view, row.id), row.description.disks) for row in view.node_statuses.values())
     usage = {name: max(disk.fullest_percent for disk in own) / 100 for name, own in disks if own}
-    gauges.by("stackd_node_disk_used_ratio", "Used share of each node's fullest disk.", "node", sorted(usage.items()))
+    gauges.by("stackd_node_disk_used_ratio", "Fraction in use of each node's fullest disk.", "node", sorted(usage.items()))
     rollouts = await _count(view.rollouts.values(), lambda row: str(row.state))
     gauges.by("stackd_rollouts", "Rolling updates by state.", "state", rollouts)
     active = [row for row in view.rollouts.values() if row.state in ACTIVE_ROLLOUT_STATES]
     done, total = sum(row.done for row in active), sum(row.total for row in active)
     slots = (("done", done), ("left", max(0, total - done)), ("failed", sum(len(row.failed) for row in active)))
-    gauges.by("stackd_rollout_tasks", "Tasks in running rolling updates, by progress.", "state", slots)
+    gauges.by("stackd_rollout_tasks", "Tasks in active rolling updates: done, left or failed.", "state", slots)
     frozen = sum(1 for row in view.services.values() if row.frozen)
-    gauges.number("stackd_services_frozen", "Number of services frozen after a decision engine error.", frozen)
+    gauges.number("stackd_services_frozen", "Number of services that stackd skips after an internal error.", frozen)
 
 
 async def gather_problems(writer: Writer, gauges: Gauges) -> None:

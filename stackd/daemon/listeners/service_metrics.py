@@ -16,8 +16,8 @@ def service_metrics(view: View, monitor: UsageMonitor) -> list[Metric]:
     """
     cpu = CounterMetricFamily("stackd_service_cpu_seconds", "CPU time that a service's tasks have used.", labels=_LABELS)
     memory = GaugeMetricFamily("stackd_service_memory_bytes", "Memory that a service's running tasks use.", labels=_LABELS)
-    received = CounterMetricFamily("stackd_service_network_receive_bytes", "Bytes that its tasks received.", labels=_LABELS)
-    sent = CounterMetricFamily("stackd_service_network_transmit_bytes", "Bytes that its tasks sent.", labels=_LABELS)
+    received = CounterMetricFamily("stackd_service_network_receive_bytes", "Bytes that a service received.", labels=_LABELS)
+    sent = CounterMetricFamily("stackd_service_network_transmit_bytes", "Bytes that a service sent.", labels=_LABELS)
     restarts = CounterMetricFamily("stackd_service_restarts", "Tasks that the restart policy has replaced.", labels=_LABELS)
     for service_id, history in monitor.services.items():
         if (service := view.services.get(service_id)) is None or service.one_off is not None:

@@ -16,7 +16,10 @@ class HostShutdownHandlers:
 
     @handles(STOP_TASKS)
     async def stop_tasks(self, request: Empty, caller: Caller) -> AsyncIterator[StopTasksProgress]:
-        """Stop this node's tasks. Yield the running tasks before, and those that didn't stop afterwards."""
+        """Stop this node's tasks for a host shutdown.
+
+        Yield two messages: first the running tasks, then those that didn't stop in time.
+        """
         agent = self._supervisor.agent
         if agent is not None:
             yield StopTasksProgress(running=await agent.running_tasks())

@@ -141,7 +141,7 @@ class ImageHandlers:
         if identity is None:
             raise NO_CLUSTER
         if identity.executor != PROCESS:
-            hint = "use `docker image` to manage them"
+            hint = "use `docker image` to manage this node's images"
             raise Refused("image.engine", "this node's images are managed by its Docker Engine", hint=hint)
         from stackd.agent.executor.process.images import open_image_store
         from stackd.agent.executor.process.plan.rootless import image_support_error

@@ -186,7 +186,9 @@ class NodeHandlers:
             await self._switch_role(lambda: self._supervisor.welcomed.is_set() and self._has_its_role())
             if isinstance(role := self._supervisor.current_role, WorkerRole) and role.promotion_error:
                 text = f"this node has joined, but cannot become a manager: {role.promotion_error}"
-                raise Unavailable("daemon.join.not_promoted", text, hint="it keeps trying; `stackd cluster leave` gives up")
+                raise Unavailable(
+                    "daemon.join.not_promoted", text, hint="the node keeps retrying; run `stackd cluster leave` to cancel"
+                )
         return await self.info(Empty(), caller)
 
     @handles(LEAVE_CLUSTER)
@@ -438,7 +440,7 @@ def _check_data_path_port(port: int, *, is_new: bool) -> None:
         text = f"Datapath port must be in range 1024-49151 and differ from WireGuard's {WIREGUARD_PORT}, not {port}"
         raise Refused("cluster.setting", text)
     if port and not is_new:
-        hint = "set it on a node that was started with `stackd daemon` and is in no cluster"
+        hint = "set the data path port on a node that was started with `stackd daemon` and is in no cluster"
         raise Refused("cluster.setting", "cannot set the data path port of a node that already runs tasks", hint=hint)
 
 

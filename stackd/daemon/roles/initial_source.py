@@ -75,7 +75,9 @@ class InitialSourceRegistration:
             except StackdError as error:
                 if error.retry is Retry.NEVER:
                     raise
-                log.info("failed to store the source, retrying: source=%s code=%s", self.asked.name, error.code)
+                log.info(
+                    "failed to store the git or directory source, retrying: source=%s code=%s", self.asked.name, error.code
+                )
                 await asyncio.sleep(RETRY_SECONDS)
 
     async def send_to_leader(self, managers: ManagerPeers, material: Callable[[], TlsMaterial]) -> None:
@@ -90,7 +92,7 @@ class InitialSourceRegistration:
                     return
             except StackdError as error:
                 log.info(
-                    "failed to send the source to the leader, retrying: source=%s code=%s reason=%s",
+                    "failed to send the git or directory source to the leader, retrying: source=%s code=%s reason=%s",
                     self.asked.name,
                     error.code,
                     error.message,

@@ -70,7 +70,7 @@ def resolve_data_path(text: str) -> str:
         if not host or (not ipaddress.ip_address(host).is_unspecified and is_local_address(host)):
             return host
     text = f'data path address must be a non-zero IP address or network interface of this host, not "{text}"'
-    raise Refused("api.address.bad", text, hint="run `ip address` to list them")
+    raise Refused("api.address.bad", text, hint="run `ip address` to list this host's addresses and interfaces")
 
 
 def is_local_address(host: str) -> bool:

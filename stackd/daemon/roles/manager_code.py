@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def is_manager(role: Role | None) -> TypeGuard[ManagerRole]:
-    """Return True if `role` is that of a running manager. Unlike `isinstance`, this needs none of a manager's code."""
+    """Return True if `role` is that of a running manager. Unlike `isinstance`, this doesn't import the manager modules."""
     return role is not None and role.state in (ALONE, MANAGER)
 
 

@@ -1,4 +1,7 @@
-"""Reads git and directory sources for plans. Each git source has a second mirror for this, so a plan never delays a poll."""
+"""Reads stack files from git repositories and directories for `stackd plan`.
+
+Each repository has a second local mirror for this, so planning never delays a poll.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +25,20 @@ from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.security.keys import RootKey
 
 PREVIEW_MIRROR = "preview"
-"""Subdirectory of a git source's own directory that holds the mirror for plans."""
+"""Name of the subdirectory that holds a git source's second local mirror, which is used only for `stackd plan`."""
 
 MAX_COMPARED_ARCHIVE_BYTES = 16 * 1024 * 1024
-"""Maximum size of a mounted directory whose files a plan compares. Both versions are read into memory."""
+"""Maximum size of a bind-mounted directory from git for which `stackd plan` compares the individual files.
+
+Both versions are read into memory.
+"""
 
 
 class MirrorPreviews:
-    """Implements `manager.sources.planner.SourcePreviews`. Git readers are kept, because they cache parsed stacks."""
+    """Reads the stack files of a git or directory source so that `stackd plan` can preview their deployment.
+
+    Implements `manager.sources.planner.SourcePreviews`. Git readers are kept, because they cache parsed stacks.
+    """
 
     def __init__(
         self,
@@ -65,7 +74,9 @@ class MirrorPreviews:
                     preview = await origin.merged(ref)
                 else:
                     raise Refused(
-                        "source.git.needed", f"cannot plan {ref}: source {source.name} is a directory", hint="omit --ref"
+                        "source.git.needed",
+                        f"cannot plan {ref}: source {source.name} is a directory, not a git repository",
+                        hint="omit --ref",
                     )
             finally:
                 await origin.close()

@@ -223,7 +223,9 @@ class SourceController:
         if known is not None and known.suspension is not None:
             raise Refused("source.suspended", f'source "{source}" is suspended', hint=f"run `stackd source resume {source}`")
         if not await wait_event(self._started, START_TIMEOUT_SECONDS):
-            raise Unavailable("source.starting", "this manager has not started polling sources yet", hint="try again")
+            raise Unavailable(
+                "source.starting", "this manager has not started polling git and directory sources yet", hint="try again"
+            )
         await self._reconcile_pollers(self._writer)
         await self._sources.sync_now(source, approve_prune=approve_prune, adopt=adopt, force=insist, abandoned=abandoned)
 

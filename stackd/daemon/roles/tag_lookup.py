@@ -57,7 +57,9 @@ class RegistryTagLookup:
         return time.monotonic() < self._missing.get(image, 0.0)
 
     def is_local(self, image: str) -> bool:
-        """Return True if the last lookup found that this node's image with that name doesn't come from its registry."""
+        """Return True if the last lookup found that this image was built, loaded or tagged on this node, rather than pulled
+        from its registry.
+        """
         return image in self._local
 
     async def resolve(self, image: str) -> str:
@@ -129,7 +131,7 @@ class RegistryTagLookup:
         except StackdError as error:
             if error.code != "image.registry.missing":
                 raise
-            log.info("using the node's own image, whose digest the registry doesn't know: image=%s", image)
+            log.info("using the local image, because the registry doesn't have its digest: image=%s", image)
             return True
         return False
 

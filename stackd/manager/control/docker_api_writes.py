@@ -187,7 +187,9 @@ class DockerWrites:
     def _spelling(
         self, request: DockerRequest, service: ParsedService, digest: SpecDigest, sent: Body, version: int = 0
     ) -> list[Input]:
-        """Return the command that stores how a Docker client spelled a service's spec, if all managers can store it."""
+        """Return the command that stores how a Docker client's JSON for a service differs in form from stackd's, so that later
+        responses match what it sent. This needs all managers to support it.
+        """
         view = self._view
         if not request.node or view.cluster is None or view.cluster.feature_level < DOCKER_API_LEVEL:
             return []
@@ -240,7 +242,7 @@ class DockerWrites:
         return _json_response(201, {"ID": self._id_of(kind, body.name)})
 
     def _id_of(self, kind: ExternalKind, name: str) -> str:
-        """Return the ID of an object that was just created. Its name may also be the ID of another."""
+        """Return the ID of a just-created network, config or secret by its name, which may equal another object's ID."""
         if (row := find_object(self._view, kind, name)) is None:
             raise HttpError(404, f"{kind} {name} not found")
         return row.id
@@ -356,7 +358,9 @@ def _validate(sent: ParsedService, shown: ParsedService | None = None) -> None:
 
 
 def _for(request: DockerRequest, wording: Wording) -> AbstractContextManager[None]:
-    """Use Swarm's wording for the refusals of a block, except for stackd's own CLI, which needs their error codes."""
+    """Convert errors raised in the block to Docker Swarm's wording, unless the request comes from stackd's own CLI, which needs
+    the error codes.
+    """
     return worded(wording if request.node else {})
 
 

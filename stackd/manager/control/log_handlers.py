@@ -59,8 +59,9 @@ class LogHandlers:
                     yield line
 
     async def _find_target(self, request: service.LogsRequest, caller: Caller) -> LogTarget:
-        """Return what the request's name means, which always lies in one stack. Raises NotFound, or Refused if the caller is
-        limited to other stacks.
+        """Resolve the name in a logs request to a service, stack or task.
+
+        The result always belongs to one stack. Raises NotFound, or Refused if the caller is limited to other stacks.
         """
         limit = caller.limit
         if (target := present_target(self._view, request.name)) is not None:

@@ -17,7 +17,10 @@ from stackd.manager.core.lookup import PREFIX_LENGTH, known_service, node_name, 
 from stackd.manager.dispatcher.session import SessionLookup
 
 MAX_NAME_LENGTH = 256
-"""Longer names can't belong to anything, and aren't sent to the nodes."""
+"""Maximum length of the name in a logs request.
+
+No service, stack or task has a longer name, so the nodes aren't asked about one.
+"""
 
 _NODES_NAMED = 5
 
@@ -27,7 +30,10 @@ MayRead = Callable[[str], bool]
 
 @dataclass(frozen=True, slots=True)
 class LogTarget:
-    """The tasks that a name refers to. `is_removed` is True if only the nodes still know the name."""
+    """The service, stack or task whose logs a request asks for.
+
+    `is_removed` is True if it is gone from the cluster state, and only the nodes still have its logs.
+    """
 
     selector: LogSelector
     is_removed: bool = False
@@ -60,7 +66,10 @@ def present_target(view: View, name: str) -> LogTarget | None:
 
 
 async def removed_target(view: View, session_of: SessionLookup, name: str, may_read: MayRead) -> LogTarget | Sequence[str]:
-    """Ask all nodes which removed service, stack or task has this name. If none has, return the nodes that couldn't tell."""
+    """Ask all nodes whether they have logs of a removed service, stack or task with this name.
+
+    If none has, return the nodes that didn't answer.
+    """
     found: list[LogTask] = []
     silent: list[str] = []
 

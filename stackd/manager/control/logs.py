@@ -109,8 +109,10 @@ def describe_failure(error: Exception, origin: LogOrigin) -> str:
 
 @dataclass(frozen=True, slots=True)
 class NodeSearch:
-    """The part of a request for logs that nodes carry out. With `removed`, all nodes are searched, also for removed tasks.
-    `skip` are tasks to leave out. `warn_older` reports the nodes that are too old to have removed tasks' logs.
+    """The filters of a logs request that each node applies to its own logs.
+
+    With `removed`, all nodes are searched, also for removed tasks. `skip` are tasks to leave out. `warn_older` reports the
+    nodes that are too old to have removed tasks' logs.
     """
 
     selector: LogSelector
@@ -176,8 +178,9 @@ async def _node_lines(
 
 
 async def _with_warnings(origin: LogOrigin, lines: Blocks[LogLineView], warned: set[tuple[str, str]]) -> Blocks[LogLineView]:
-    """Pass on a stream's lines, and turn its failure into a warning, which sorts first. Each node's same warning is shown
-    once.
+    """Pass on a log stream's lines.
+
+    If the stream fails, yield a warning that sorts before all lines. Duplicate warnings about a node are shown once.
     """
 
     def without_repeats(block: Iterable[tuple[int, LogLineView]]) -> list[tuple[int, LogLineView]]:

@@ -113,7 +113,9 @@ class NetworkHandlers:
 
 
 def _with_blocked_paths(view: View, reports: Iterable[NetworkNodeView]) -> Iterator[NetworkNodeView]:
-    """Add to each node's report on a network the other nodes on that network whose probes it doesn't receive."""
+    """Add connectivity faults to each node's network report: the other nodes on that network whose probe packets it doesn't
+    receive.
+    """
     by_place = {(one.network, one.node): one for one in reports}
     silent = {(one.path, node_name(view, one.receiver.id)): one.senders for one in blocked_paths(view)}
     for one in by_place.values():

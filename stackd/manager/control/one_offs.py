@@ -108,7 +108,10 @@ class OneOffHandlers:
                     yield piece
 
     async def _stop(self, name: str, caller: Caller) -> None:
-        """Stop the one-off job of a client that has gone. If this manager loses its leadership first, the next leader does."""
+        """Stop a one-off command whose client has disconnected.
+
+        If this manager loses its leadership first, the next leader stops it.
+        """
         command = StopRun(name=name, principal=caller.principal, reason="stopped because its client disconnected")
         while self._writer.is_leader:
             try:
@@ -142,14 +145,14 @@ def _prepared_task(view: View, job: Service) -> Task | None:
 
 
 def _is_undecided(view: View, job: Service) -> bool:
-    """Return True if a one-off job's run has no result yet, which would explain an error better."""
+    """Return True if a one-off command has no result yet. Once it has one, that is reported instead of an attach error."""
     present = view.services.get(job.id)
     run = current_run(present) if present is not None and not present.removing else None
     return run is not None and run.result is None
 
 
 def _shared_volume_warning(view: View, origin: Service) -> str:
-    """Return a warning if running tasks of a service write to volumes that its one-off command gets too, or else ""."""
+    """Return a warning if a one-off command mounts a volume that running tasks of its service write to, or else ""."""
     mounts = spec_of(view, origin.spec).container.mounts
     names = [mount.source for mount in mounts if mount.type is MountType.VOLUME and mount.source and not mount.read_only]
     if not names or not view.ledger.running.count(origin.id):
@@ -162,6 +165,9 @@ def _notice(text: str) -> ExecPiece:
 
 
 def _last_piece(outcome: Outcome) -> ExecPiece:
-    """Return the last message for a one-off command. As with a local command, a plain non-zero exit needs no comment."""
+    """Return the final message, with the exit code, for the client of a one-off command.
+
+    As in a shell, an ordinary non-zero exit gets no error text.
+    """
     is_plain = outcome.error == f"task: non-zero exit ({outcome.exit_code})"
     return ExecPiece(is_over=True, exit_code=outcome.exit_code, error="" if is_plain else outcome.error)

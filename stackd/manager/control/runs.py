@@ -26,7 +26,7 @@ from stackd.manager.views.runs import wait_reason
 from stackd.util.retry import wait_event
 
 CHECK_SECONDS = 0.1
-"""Interval between two checks of a run that a client follows."""
+"""Interval at which the state of a job run is checked while a client follows its output."""
 
 RETRY_SECONDS = 1.0
 """Delay before the log of a running task is requested again after an error."""
@@ -77,7 +77,7 @@ class _RunFollower:
         self._is_over = asyncio.Event()
 
     async def follow(self, service_id: ServiceId, iteration: int) -> RunOutput:
-        """Follow a run until it has ended and its logs are read, and return the last message."""
+        """Stream a job run's output until the run has ended and all its logs are read, and return the final message."""
         try:
             last = await self._watch(service_id, iteration)
             self._is_over.set()
@@ -111,13 +111,18 @@ class _RunFollower:
         raise Unavailable("manager.no_leader", "this manager is no longer the leader", hint="try again in a moment")
 
     def _drop_running(self) -> None:
-        """Stop reading the logs of tasks that outlast the result, such as retries, or whose node is lost."""
+        """Stop reading the logs of tasks that are still running after the job run has its result, such as retries, or whose
+        node is lost.
+        """
         view = self._writer.view
         for task_id in [one for one in self._readers if one in view.tasks and view.status_of(one).state <= TaskState.RUNNING]:
             self._readers.pop(task_id).cancel()
 
     async def _read(self, task: Task) -> None:
-        """Read a task's log to its end. A last read follows the task's end, because an earlier one may have been cut short."""
+        """Read a task's log to its end.
+
+        The log is read once more after the task has ended, because an earlier read may have been cut short.
+        """
         while True:
             view = self._writer.view
             is_last = task.id not in view.tasks or is_down(view, task)
@@ -143,7 +148,7 @@ class _RunFollower:
 
 
 async def wait_for_entry(writer: Writer, index: int) -> None:
-    """Wait for a log entry after `index`, or until it is time to check that this manager still leads."""
+    """Wait for a Raft log entry after `index`, or until it is time to check that this manager is still the leader."""
     try:
         async with asyncio.timeout(RETRY_SECONDS):
             await writer.applied.wait_past(index)

@@ -36,7 +36,9 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.spec.digest import spec_digest
 
 CANARY_REFRESH_SECONDS = 1.0
-"""Interval at which a watch shows the time and request counts of a canary, which change without a Raft log entry."""
+"""Interval at which a service watch stream is refreshed during a canary deployment, whose elapsed time and request counts
+change without a Raft log entry.
+"""
 
 WATCH_PAUSE_RATIO = 9
 """After listing the services, a watch stream pauses at least this many times as long as the listing took. Watching a large,
@@ -44,7 +46,10 @@ busy cluster thus uses at most a tenth of the event loop.
 """
 
 SHORT_WATCH_PAUSE_RATIO, SHORT_WATCH_PAUSE_SECONDS = 49, 0.3
-"""A pause of up to 0.3 seconds is hardly noticeable, so up to that length the ratio is higher: a watch then uses 2 %."""
+"""The higher ratio of pause to listing time that a watch stream uses for short pauses, and the maximum length of such a pause.
+
+Up to 0.3 seconds is hardly noticeable, and a watch then uses 2 % of the event loop.
+"""
 
 
 def watch_pause_seconds(listing_seconds: float) -> float:

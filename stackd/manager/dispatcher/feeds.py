@@ -94,7 +94,7 @@ class IngressFeed:
     def __init__(self, node_id: NodeId, routes: RouteTable) -> None:
         self.is_enabled = False
         self.has_rules = False
-        """True if the agent enforces the rules of routes."""
+        """True if the agent's ingress proxy supports rules on HTTP routes, such as authentication and redirects."""
         self.is_ingress_node = False
         """True if the last message sent to the agent told it to run an ingress proxy."""
         self._node_id = node_id

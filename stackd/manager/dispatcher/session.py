@@ -227,7 +227,9 @@ class AgentSession:
             self._due.set()
 
     def retain_images(self, names: tuple[str, ...]) -> None:
-        """Tell the agent which images it must keep, if it collects unused ones and the list has changed."""
+        """Tell the agent which images it must not garbage-collect, if it supports image garbage collection and the list has
+        changed.
+        """
         if COLLECTS_IMAGES_FEATURE in self._description.features and names != self._retained_images:
             self._retained_images = names
             self._request(RetainedImages(names=names))

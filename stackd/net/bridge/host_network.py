@@ -164,7 +164,7 @@ class BridgeNetwork:
                 return
             try:
                 if self._nft is None:
-                    raise NftFailed("no longer available since the task was prepared")
+                    raise NftFailed("nftables became unavailable after the task was prepared")
                 self._update_ports(changed)
             except NftFailed as error:
                 self._ports.close(name)

@@ -25,20 +25,30 @@ from stackd.net.overlay.task_rules import Ruleset, TaskRules
 log = logging.getLogger(__name__)
 
 EAGER_TASKS = 8
-"""Tasks get every change at once until one of their networks has more local tasks than this. The tasks of a small network thus
-never wait for the daemon.
+"""Number of local tasks on a network up to which all of them get every load balancer change immediately, rather than on demand.
+
+The tasks of a small network thus never wait for the daemon.
 """
 
 CATCH_UP_SECONDS = 0.5
-"""Minimum time from a change until the tasks that don't use its virtual IP get it, together with all later changes."""
+"""Minimum delay before a backend change is applied to the tasks that don't use that virtual IP.
+
+All changes in the meantime are applied with it.
+"""
 
 CATCH_UP_PAUSE_RATIO = 50
-"""Minimum ratio of that time to the CPU time of the previous round, which limits these rounds to 2 % of a core."""
+"""Minimum ratio of the delay between background updates of load balancer rules to the CPU time of the previous update, which
+limits them to 2 % of a core.
+"""
 
 
 @dataclass(slots=True)
 class _Client:
-    """A task as a client of virtual IPs. If it has a `queue`, it gets changes at once only for the addresses in `used`."""
+    """The load balancer state of one task that connects to virtual IPs.
+
+    If it has a packet `queue`, its rules are updated immediately only for the virtual IPs in `used`, and on demand for the
+    others.
+    """
 
     rules: TaskRules
     namespace: str
@@ -57,7 +67,7 @@ class LoadBalancer:
         self._backends: Mapping[NetworkId, VipBackends] = {}
         self._clients: dict[str, _Client] = {}
         self._behind: set[str] = set()
-        """The tasks that wait for the next round of catching up."""
+        """The tasks whose load balancer rules are outdated and wait for the next background update."""
         self._pause_seconds = CATCH_UP_SECONDS
         self._by_descriptor: dict[int, str] = {}
         self._poller = select.epoll()
@@ -123,7 +133,10 @@ class LoadBalancer:
                 os.eventfd_write(self._wakeup, 1)
 
     def set_isolation(self, chains: Mapping[str, str]) -> None:
-        """Replace the isolation filters of these tasks. Errors are logged, and `repair` retries."""
+        """Replace the firewall rules that isolate these tasks from others on the node-local bridge.
+
+        Errors are logged, and `repair` retries.
+        """
         with self._lock:
             for name, chain in chains.items():
                 if (client := self._clients.get(name)) and client.isolation_chain != chain:
@@ -153,8 +166,9 @@ class LoadBalancer:
             return was_changed
 
     def _apply_change(self, network: NetworkId, before: VipBackends, after: VipBackends) -> None:
-        """Update the tasks on a network that need its new backends now. A new virtual IP is needed everywhere, because its
-        packets aren't held yet.
+        """Apply a network's new backends to the load balancer rules of the tasks that need them immediately.
+
+        A new virtual IP is added to all tasks, because packets to it aren't queued for an on-demand update yet.
         """
         if before is after or before == after:
             return
@@ -184,19 +198,26 @@ class LoadBalancer:
         return Ruleset(backends, client.isolation_chain, held)
 
     def _newly_crowded(self, networks: Iterable[NetworkId]) -> set[str]:
-        """Return the tasks that still get every change, on those of the networks that have more than EAGER_TASKS."""
+        """Return the tasks that should switch to on-demand load balancer updates, because one of their networks now has more
+        than EAGER_TASKS local tasks.
+        """
         groups = ([name for name, client in self._clients.items() if network in client.networks] for network in networks)
         crowded = (name for group in groups if len(group) > EAGER_TASKS for name in group)
         return {name for name in crowded if not self._clients[name].is_on_crowded_network}
 
     def _start_holding(self, name: str) -> bool:
-        """Make a task's next rules hold the packets to unused virtual IPs. Return False if that isn't possible."""
+        """Switch a task to on-demand load balancer updates, in which its packets to unused virtual IPs are queued until its
+        rules are current. Return False if that isn't possible.
+        """
         client = self._clients[name]
         client.is_on_crowded_network, client.queue = True, self._open_queue(name, client.namespace)
         return client.queue is not None
 
     def _open_queue(self, name: str, namespace: str) -> PacketQueue | None:
-        """Start receiving a task's held packets. Return None if this host can't, so that the task gets every change."""
+        """Open the netfilter queue that receives a task's packets while its load balancer rules are outdated.
+
+        Return None if this host doesn't support it; the task then gets every change immediately.
+        """
         if not queue_expression():
             return None
         try:
@@ -206,7 +227,11 @@ class LoadBalancer:
                 self._thread = thread
             queue = PacketQueue.inside(namespace)
         except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started
-            log.info("cannot hold a task's packets, so every change updates its rules: endpoint=%s error=%s", name, error)
+            log.info(
+                "cannot queue a task's packets, so its load balancer rules are updated at every change: endpoint=%s error=%s",
+                name,
+                error,
+            )
             return None
         self._by_descriptor[queue.fileno()] = name
         self._poller.register(queue, select.EPOLLIN)
@@ -240,7 +265,7 @@ class LoadBalancer:
                 self._update(name)
 
     def _serve_held_packets(self, timeout_seconds: float | None) -> None:
-        """Wait for held packets, and release them once the rules of their tasks are current."""
+        """Wait for queued packets to virtual IPs, and release each once its task's load balancer rules are up to date."""
         for descriptor, _ in self._poller.poll(timeout_seconds):
             if descriptor == self._wakeup:
                 os.eventfd_read(self._wakeup)

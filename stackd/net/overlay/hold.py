@@ -14,7 +14,9 @@ TABLE = "inet stackd-hold"
 
 
 def render_table(held: Set[str]) -> str:
-    """Return the nft commands that replace the table with one for the virtual IPs `held`. It holds nothing until the rule of
+    """Return the nft commands that replace the table which queues a task's packets to the virtual IPs `held`.
+
+    Packets wait until the task's load balancer rules are current. The table queues nothing until the rule of
     `encode_queue_rule` is added.
     """
     return f"""\
@@ -35,7 +37,9 @@ table {TABLE} {{
 
 
 def render_update(before: Set[str], after: Set[str]) -> str:
-    """Return the nft commands that change the held virtual IPs from `before` to `after`, or "" if they are equal."""
+    """Return the nft commands that change the set of virtual IPs whose packets are queued from `before` to `after`, or "" if
+    they are equal.
+    """
     return "".join(
         f"{verb} element {TABLE} held{6 if ':' in address else 4} {{ {address} }}\n"
         for verb, addresses in (("delete", before - after), ("add", after - before))
@@ -44,5 +48,5 @@ def render_update(before: Set[str], after: Set[str]) -> str:
 
 
 def encode_queue_rule(queue_expression: bytes) -> bytes:
-    """Return the netlink messages that add the rule that hands the held packets to the daemon."""
+    """Return the netlink messages that add the nftables rule which queues packets to outdated virtual IPs for the daemon."""
     return transaction([new_rule(TABLE.split()[1], "hold", queue_expression)])

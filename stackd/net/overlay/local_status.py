@@ -31,8 +31,8 @@ ABSENT = LocalTaskStatus(serves=False, networks=frozenset())
 
 
 class _Corrected(NamedTuple):
-    """A service as managers have described it, and the results of correcting it. `tasks` has each task as described, and as
-    corrected.
+    """A cache entry for one service on a network: as the managers describe it, and as corrected with the status of this node's
+    own tasks. `tasks` has both versions of each task.
     """
 
     described: NetworkService
@@ -42,7 +42,9 @@ class _Corrected(NamedTuple):
 
 
 class EffectiveNetworks:
-    """The networks as DNS and load balancing use them. `refresh` computes only the changed services and tasks again."""
+    """The overlay networks as DNS and load balancing use them: the managers' description, corrected with the status of local
+    tasks. `refresh` recomputes only the changed services and tasks.
+    """
 
     def __init__(self) -> None:
         self.networks: DesiredNetworks = {}

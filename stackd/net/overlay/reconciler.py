@@ -175,11 +175,13 @@ class OverlayReconciler:
 
     @property
     def may_gain_tunnels(self) -> bool:
-        """Return True if VXLAN, or a WireGuard that is installed, isn't in use yet."""
+        """Return True if VXLAN is not in use yet, or if WireGuard is installed but not in use, so that another attempt to
+        enable them may succeed.
+        """
         return not self._kernel.has_tunnels or (not self._encryption.key and find_program("wg") is not None)
 
     def retry_tunnels(self) -> None:
-        """Start using VXLAN and WireGuard if the host has gained them since the last attempt."""
+        """Start using VXLAN and WireGuard if they have become available on the host since the last attempt."""
         with self._lock, suppress(OSError, NftFailed):
             if not self._kernel.has_tunnels:
                 self._kernel.check_support()

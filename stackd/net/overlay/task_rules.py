@@ -1,4 +1,6 @@
-"""The nftables rules in one task's network namespace: its virtual IPs, its isolation filter, and the packets that it holds."""
+"""The nftables rules in one task's network namespace: load balancing for virtual IPs, isolation from other tasks, and queueing
+of packets while the rules are outdated.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ from stackd.net.overlay.load_balancer_netlink import encode_backend_update
 
 @dataclass(frozen=True, slots=True)
 class Ruleset:
-    """The content of a task's rules.
+    """The content of the nftables rules in a task's network namespace.
 
     - `isolation_chain`: an optional chain that blocks traffic from other tasks on the node-local bridge.
     - `held`: the virtual IPs whose packets go to the daemon first, or None if the task has no table for that.

@@ -94,7 +94,7 @@ class RelayManager:
             return self._ports.shares_port(name)
 
     def holds(self, port: PublishedPort) -> bool:
-        """Return True if a relay has bound this host port for tasks that share it with the port's own."""
+        """Return True if a userspace proxy has already bound this host port for other tasks of the same port-sharing group."""
         with self._lock:
             return any(group == port.group and held[:2] == port.host_port[:2] for group, held, _ in self._members())
 

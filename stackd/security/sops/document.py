@@ -19,8 +19,8 @@ PREFIX = "sops"
 
 MAP, LIST = "__map_", "__list_"
 
-DUPLICATE_KEY = "the key occurs twice, and programs disagree about which value counts", "remove one of them"
-"""The reason and hint of an `Obstacle`."""
+DUPLICATE_KEY = "the key occurs twice, and programs disagree about which value counts", "remove the duplicate key"
+"""The error message and hint for a file that can't be encrypted because it has a duplicate key."""
 
 MAX_DEPTH = 64
 """Maximum nesting depth of a SOPS file. It bounds memory use, because anyone who can push to the git repository controls these

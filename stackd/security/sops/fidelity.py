@@ -28,7 +28,7 @@ _RFC_3339 = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[-+]\d\d:\d\d)
 
 
 def written_values(document: SopsDocument) -> set[WrittenValue]:
-    """Return the key path and the text of every value and obstacle in a plaintext document."""
+    """Return the key path and source text of every value in a plaintext document, and of every key that SOPS could not read."""
     return {_written(document, leaf) for leaf in (*document.leaves, *(obstacle.leaf for obstacle in document.obstacles))}
 
 
@@ -55,14 +55,14 @@ def _lossy_values(document: SopsDocument, file_format: FileFormat, rules: Encryp
         if file_format in (DOTENV, INI) and leaf.path in seen:
             yield leaf, *DUPLICATE_KEY
         elif file_format is INI and leaf.value and document.source.text.startswith(("#", ";"), leaf.end):
-            yield leaf, "its # or ; starts a comment", f"{_QUOTE_HINT}, or add a space before the comment"
+            yield leaf, "a # or ; in the value starts a comment", f"{_QUOTE_HINT}, or add a space before the comment"
         elif _is_unreadable_number(leaf, file_format, rules):
             yield leaf, "the number is too large for SOPS", _QUOTE_HINT
         elif isinstance(leaf.value, Timestamp) and not _RFC_3339.fullmatch(leaf.value):
-            yield leaf, "it is read as a date, which SOPS would spell differently", _QUOTE_HINT
+            yield leaf, "the value is read as a date, which SOPS would reformat", _QUOTE_HINT
         elif rules.encrypts(leaf.path) and _is_normalized(document, leaf):
             kind = "date" if isinstance(leaf.value, Timestamp) else "boolean" if isinstance(leaf.value, bool) else "number"
-            yield leaf, f"it is read as a {kind}, and would be spelled differently after decryption", _SPELLING_HINT
+            yield leaf, f"the value is read as a {kind}, and would be spelled differently after decryption", _SPELLING_HINT
         seen.add(leaf.path)
 
 
@@ -78,7 +78,7 @@ def _is_unreadable_number(leaf: Leaf, file_format: FileFormat, rules: Encryption
 
 
 def _is_normalized(document: SopsDocument, leaf: Leaf) -> bool:
-    """Return True if a number, boolean or date is not written in the one spelling that SOPS stores."""
+    """Return True if SOPS would rewrite this number, boolean or date in its canonical form, as with `0123` to `83`."""
     if leaf.value is None or type(leaf.value) is str:
         return False
     text = _written(document, leaf)[1].split()[-1].strip("\"'")  # after any YAML tag or anchor
@@ -90,6 +90,6 @@ def _written(document: SopsDocument, leaf: Leaf) -> WrittenValue:
 
 
 def _without_text(document: SopsDocument, leaf: Leaf) -> Position:
-    """Return the position of a value without its line, which an error would print."""
+    """Return a value's file position without the source line, so that an error message doesn't print the secret."""
     position = document.position(leaf)
     return Position(position.file, position.line, position.column)

@@ -157,8 +157,10 @@ class EncryptedFile:
         return decrypted
 
     def _comment(self, cipher: ValueCipher, comment: Comment) -> str | None:
-        """Return the plaintext of a comment, or None to leave it as it is. The MAC does not cover comments, so one that is
-        stored as a list item must not stay in the list.
+        """Return the plaintext of a comment in a SOPS file, or None to leave it unchanged.
+
+        The MAC does not cover comments, so one that is stored as a list item is rejected if it can't be decrypted. It would
+        otherwise stay in the list as a value.
         """
         text = _decrypt_comment(cipher, comment)
         if text is None and comment.is_list_item:

@@ -53,7 +53,9 @@ def _read(source: SourceText) -> SopsDocument:
     comments = [one for one in comments if not any(start <= one.start < stop for start, stop in section_spans)]
     section_text = "".join(text[start:stop].lstrip("\n") for start, stop in section_spans)
     obstacles = tuple(
-        Obstacle(leaf, "SOPS reads this key differently", "use a key that has no quotes and is not -")
+        Obstacle(
+            leaf, "SOPS would read this INI key under another name", "use a key name without quotes, other than a single dash"
+        )
         for leaf in leaves
         if leaf.path[-1] == "-" or leaf.path[-1].startswith(('"', "`"))
     )

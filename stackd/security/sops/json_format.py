@@ -132,8 +132,10 @@ class _Reader:
 
 
 def _number(text: str) -> int | float:
-    """Parse a JSON number as a float, as SOPS does. An integer that a float cannot represent exactly stays an integer,
-    unless it is too large for one and is how SOPS spells that float.
+    """Parse a JSON number as a float, as SOPS does.
+
+    An integer that a float cannot represent exactly stays an integer, unless it is too large for 64 bits and is exactly how
+    SOPS prints that float.
     """
     number = float(text)
     if any(sign in text for sign in ".eE") or len(text) > _LONGEST_NUMBER:

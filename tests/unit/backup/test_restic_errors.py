@@ -11,7 +11,7 @@ def test_restic_error_names_a_full_disk_instead_of_counting_errors() -> None:
     assert "/srv/a" in error.message
 
 
-def test_reason_of_a_retried_request_tells_a_wrong_key_from_an_outage() -> None:
+def test_restic_retry_message_distinguishes_a_wrong_access_key_from_an_outage() -> None:
     outage = "Stat(<config/>) returned error, retrying after 1.2s: Stat: dial tcp: connection refused\n"
     wrong_key = "Stat(<config/>) returned error, retrying after 2s: Stat: The Access Key Id you provided does not exist\n"
     assert retry_reason(outage) == "Stat: dial tcp: connection refused"

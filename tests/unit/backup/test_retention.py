@@ -28,7 +28,7 @@ def test_retention_keeps_the_latest_snapshot_of_each_day_week_and_month() -> Non
     assert len(kept(Keep(daily=7, weekly=4, monthly=3), *twice_a_day)) in (11, 12)
 
 
-def test_retention_keeps_the_paused_volume_snapshot_that_proves_an_identical_live_one_consistent() -> None:
+def test_retention_keeps_a_consistent_snapshot_while_an_identical_live_snapshot_relies_on_it() -> None:
     unchanged, whole, old = a_snapshot(1, "same", "node:a"), a_snapshot(2, "same"), a_snapshot(3)
     assert kept(Keep(last=1), unchanged, whole, old) == ["1", "2"]
 

@@ -68,7 +68,7 @@ def test_swarm_settings_without_effect_are_stored_and_cause_a_warning() -> None:
     assert ignored_settings_warnings(SHOWN) == []
 
 
-def test_same_force_rotate_value_rotates_the_root_only_once() -> None:
+def test_repeating_a_force_rotate_value_rotates_the_root_ca_only_once() -> None:
     first = swarm_change(SHOWN, {"CAConfig": {"ForceRotate": 1}})
     assert first.new_root == 1
     assert swarm_change({**SHOWN, **json.loads(first.kept)}, {"CAConfig": {"ForceRotate": 1}}) == SwarmChange()

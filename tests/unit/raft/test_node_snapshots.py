@@ -199,7 +199,7 @@ def test_slightly_lagging_follower_catches_up_from_retained_entries_after_compac
     assert not any(isinstance(item, InstalledSnapshot) for item in lagging.items)
 
 
-def test_only_member_keeps_no_entries_behind_its_snapshot_and_sends_that_to_a_new_member() -> None:
+def test_sole_raft_member_drops_all_compacted_entries_and_sends_its_snapshot_to_a_new_member() -> None:
     nodes = Nodes("a")
     nodes.write(b"x", b"y")
     leader = nodes.wait_for_leader()

@@ -125,7 +125,7 @@ def test_snapshot_is_due_after_enough_entries_or_bytes() -> None:
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize(("state_kb", "due_kb"), [(1, 20), (50, 50), (200, 80)])
-def test_snapshot_is_due_when_the_log_is_as_large_as_the_previous_one_within_bounds(
+def test_snapshot_is_due_when_the_log_reaches_the_size_of_the_previous_snapshot_within_bounds(
     state_kb: int, due_kb: int, restarts: bool
 ) -> None:
     async def scenario() -> None:

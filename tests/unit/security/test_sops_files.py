@@ -282,7 +282,7 @@ def test_sops_parser_rejects_pathological_input_quickly(name: str, text: str) ->
         ("a.ini", "[db]\npin = one#two\n"),
     ],
 )
-def test_value_that_would_change_is_refused_without_being_shown(name: str, content: str) -> None:
+def test_value_that_sops_encryption_would_alter_is_refused_without_printing_it(name: str, content: str) -> None:
     with pytest.raises(StackdError, match=r'cannot encrypt ".*pin') as refused:
         encrypt(content.encode(), name, [age.recipient_of(ME)], NOW)
     assert refused.value.code == "secret.file.lossy"
@@ -290,7 +290,7 @@ def test_value_that_would_change_is_refused_without_being_shown(name: str, conte
     assert (refused.value.position.line > 0, refused.value.position.text) == (True, "")
 
 
-def test_edit_refuses_a_value_that_would_change() -> None:
+def test_editing_a_sops_file_refuses_a_value_that_encryption_would_alter() -> None:
     file = EncryptedFile(encrypted("a.yaml", b"pin: 83\n"), "a.yaml")
     with pytest.raises(StackdError, match="spelled differently"):
         file.with_content(file.data_key([ME]) or b"", b"pin: 0123\n", LATER)
@@ -304,11 +304,11 @@ def test_edit_refuses_a_value_that_would_change() -> None:
         ("a.yaml", b"mode_unencrypted: 0644\na: x\n---\nb: z\n...\n"),
     ],
 )
-def test_quotes_separators_and_documents_survive_encryption(name: str, content: bytes) -> None:
+def test_quotes_separators_and_multiple_yaml_documents_survive_sops_encryption(name: str, content: bytes) -> None:
     assert decrypted(encrypted(name, content), name) == content
 
 
-def test_comment_item_cannot_add_an_item_to_a_list() -> None:
+def test_forged_sops_comment_cannot_inject_an_item_into_a_yaml_list() -> None:
     """SOPS stores a comment in a list as an item that the MAC doesn't cover."""
     data = encrypted("a.yaml", b"hosts:\n  # a comment\n  - |\n    x\n    - injected\n")
     comment, value = re.findall(rb"ENC\[.*?\]", data)[:2]
@@ -318,12 +318,12 @@ def test_comment_item_cannot_add_an_item_to_a_list() -> None:
             decrypted(data.replace(b"#" + comment, b"- " + forged), "a.yaml")
 
 
-def test_comment_after_an_encrypted_value_is_named_as_the_cause() -> None:
+def test_decryption_error_points_out_a_comment_after_an_encrypted_value() -> None:
     data = encrypted("a.env", b"TITLE=x\n").replace(b"]\n", b"] # checked\n", 1)
     assert "has spaces or a comment next to its encrypted value" in decryption_error(data, "a.env").message
 
 
-def test_no_break_space_after_a_key_of_a_file_to_encrypt_is_named() -> None:
+def test_encryption_error_points_out_a_no_break_space_after_a_key() -> None:
     with pytest.raises(StackdError) as error:
         encrypted("a.yaml", "title:\u00a0x\n".encode())
     assert "no-break space" in (error.value.hint or "")

@@ -138,7 +138,7 @@ def test_git_sync_error_names_the_host_when_there_are_several_managers(place: st
     assert (error.message, error.hint, error.retry) == (f"{prefix}git fetch: permission denied", "add the key", Retry.LATER)
 
 
-def test_stack_files_read_from_a_watched_location_are_recorded_as_a_new_deployment() -> None:
+def test_stack_files_polled_from_git_or_a_directory_are_recorded_as_a_new_deployment() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = SourceDeployer(manager.writer, manager.key)
         reply, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
@@ -154,7 +154,7 @@ def test_stack_files_read_from_a_watched_location_are_recorded_as_a_new_deployme
     play(story)
 
 
-def test_stack_is_removed_when_its_file_is_deleted_from_the_watched_location() -> None:
+def test_stack_is_removed_when_its_file_is_deleted_from_the_git_or_directory_source() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = SourceDeployer(manager.writer, manager.key)
         await proposals.deploy("main", a_snapshot("shop", "blog"), (), NOW)

@@ -41,14 +41,16 @@ def test_resolved_image_digest_is_cached(lookup: RegistryTagLookup, monkeypatch:
         assert len(registry.requests) == 2
 
 
-def test_unreachable_registry_is_marked_to_be_skipped(lookup: RegistryTagLookup) -> None:
+def test_unreachable_registry_is_skipped_by_later_digest_lookups(lookup: RegistryTagLookup) -> None:
     address = f"127.0.0.1:{free_port()}"
     assert asyncio.run(lookup.resolve(f"{address}/web:1")) == ""
     assert list(lookup._unreachable_until) == [address]
 
 
 @pytest.mark.needs("root")
-def test_image_loaded_from_an_oci_archive_is_local(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_image_loaded_from_an_oci_archive_is_treated_as_local_rather_than_from_a_registry(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     monkeypatch.delenv(DISABLE_VARIABLE)
     blobs, image = Blobs(), f"127.0.0.1:{free_port()}/web:1"
     archive = oci_archive(blobs, blobs.put_image([tar_of({"version": b"1"})], {}), image)

@@ -298,7 +298,7 @@ def test_service_watch_sends_only_visible_changes() -> None:
 
 
 @pytest.mark.parametrize(("listing", "pause"), [(0.0, 0.0), (0.001, 0.049), (0.02, 0.3), (1.0, 9.0)])
-def test_service_watch_pauses_in_proportion_to_its_cost_and_relatively_longer_while_that_is_short(listing, pause) -> None:
+def test_service_watch_pause_grows_with_the_listing_time_and_uses_a_higher_ratio_for_fast_listings(listing, pause) -> None:
     assert watch_pause_seconds(listing) == pytest.approx(pause)
 
 

@@ -164,7 +164,7 @@ def test_docker_events_describe_service_and_task_changes() -> None:
     play(story)
 
 
-def test_spec_is_returned_as_it_was_spelled_except_where_it_has_changed_since() -> None:
+def test_docker_api_returns_a_service_spec_as_the_client_sent_it_except_for_later_changes() -> None:
     async def story(live: LiveManager) -> None:
         await live.submit(RaiseLevel(level=FEATURE_LEVEL))
         container = {"Image": "a:1", "StopGracePeriod": 10**10, "Isolation": "default"}
@@ -220,7 +220,7 @@ def test_internal_error_in_one_object_gives_a_placeholder_in_a_docker_list(monke
     play(story)
 
 
-def test_filter_by_stack_omits_one_off_commands_so_that_prune_leaves_them() -> None:
+def test_service_filter_by_stack_omits_one_off_commands_so_docker_stack_deploy_does_not_prune_them() -> None:
     async def story(live: LiveManager) -> None:
         await live.submit(RaiseLevel(level=FEATURE_LEVEL))
         await live.apply(SHOP)

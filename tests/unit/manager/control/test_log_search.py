@@ -107,7 +107,7 @@ async def test_service_logs_include_removed_tasks_in_time_order(shop):
 
 
 @story
-async def test_name_may_be_a_stack_or_something_removed(shop):
+async def test_logs_can_be_requested_for_a_stack_or_a_removed_service_or_task(shop):
     assert await shop.texts("shop", since_ns=3 * SECOND, until_ns=5 * SECOND) == ["old 3", "api 4", "now 5"]
     assert [(line.task, line.node, line.line) for line in await shop.lines("shop_api")] == [
         ("shop_api.host2", "host2", "api 4")
@@ -120,7 +120,7 @@ async def test_name_may_be_a_stack_or_something_removed(shop):
 
 
 @story
-async def test_name_of_a_removed_service_wins_over_that_of_a_removed_stack(shop):
+async def test_logs_prefer_a_removed_service_over_a_removed_stack_of_the_same_name(shop):
     await shop.first.remove(LoggedTask("t1", lines=[(1, "in the stack")], service="blog_db"))
     assert await shop.texts("blog") == ["in the stack"]
     await shop.second.remove(LoggedTask("t2", lines=[(1, "the service")], service="blog"))
@@ -128,7 +128,7 @@ async def test_name_of_a_removed_service_wins_over_that_of_a_removed_stack(shop)
 
 
 @story
-async def test_nodes_send_only_matching_lines(shop):
+async def test_nodes_send_only_the_log_lines_that_match_the_filter(shop):
     assert await shop.texts("shop", grep="^err") == ["error 1", "error 7", "error 8"]
     sent = [line[3] for one in (*shop.first.received, *shop.second.received) for line in getattr(one, "lines", ())]
     assert sorted(sent) == [b"error 1", b"error 7", b"error 8"]
@@ -137,7 +137,7 @@ async def test_nodes_send_only_matching_lines(shop):
 
 
 @story
-async def test_removed_tasks_of_a_slot_share_one_tail(shop):
+async def test_log_tail_limit_applies_to_all_removed_tasks_of_a_replica_together(shop):
     assert await shop.texts("shop_web", tail=2, until_ns=4 * SECOND) == ["old 2", "old 3"]
     assert await shop.texts("shop_web", tail=1) == ["old 3", "error 7", "error 8"]
     assert await shop.texts("shop_web", tail=1, grep="error|now 6") == ["error 1", "error 7", "error 8"]
@@ -152,7 +152,7 @@ async def test_logs_of_an_older_node_are_filtered_by_the_manager_with_a_warning(
 
 
 @story
-async def test_disconnected_node_is_named_because_it_may_have_logs(shop):
+async def test_log_search_warns_about_a_disconnected_node_because_it_may_have_logs(shop):
     shop.second.is_connected = False
     assert await shop.texts("oldest") == ["node node2 is not connected", "error 1", "old 2"]
     with pytest.raises(NotFound) as caught:
@@ -168,14 +168,14 @@ async def test_unreadable_log_gives_a_warning_and_hides_no_other(shop):
 
 
 @story
-async def test_task_that_is_archived_but_still_present_is_read_once(shop):
+async def test_log_of_a_task_that_is_both_archived_and_still_present_is_read_once(shop):
     (task,) = shop.second.present.values()
     await shop.second.remove(task)
     assert await shop.texts("shop_web", grep="now") == ["now 5", "now 6"]
 
 
 @story
-async def test_following_shows_removed_tasks_first_and_filters_new_lines(shop):
+async def test_following_logs_shows_removed_tasks_first_and_filters_new_lines(shop):
     request = LogsRequest(name="shop_web", follow=True, grep="error", tail=5)
     async with aclosing(shop.handlers.logs(request, Caller(principal=TEST_USER))) as lines:
         first, *others = [(await anext(lines)).line for _ in range(3)]
@@ -183,12 +183,12 @@ async def test_following_shows_removed_tasks_first_and_filters_new_lines(shop):
 
 
 @story
-async def test_following_ends_with_the_time_range(shop):
+async def test_following_logs_stops_at_the_end_of_the_requested_time_range(shop):
     assert await shop.texts("shop_web", follow=True, grep="old 3", until_ns=100 * SECOND + 1) == ["old 3"]
 
 
 @story
-async def test_search_of_more_tasks_and_lines_than_any_window_is_complete(shop):
+async def test_log_search_returns_everything_when_results_exceed_the_flow_control_windows(shop):
     for number in range(130):
         lines = [(10 + number + 200 * round_, "many") for round_ in range(10)]
         shop.first.present[f"t{number}"] = LoggedTask(f"t{number}", lines=lines)
@@ -197,7 +197,7 @@ async def test_search_of_more_tasks_and_lines_than_any_window_is_complete(shop):
 
 
 @story
-async def test_limited_user_reads_only_its_own_stacks_even_after_their_removal(shop):
+async def test_user_limited_to_some_stacks_reads_only_their_logs_even_after_they_are_removed(shop):
     await shop.first.remove(LoggedTask("blog1", lines=[(1, "post")], service="blog_db"))
     blogger = Caller(principal=TEST_USER, limit=StackLimit(stacks=("blog",)))
     for name in ("blog", "blog_db", "blog1"):

@@ -42,7 +42,7 @@ async def follow_failing_run(when: str, seen_ns: int = 0) -> tuple[bytes, int | 
 
 
 @pytest.mark.parametrize(("seen_ns", "output"), [(0, b"one\ntwo\n"), (1, b"two\n")])
-def test_run_that_has_already_ended_is_followed_from_its_first_unseen_line(seen_ns: int, output: bytes) -> None:
+def test_following_a_finished_job_run_starts_at_the_first_unseen_output_line(seen_ns: int, output: bytes) -> None:
     assert run(follow_failing_run("by-hand", seen_ns)) == (output, 3, "exit 3")
 
 
@@ -50,12 +50,12 @@ def test_job_that_is_retried_without_limit_is_followed_until_its_first_failure()
     assert run(follow_failing_run("on-change")) == (b"one\ntwo\n", 3, "exit 3; the job is retried until it completes")
 
 
-def test_preview_runs_a_scheduled_job_only_by_hand() -> None:
+def test_preview_environment_disables_the_schedule_of_a_job() -> None:
     (job,) = as_preview(a_stack("{schedule: '@daily'}"), "1").services
     assert job.settings.run == RunSettings()
 
 
-def test_updates_of_a_job_during_a_run_add_up() -> None:
+def test_successive_updates_of_a_running_job_are_all_kept() -> None:
     async def update_twice() -> tuple[str, tuple[str, ...]]:
         async with LiveManager().running() as live:
             await live.submit(RaiseLevel(level=FEATURE_LEVEL))

@@ -58,7 +58,7 @@ def test_deployment_with_a_placeholder_port_in_a_label_is_accepted(labels: dict[
 
 
 @pytest.mark.parametrize("vxlan_id", ["0", "16777216", "9" * 20, "x"])
-def test_vxlan_id_out_of_range_is_refused_at_each_entry_point(vxlan_id: str) -> None:
+def test_vxlan_id_out_of_range_is_refused_in_stack_deployments_and_the_docker_api(vxlan_id: str) -> None:
     async def story(live: LiveManager) -> None:
         with pytest.raises(Refused, match="VXLAN ID must be between 1 and 16777215"):
             await live.apply(shop({}, vxlan_id=vxlan_id))

@@ -21,7 +21,7 @@ def a_network(services: int) -> dict[NetworkId, DesiredNetwork]:
     return {FRONT: DesiredNetwork(id=FRONT, name="front", services=tuple(map(a_service, range(services))))}
 
 
-def test_refresh_follows_the_status_of_local_tasks() -> None:
+def test_network_refresh_applies_status_changes_of_local_tasks() -> None:
     desired, effective = a_network(2), EffectiveNetworks()
     assert effective.refresh(desired)
     assert not effective.refresh(desired)
@@ -33,7 +33,7 @@ def test_refresh_follows_the_status_of_local_tasks() -> None:
     assert effective.backends == {FRONT: {"10.0.1.0": (), "10.0.1.1": ()}}
 
 
-def test_refresh_computes_only_the_service_of_a_changed_task_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_network_refresh_recomputes_only_the_service_of_a_changed_task(monkeypatch: pytest.MonkeyPatch) -> None:
     desired, effective, computed = a_network(200), EffectiveNetworks(), []
     effective.refresh(desired)
     monkeypatch.setattr(local_status, "service_backends", lambda service: computed.append(service.name) or {})
