@@ -131,7 +131,8 @@ __all__ = ["admit"]
 
 
 def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
-    """Write a command or report to the uncommitted state, and mark the affected services for reconciliation.
+    """Validate a command or report, write it to the uncommitted cluster state, and mark the affected services for
+    reconciliation. If it is rejected or raises an internal error, all its writes are rolled back.
 
     If it is rejected or raises an internal error, all its writes are rolled back.
     """

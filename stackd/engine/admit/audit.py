@@ -55,7 +55,7 @@ def _record_object_changes(draft: Draft, savepoint: Savepoint) -> None:
 
 
 def record_action(draft: Draft, given: RecordAction) -> Applied:
-    """Emit the audit event of an action that changes nothing else in the state."""
+    """Emit the audit event for a user action that does not otherwise change the cluster state."""
     draft.event(given.kind, given.subject, given.message, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 

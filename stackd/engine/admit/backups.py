@@ -33,7 +33,9 @@ TARGETS_MAX = 64
 """Maximum number of backup targets. They are stored in the cluster record, which is always rewritten as a whole."""
 
 RESTORED_MAX = 500
-"""Maximum number of restored snapshots per backup target that are exempt from retention. The oldest restore loses it first."""
+"""Maximum number of restored snapshots per backup target that are exempt from retention. Beyond that, the snapshot that was
+restored first loses its exemption.
+"""
 
 
 def set_backup_target(draft: Draft, given: SetBackupTarget) -> Applied:

@@ -1,4 +1,4 @@
-"""Admission of the verdict on a canary, and of a user's decision to continue."""
+"""Admission of the leader's pass or fail verdict on a canary rollout, and of a user's request to continue the update."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ from stackd.engine.state.view import View
 
 
 def judge_canary(draft: Draft, dirty: Dirty, given: JudgeCanary) -> Applied:
-    """Apply the verdict on a canary. One on an earlier canary is ignored, and only a failure counts before the time is up."""
+    """Apply the pass or fail verdict on a service's canary tasks. A verdict from an earlier rollout is ignored, and until the
+    canary's observation time is over, so is a pass.
+    """
     service, rollout = draft.services.get(given.service_id), draft.rollouts.get(given.service_id)
     if service is None or service.is_shutting_down or rollout is None or rollout.generation != given.generation:
         return Applied(changed=False)
@@ -40,7 +42,9 @@ def judge_canary(draft: Draft, dirty: Dirty, given: JudgeCanary) -> Applied:
 
 
 def promote_canary(draft: Draft, dirty: Dirty, service: Service, rollout: Rollout, principal: Principal) -> Applied:
-    """Continue an update at a user's request, without waiting any longer for its canary. Raises Refusal unless it runs."""
+    """Continue an update at a user's request, without waiting any longer for its canary. Raises Refusal unless the canary tasks
+    are running.
+    """
     if not _is_intact(draft, service):
         hint = f"wait until it runs; `stackd why {service.name}` shows its state"
         raise Refusal(
@@ -55,7 +59,9 @@ def promote_canary(draft: Draft, dirty: Dirty, service: Service, rollout: Rollou
 
 
 def _is_intact(view: View, service: Service) -> bool:
-    """Return True if all canary tasks of the current rollout run. An earlier input of the same batch may have changed that."""
+    """Return True if all canary tasks of the current rollout are still running. An earlier input in the same batch may have
+    stopped one.
+    """
     tasks, rollout = canary_tasks(view, service), view.rollouts.get(service.id)
     return bool(tasks) and all(
         rollout is not None and task.rollout == rollout.generation and view.status_of(task.id).state is TaskState.RUNNING
@@ -64,7 +70,9 @@ def _is_intact(view: View, service: Service) -> bool:
 
 
 def check_entry_nodes(view: View, name: str) -> None:
-    """Raise Refusal if an entry node is too old to count the requests of the canary that the service `name` is to get."""
+    """Raise Refusal if the service `name` asks for a canary, but an entry (ingress) node runs a stackd version that is too old
+    to count the canary's requests.
+    """
     for node in view.ingress_nodes():
         status = view.node_statuses.get(node.id)
         is_serving = ingress_ports(node) is not None and status is not None and status.state is NodeState.READY

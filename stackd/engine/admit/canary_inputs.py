@@ -1,4 +1,4 @@
-"""The engine's input for canaries."""
+"""The input that tells the orchestration engine whether a canary rollout has passed or failed."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from stackd.engine.state.canary import CanaryVerdict
 
 
 class JudgeCanary(Record):
-    """Report of the leader's verdict on the requests that a canary has answered. `generation` identifies the rollout, and
-    `result` gives the counts in words.
+    """Report of whether a canary has passed or failed, as the leader judges from the HTTP requests that it has answered.
+    `generation` identifies the rollout, and `result` gives the counts in words.
     """
 
     needs_level: ClassVar[int] = 6

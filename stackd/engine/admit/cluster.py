@@ -176,7 +176,7 @@ def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
 
 
 def add_file_key(draft: Draft, given: AddFileKey) -> Applied:
-    """Add an `age` encryption key to the cluster, and make it the key that new secret files are encrypted for."""
+    """Add an `age` encryption key to the cluster, and make it the key for encrypting new secret files."""
     present = draft.cluster
     if present is None:
         raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")

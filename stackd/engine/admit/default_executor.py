@@ -1,7 +1,7 @@
 """Choice of the executor for services whose spec names none.
 
-A new service runs its image. It runs its command on the nodes' own files only where that is unambiguous: its owner has the
-`host` permission, and no node has Docker. The choice is stored, and kept through later changes.
+A new service runs its image. It runs its command directly on the host, without an image, only where that is unambiguous: its
+owner has the `host` permission, and no node has Docker. The choice is stored, and kept through later changes.
 
 The choice is open (PER_NODE) for services from releases that did not store it, and while no node has registered. It is made
 when the upgrade completes or the first node registers, unless nodes with and without Docker could both run the service.
@@ -27,7 +27,9 @@ from stackd.spec.stack import CONTAINER, DOCKER, PROCESS
 
 
 def with_default_executors(draft: Draft, dirty: Dirty, given: Input, apply: Callable[[], Applied]) -> Applied:
-    """Apply a command or report, then store the default executor of the services for which it decides one."""
+    """Apply a command or report, then store the default executor (container or host process) of each service whose default is
+    decided by it.
+    """
     match given:
         case DeployRevision() | CreateService() | SetSpec():
             before = {service.name: service for service in _services_named_by(draft, given)}
@@ -64,13 +66,15 @@ def _choose(view: View, service: Service, before: Service | None, new_default: C
 
 
 def _default_of_cluster(view: View) -> str:
-    """Return the executor for a new service that may use the nodes' own files."""
+    """Return the default executor for a new service that is allowed to run directly on the host, without an image."""
     kinds = {_lacks_docker(status) for status in view.node_statuses.values() if _has_registered(status)}
     return CONTAINER if False in kinds else PROCESS if kinds else PER_NODE
 
 
 def _observed_executor(view: View, service: Service) -> str:
-    """Return the executor that describes how a service without a stored choice runs on the present nodes."""
+    """Return the executor that matches how a service runs on the current nodes, for a service with no stored default
+    executor.
+    """
     row = view.specs.get(service.submitted.spec)
     if row is None or not _may_use_node_files(view, service):
         return CONTAINER
@@ -80,7 +84,7 @@ def _observed_executor(view: View, service: Service) -> str:
 
 
 def _may_use_node_files(view: View, service: Service) -> bool:
-    """Return True if a service has a command, and its spec doesn't ask for the image."""
+    """Return True if a service could run directly on the host: it has a command, and its spec doesn't require the image."""
     row = view.specs.get(service.submitted.spec)
     return row is not None and has_command(row.spec) and row.spec.executor not in (CONTAINER, DOCKER)
 

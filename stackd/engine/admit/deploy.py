@@ -112,7 +112,9 @@ def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> _Deployme
 
 
 def _keep_all_manifests(draft: Draft, given: DeployRevision) -> tuple[ManifestDigest, ...]:
-    """Store the new stack definitions of a deployment, and return the digests of all, or none if the new ones don't fit."""
+    """Store the new stack definitions of a deployment, and return the digests of all, or none if the new ones don't fit into
+    the Raft log entry.
+    """
     kept = keep_manifests(draft, given.stacks)
     if given.all_stacks is None or len(kept) < len(given.stacks):
         return kept
@@ -251,8 +253,8 @@ class _Deployment:
         self._put_stack_row(manifest, wrote)
 
     def _restore_serving(self, manifest: StackManifest) -> bool:
-        """Undo the removal of the services that still serve their host names and are in the stack again, so that their tasks
-        keep running. Return True if there are any.
+        """Cancel the removal of services that are back in the stack file and were still serving their host names, so that their
+        tasks keep running. Return True if there are any.
         """
         names = {f"{manifest.name}_{one.name}" for one in manifest.services}
         found = [row for row in self._draft.services_of_stack(manifest.name) if row.keeps_serving and row.name in names]

@@ -18,7 +18,8 @@ from stackd.spec.stack import ServiceSettings, TaskSpec
 
 
 def with_docker_socket(view: View, spec: TaskSpec, settings: ServiceSettings, present: Service | None) -> TaskSpec:
-    """Return a submitted task spec with its `docker_socket` decided. `present` is the service that it updates, if any.
+    """Return a submitted task spec with `docker_socket` set to either stackd's Docker-compatible API or the Docker Engine.
+    `present` is the service that it updates, if any.
 
     The default is the cluster's socket, except for a service that already has the engine's, and while a node is too old to
     provide it. Raises Refusal if the service's label asks for an unknown or unavailable socket.

@@ -1,4 +1,4 @@
-"""Admission of the spelling in which a Docker client sent a service's spec (`docker_api.spelling`)."""
+"""Admission of the original form (the "spelling") in which a Docker client wrote a service's spec (`docker_api.spelling`)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from stackd.engine.state.draft import Draft
 
 
 def record_spelling(draft: Draft, given: RecordSpelling) -> Applied:
-    """Store the spelling of a service's spec, and give the service a new version, as Swarm does for every update.
+    """Store the original form in which a Docker client wrote a service's spec, and give the service a new version, as Swarm
+    does for every update.
 
     The command follows the one that creates or changes the service, if there is any, and does nothing if that was refused.
     """

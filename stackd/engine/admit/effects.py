@@ -163,8 +163,8 @@ class _Effects:
             self._require("set the command to run before backups", (*own, *others), with_node_files=True)
 
     def _network_owner(self, key: str, user: str) -> None:
-        """Check the rights for the service whose network namespace the service `user` enters. That may be the host's, or be on
-        a macvlan network.
+        """Check that the caller is allowed the host privileges of the service whose network namespace the service `user` joins.
+        That namespace may be the host's, or be on a macvlan network.
         """
         owner = self._view.service_named(self._view.full_service_name(self._stack, key))
         specs = granted_specs(self._view, owner, previous=True, tasks=True) if owner is not None else ()

@@ -1,4 +1,5 @@
-"""Admission check that keeps the environments of one cluster apart: they share no stack, volume or writable host directory.
+"""Admission check that keeps the environments of one cluster, such as staging and production, apart: they share no stack,
+volume or writable host directory.
 
 Unlike `isolation`, this guards against accidents, so it applies to admins too. Only what a stack starts to use is checked.
 """
@@ -21,7 +22,9 @@ from stackd.spec.stack import Mount, MountType
 
 
 class ServiceMount(NamedTuple):
-    """A mount of the service `service` (a short name) in a stack to deploy."""
+    """A volume or bind mount of one service in a stack that is being deployed. `service` is the name without the stack
+    prefix.
+    """
 
     stack: str
     service: str
@@ -41,7 +44,7 @@ class _Data(NamedTuple):
 
     @property
     def group(self) -> str:
-        """Return a key that is equal for all data that may overlap."""
+        """Return the key that groups mounts which may overlap: the name for a volume, and "/" for every host directory."""
         return self.name if self.is_volume else "/"
 
 
@@ -88,7 +91,9 @@ def refuse(violations: Iterable[Violation]) -> None:
 
 
 def _check_not_taken(view: View, given: DeployRevision, stack: StackManifest, environment: str) -> None:
-    """Raise Refusal if the stack's name is that of a stack in another environment. A source may change its own environment."""
+    """Raise Refusal if a stack with the same name is already deployed in another environment. A git source may move its own
+    stacks to another environment.
+    """
     present = view.stacks.get(stack.name)
     if present is None or not present.environment or present.environment == environment or given.adopt:
         return
@@ -106,7 +111,9 @@ def _data_in_use(view: View, stack: str) -> Iterator[_Data]:
 
 
 def _data_of(mount: Mount, service: str) -> Iterator[_Data]:
-    """Yield the data that a mount reaches. A volume with the option `device` is a directory of the host or of a file server."""
+    """Yield the volume or host directory that a mount gives access to. A volume with the option `device` is a directory of the
+    host or of a file server.
+    """
     if mount.type in (MountType.VOLUME, MountType.CLUSTER) and mount.source and ".Task.ID" not in mount.source:
         yield _Data(True, expand_volume_name(mount.source, service), not mount.read_only)
     options = dict(mount.driver_options)
@@ -117,9 +124,11 @@ def _data_of(mount: Mount, service: str) -> Iterator[_Data]:
 
 
 def _is_shared(data: _Data, other: _Data, stack: StackManifest, has_environment: bool, rival: Stack) -> bool:
-    """Return True if `stack` would share its `data` with a stack of another environment, whose `other` is in the same group.
+    """Return True if `stack` would share the volume or host directory `data` with a stack of another environment, which mounts
+    `other`.
 
-    A stack without an environment or suffix may be a tool for the whole host, such as a backup program, so less counts for it.
+    A stack without an environment or suffix may be a tool for the whole host, such as a backup program, so the check is less
+    strict for it.
     """
     if not (has_environment or stack.owner.file == rival.owner.file):
         return False

@@ -26,7 +26,7 @@ from stackd.engine.state.view import View
 
 
 def begin_handovers(draft: Draft, removed: Iterable[Service]) -> None:
-    """Keep the services that a deployment has just `removed` running, in each stack whose host names move to other services."""
+    """Keep a deployment's `removed` services running for now, in each stack whose HTTP host names move to other services."""
     rows = [row for one in removed if (row := draft.services.get(one.id)) is not None and not row.iteration]
     if not rows or draft.level < HANDOVER_LEVEL or not has_ingress_node(draft):
         return
@@ -38,7 +38,9 @@ def begin_handovers(draft: Draft, removed: Iterable[Service]) -> None:
 
 
 def finish_handovers(draft: Draft, dirty: Dirty) -> None:
-    """Let the removed services that still serve stop, once they are no longer needed or are in the way."""
+    """Stop the removed services that were kept running to serve their host names, once they are no longer needed or conflict
+    with another service.
+    """
     serving = [row for row in draft.removed_services() if row.keeps_serving]
     if not serving or not dirty.services:
         return
@@ -50,7 +52,9 @@ def finish_handovers(draft: Draft, dirty: Dirty) -> None:
 
 
 def _unneeded(view: View, remaining: _Remaining, group: list[Service]) -> list[Service]:
-    """Return those of a stack's removed but serving services that may stop now. Those with a route stop first."""
+    """Return the removed services of a stack that were kept running for a host name handover and may now stop. Those with an
+    HTTP route stop first.
+    """
     if not remaining.can_run_beside(group):
         return group
     if any(map(remaining.is_awaited, group)):
@@ -70,7 +74,9 @@ def _by_stack(services: Iterable[Service]) -> list[list[Service]]:
 
 
 class _Remaining:
-    """The services that are not being removed, indexed by their routes and by what only one service can use at a time."""
+    """The services that are not being removed, indexed by their HTTP routes and their exclusive resources (names, volumes and
+    ports).
+    """
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -82,7 +88,9 @@ class _Remaining:
                 self._exclusive |= _exclusive_resources(view, row.submitted)
 
     def can_run_beside(self, removed: list[Service]) -> bool:
-        """Return True if the `removed` services share no name, volume or port with the remaining ones, and may run twice."""
+        """Return True if the `removed` services share no name, volume or port with the remaining ones, and can safely run at
+        the same time as their replacements.
+        """
         view = self._view
         return not any(spec_of(view, row.spec).fence or self._exclusive & _exclusive_resources(view, row) for row in removed)
 

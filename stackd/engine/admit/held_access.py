@@ -26,7 +26,9 @@ HOST_INTERFACE_DRIVERS = frozenset({"macvlan", "ipvlan"})
 
 
 class GrantedSpec(NamedTuple):
-    """One version of a service's task spec, with the allowlist of host paths and privileges under which it was accepted."""
+    """One version of a service's task spec, with the allowlist of host paths and privileges that applied when it was
+    submitted.
+    """
 
     service: Service
     spec: TaskSpec

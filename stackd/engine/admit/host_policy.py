@@ -131,7 +131,9 @@ class HostAccessChecker:
         return [access for access in admission_only_access(self._view, spec) if access not in kept]
 
     def _uses_node_files(self, present: Service | None) -> bool:
-        """Return True if an existing service already runs its command on the files of nodes without Docker."""
+        """Return True if an existing service already runs its command directly on the host, without an image, on nodes that
+        lack Docker.
+        """
         specs = granted_specs(self._view, present) if present is not None else ()
         return any(chosen_executor(one.service, one.spec) in (PER_NODE, PROCESS) for one in specs)
 

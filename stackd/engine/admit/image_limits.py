@@ -1,4 +1,5 @@
-"""Admission checks that keep the images which a limited user pushes to the cluster out of other stacks.
+"""Admission checks for users who are limited to some stacks: the images that they push to the cluster must not run in other
+stacks.
 
 A pushed image takes precedence over a registry's. So a limited user may not push under a name that other stacks run, and other
 stacks may not start to run a name that such a user has pushed.
@@ -26,8 +27,8 @@ from stackd.spec.stack import MountType
 
 
 def limited_push(view: View, given: SetImages) -> SetImages:
-    """Return a command that pushes or removes images, with the stacks that may run them if its sender is limited. Raises
-    Refusal if it would change an image of others.
+    """Return an image push or removal command. If its sender is limited to some stacks, restrict the images to those stacks.
+    Raises Refusal if it would change an image that another user has pushed or that other stacks run.
     """
     limit = limit_of(view, given.principal)
     if limit is None or view.cluster is None:
@@ -52,12 +53,12 @@ def limited_push(view: View, given: SetImages) -> SetImages:
 
 
 def has_limited_images(view: View) -> bool:
-    """Return True if the cluster has an image that a limited user has pushed."""
+    """Return True if the cluster has an image that was pushed by a user who is limited to some stacks."""
     return view.cluster is not None and any(image.stacks for image in view.cluster.images)
 
 
 def check_image_users(view: View, changes: Sequence[RowChange]) -> None:
-    """Raise Refusal if a service starts to run an image that a limited user has pushed for other stacks."""
+    """Raise Refusal if a service starts to run an image that was pushed by a user who is limited to other stacks."""
     limited = {_tagged(one.name): one for one in (view.cluster.images if view.cluster is not None else ()) if one.stacks}
     for before, after in changes:
         if not isinstance(after, Service) or after.removing:
@@ -74,7 +75,9 @@ def check_image_users(view: View, changes: Sequence[RowChange]) -> None:
 
 
 def _shared(image: PushedImage, stacks: tuple[str, ...]) -> PushedImage:
-    """Return a pushed image that a second user has pushed with the same content, and whose stacks may now run it too."""
+    """Return the record of a pushed image after a second user has pushed the same content, so that this user's stacks may run
+    it too.
+    """
     return replace(image, stacks=tuple(sorted({*image.stacks, *stacks}))) if image.stacks else image
 
 

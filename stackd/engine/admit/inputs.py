@@ -1,7 +1,7 @@
-"""The inputs that the leader passes to the decision engine: client commands, node reports and expired timers.
+"""The inputs that the leader passes to the orchestration engine: client commands, node reports and expired timers.
 
-Inputs mark the objects to reconcile; the facts come from the cluster state. A command with a stale version, a missing object or
-a conflict gets a `Rejected` reply and changes nothing. Inputs are not stored, only the resulting transaction is.
+Inputs mark the objects to reconcile; the facts come from the cluster state. A command with an outdated version, a missing
+object or a conflict gets a `Rejected` reply and changes nothing. Inputs are not stored, only the resulting transaction is.
 """
 
 from __future__ import annotations
@@ -158,7 +158,7 @@ class RecordTaskAction(Record):
 
 
 class RecordAction(Record):
-    """Command to record an audit event for an action that changes nothing else in the state."""
+    """Command to record an audit event for a user action that does not otherwise change the cluster state."""
 
     kind: str
     subject: str
@@ -174,7 +174,9 @@ class RollbackService(Record):
 
 
 class RecordSpelling(Record):
-    """Command to store how a Docker client spelled the `spec` and `settings` of a service that it read at `version`."""
+    """Command to store the original form in which a Docker client wrote a service's `spec` and `settings`. `version` is the
+    service version that the client read.
+    """
 
     needs_level: ClassVar[int] = 6
 
@@ -541,7 +543,7 @@ class SetImages(Record):
 
 
 class PutUser(Record):
-    """Command to add a remote user or change a user's role, limit and OIDC login."""
+    """Command to add a remote user or change a user's role, permitted stacks and OIDC login."""
 
     name: str
     role: UserRole
@@ -609,7 +611,7 @@ class SetBackupTarget(Record):
 class ReportBackup(Record):
     """Report of a backup of a volume, or of the cluster state if `name` is "".
 
-    After a failure, `backup` has no snapshot. The engine sets its timestamps to the time of the decision.
+    After a failure, `backup` has no snapshot. The engine sets its timestamps to the time at which it processes the report.
     """
 
     name: str

@@ -67,8 +67,8 @@ def checked_isolation(view: Draft, given: ServiceCommand) -> Iterator[None]:
 
 
 def _enable_label_rules(draft: Draft, before: Mapping[str, Service], after: Mapping[str, Service]) -> None:
-    """Read all Traefik and Caddy labels of the services that a command has created or changed, from now on. It happens here so
-    that the routes that this adds are checked like any others.
+    """Enable full support for Traefik and Caddy labels on the services that a command has created or changed. It happens here
+    so that the routes that this adds are checked like any others.
     """
 
     def definition(service: Service) -> object:
@@ -81,13 +81,15 @@ def _enable_label_rules(draft: Draft, before: Mapping[str, Service], after: Mapp
 
 
 def _was_in_labels(view: View, claim: RouteClaim, before: Mapping[str, Service]) -> bool:
-    """Return True if a service's labels had this route before the command, although stackd didn't read it yet."""
+    """Return True if a service's proxy labels already defined this HTTP route before the command, although stackd ignored it
+    then.
+    """
     return claim.by_label and claim.service in before and claim.route in label_routing(view, before[claim.service]).routes
 
 
 def _may_repeat(view: View, claim: RouteClaim, *, is_served: bool) -> bool:
-    """Return True if a route in labels may have the path of another: it has a priority, or it has labels beyond the basic ones
-    and is served by a proxy other than stackd's.
+    """Return True if an HTTP route from proxy labels may duplicate the host name and path of another route. It may if it has a
+    priority, or if it uses more than the basic labels and is served by a proxy other than stackd's.
     """
     service = view.service_named(claim.service)
     if service is None:

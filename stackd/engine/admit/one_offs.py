@@ -1,4 +1,5 @@
-"""Admission and removal of one-off commands, which run once with the settings of a service (design/033).
+"""Admission and removal of one-off commands (`stackd run SERVICE COMMAND`), which run once with the settings of a service
+(design/033).
 
 A one-off command is a triggered job whose only run starts when it is created. It is in its service's stack, but deployments
 don't see it (`View.services_of_stack`).
@@ -169,8 +170,8 @@ def _without_routes(labels: Pairs) -> Pairs:
 
 
 def _node_constraint(view: View, origin: Service, spec: TaskSpec) -> tuple[str, ...]:
-    """Return a constraint to the node of a service's first replica if it has data that the scheduler would not follow: a
-    directory of the host, or a volume that is named after the service.
+    """Return a placement constraint that keeps a one-off command on the node of the service's first replica. It is needed only
+    for data that the scheduler does not track: a host directory, or a volume that is named after the service.
     """
     has_host_directory = any(mount.type is MountType.BIND and not mount.content for mount in spec.container.mounts)
     volumes = persistent_volumes(spec)
@@ -181,7 +182,7 @@ def _node_constraint(view: View, origin: Service, spec: TaskSpec) -> tuple[str, 
 
 
 def release_one_off(draft: Draft, dirty: Dirty, given: ReleaseOneOff) -> Applied:
-    """Let the prepared task of a one-off command start."""
+    """Allow the task of a one-off command to start, now that its client has attached."""
     job = draft.services.get(given.service)
     if job is None or job.one_off is None or not job.one_off.awaits_client:
         return Applied(changed=False)
@@ -191,7 +192,7 @@ def release_one_off(draft: Draft, dirty: Dirty, given: ReleaseOneOff) -> Applied
 
 
 def stop_attached(draft: Draft, dirty: Dirty) -> None:
-    """Stop the one-off commands that have a client, because its connection has ended with the previous leader."""
+    """Stop the one-off commands that had a client attached, because the leader change has closed the clients' connections."""
     for job in list(draft.services.values()):
         if job.one_off is not None and job.one_off.is_attached and not job.removing:
             end_run(draft, dirty, job, "stopped because its client lost the connection to the leader")

@@ -1,4 +1,4 @@
-"""Previews: temporary stacks that share no data, and are removed with their volumes when their time is up (design/031).
+"""Previews: temporary stacks that share no data, and are removed with their volumes when they expire (design/031).
 
 These are the only volumes that stackd deletes by itself. Removing the stack marks them (`Volume.discarded`), and they are
 deleted once its last service is gone.
@@ -55,8 +55,8 @@ def check_previews(view: View, given: DeployRevision) -> None:
 
 
 def check_preview_hosts(view: View, given: DeployRevision) -> None:
-    """Raise Refusal if a preview that was just written could get the requests for another stack. A longer path or a priority
-    would be enough for that, so it can't have any route on the host name of an ordinary stack.
+    """Raise Refusal if a newly deployed preview stack could receive HTTP requests that are meant for another stack. A longer
+    path or a priority would be enough for that, so it can't have any route on the host name of an ordinary stack.
     """
     if given.environment is None or not given.environment.preview_id:
         return
@@ -85,7 +85,9 @@ def preview_id_of(view: View, stack: str, environment: DeployEnvironment) -> str
 
 
 def preview_after(draft: Draft, given: DeployRevision, stack: StackManifest, present: Stack | None) -> Preview | None:
-    """Return the preview record that a stack has after a deployment, and set its timer. A rollback leaves it as it is."""
+    """Return a stack's preview record after a deployment, and set the preview's expiry timer. A rollback leaves the record
+    unchanged.
+    """
     before, environment = present.preview if present is not None else None, given.environment
     if environment is None:
         return before
@@ -101,7 +103,7 @@ def preview_after(draft: Draft, given: DeployRevision, stack: StackManifest, pre
 
 
 def expire_previews(draft: Draft, dirty: Dirty) -> None:
-    """Remove the previews whose time is up, and set the timer for the others."""
+    """Remove the preview stacks that have expired, and set the expiry timer for the others."""
     for stack in list(draft.stacks.values()):
         if stack.preview is None:
             continue
@@ -146,7 +148,9 @@ def _violations(view: View, stack: StackManifest, preview_id: str) -> Iterator[V
 
 
 def _address_violations(view: View, stack: StackManifest) -> Iterator[Violation]:
-    """Yield the fixed IP addresses that a preview would have on a network where the original has them too."""
+    """Yield a violation for each fixed IP address of a preview stack on a shared network, where the original stack uses the
+    same address.
+    """
     private = {one.name for one in stack.networks if one.driver not in HOST_INTERFACE_DRIVERS}
     for service in stack.services:
         row = view.specs.get(service.spec)

@@ -1,4 +1,6 @@
-"""Admission for promotion between sources, and the record of how long a revision has been healthy (design/031)."""
+"""Admission for the promotion of commits from one git source to another, such as staging to production, and tracking of how
+long a revision has been healthy (design/031).
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ _BAD = "promotion.source.bad"
 
 
 def check_upstream(view: View, source: Source) -> None:
-    """Raise Refusal unless a source's `after` names another git source that it can follow."""
+    """Raise Refusal unless a git source's `--after` option names another git source from which it can take promoted commits."""
     if source.after_time_ns and not source.after:
         raise Refusal(_BAD, f"source {source.name} has --after-time, but follows no source", "add --after SOURCE")
     if not source.after:
@@ -43,15 +45,17 @@ def check_upstream(view: View, source: Source) -> None:
 
 
 def check_not_followed(view: View, name: str) -> None:
-    """Raise Refusal if another source follows the source `name`, which is about to be removed or stop being a git source."""
+    """Raise Refusal if another git source takes its commits from the source `name` (`--after`), which is about to be removed or
+    to stop being a git source.
+    """
     for other in (one for one in view.sources.values() if one.after == name):
         hint = f"first remove it, or run `stackd source update {other.name} --no-after`"
         raise Refusal("promotion.followed", f"source {other.name} takes its commits from source {name}", hint)
 
 
 def check_ref_change(view: View, source: Source) -> None:
-    """Raise Refusal if a followed source is to track another ref without the consent of its followers. Otherwise, trying a
-    branch on staging would deploy it to production.
+    """Raise Refusal if a git source changes its ref while another source would automatically deploy its commits (`--after`).
+    Otherwise, trying a branch on staging would deploy it to production.
     """
     for other in (one for one in view.sources.values() if one.after == source.name):
         if other.ref not in ("", source.ref):
@@ -65,7 +69,8 @@ def check_ref_change(view: View, source: Source) -> None:
 
 
 def check_may_skip(view: View, source: Source, pending: Revision) -> None:
-    """Raise Refusal unless `stackd approve --now` may let the upstream's latest revision through.
+    """Raise Refusal unless `stackd approve --now` may promote the latest revision of the upstream git source without the usual
+    wait.
 
     It needn't have been healthy for long, but must have run. Services that were broken before it don't count, because one of
     them would otherwise block every urgent fix.
@@ -88,18 +93,22 @@ def check_may_skip(view: View, source: Source, pending: Revision) -> None:
 
 
 def is_tracked(view: View, name: str) -> bool:
-    """Return True if the health of a source's revisions is recorded: another source follows it, or is likely to."""
+    """Return True if the cluster records how long a git source's revisions have been healthy. It does if another source takes
+    its commits from this one (`--after`), or is likely to.
+    """
     return any(one.after == name or (one.name == name and one.environment) for one in view.sources.values())
 
 
 def forget_health(draft: Draft, name: str) -> None:
-    """Reset the recorded health of a source's revisions, which is out of date after a time in which it wasn't tracked."""
+    """Reset the "healthy since" time of a git source's revisions, which is outdated after a period without health tracking."""
     for row in revisions_of(draft, name):
         draft.put(replace(row, healthy_since=Instant(0)))
 
 
 def track_health(draft: Draft, dirty: Dirty) -> None:
-    """Update `Revision.healthy_since` for the latest revision of each tracked source."""
+    """Update `Revision.healthy_since` for the latest revision of each git source whose commits may be promoted to another
+    source.
+    """
     names = {name for one in draft.sources.values() for name in (one.after, one.name if one.environment else "") if name}
     rows = (draft.services.get(key) or draft.former(Service, key) for key in (dirty.services if names else ()))
     marked = [row for row in rows if row is not None]
@@ -117,7 +126,9 @@ def track_health(draft: Draft, dirty: Dirty) -> None:
 
 
 def _has_relapsed(draft: Draft, dirty: Dirty, revision: Revision, marked: list[Service]) -> bool:
-    """Return True if one of the `marked` services of a converged revision fails, or was changed or removed by hand."""
+    """Return True if a revision that had converged is no longer healthy: one of the `marked` services is failing, or was
+    changed or removed by hand.
+    """
     changed = {row.stack for row in marked if row.id in draft.changed(Service)}
     if changed and is_redefined(draft, revision, changed):
         return True

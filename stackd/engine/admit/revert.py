@@ -83,8 +83,8 @@ def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
 
 
 def _would_repair(view: View, failed: Revision, stacks: dict[str, StackManifest]) -> bool:
-    """Return True if a failed service of a deployment has another definition in `stacks`, or none. Otherwise the deployment did
-    not cause the failure, and reverting it would only undo changes that work.
+    """Return True if reverting to `stacks` would change or remove one of the deployment's failed services. Otherwise the
+    deployment did not cause the failure, and reverting it would only undo changes that work.
     """
     earlier = {view.full_service_name(stack.name, one.name): one for stack in stacks.values() for one in stack.services}
     return any(

@@ -67,24 +67,28 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
 
 
 def failing_services(view: View, revision: Revision) -> list[Service]:
-    """Return the services of a revision that have failed with its definition."""
+    """Return the services that have failed while running the version that a revision defines."""
     members = [one for one in _members(view, revision) if not one.is_replaced]
     return [one.service for one in members if one.service and _service_result(view, one, None).state in FAILURES]
 
 
 def has_converged_now(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> bool:
-    """Return True if all services of a revision run as it defines them. Those of `stacks` are the likeliest not to."""
+    """Return True if all services of a revision are running as it defines them. `stacks` names the stacks that are most likely
+    not to have converged.
+    """
     return _result(view, revision, dirty, stacks) is _CONVERGED
 
 
 def is_redefined(view: View, revision: Revision, stacks: Set[str] | None = None) -> bool:
-    """Return True if a service of a revision, in `stacks` if given, was since removed, changed or rolled back."""
+    """Return True if any service of a revision has since been removed, changed or rolled back. `stacks` limits the check to
+    these stacks.
+    """
     return any(one.is_replaced or one.is_undone for one in _members(view, revision, stacks))
 
 
 def _open_revisions(draft: Draft, stacks: set[str]) -> list[Revision]:
-    """Return the revisions whose result may have changed because services of `stacks` did, oldest first: those in progress, and
-    the latest one of each stack unless it has converged.
+    """Return the revisions whose result may be affected by changes to the services of `stacks`, oldest first: those in
+    progress, and the latest one of each stack unless it has converged.
     """
     found = {
         row.id: row
@@ -107,19 +111,22 @@ def _still_fails(view: View, revision: Revision) -> bool:
 
 
 def _replaces_state(recorded: RevisionState, found: RevisionState) -> bool:
-    """Return True if the state `found` is to replace the `recorded` state of a revision."""
+    """Return True if the newly computed state of a revision (`found`) should replace its `recorded` state."""
     if recorded is RevisionState.ROLLING:
         return found is not recorded
     return found is RevisionState.CONVERGED or (recorded, found) == FAILURES
 
 
 def _result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> _Result:
-    """Return the present result of a revision. `stacks` are its stacks with a service that `dirty` marks."""
+    """Return the current result of a revision, such as converged or failed. `stacks` are those of its stacks that have a
+    service to reconcile.
+    """
     return _marked_result(view, revision, dirty, stacks) or _overall_result(view, revision, dirty, stacks)
 
 
 def _marked_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> _Result | None:
-    """Return the result of a revision if its own changes in `stacks` have failed or are in progress, and None otherwise.
+    """Return a revision's result if the services that it changed in `stacks` have failed or are still rolling out, and None
+    otherwise.
 
     The slots that `dirty` marks and the ledger usually show that a rollout is still in progress. So the other tasks, and the
     other stacks of a large repository, are scanned only near its end.
@@ -160,7 +167,8 @@ def _overall_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[st
 
 
 def _stacks_to_judge(view: View, revision: Revision, marked: Set[str]) -> Set[str] | None:
-    """Return the stacks that are `marked`, that a revision has changed, or that no longer have its definition. None means all.
+    """Return the stacks to check first for a revision's result, or None for all: the `marked` ones, those that it changed, and
+    those that were redefined since.
 
     The other stacks can only delay or fail a revision whose own changes have converged.
     """
@@ -178,7 +186,9 @@ def _unconverged_stacks(view: View, revision: Revision, but: Set[str]) -> set[st
 
 
 def _revisions_if_defined(view: View, digest: ManifestDigest) -> tuple[RevisionId, ...] | None:
-    """Return the revisions that last changed the services of a stack definition, or None unless all still match it."""
+    """Return the revisions that last changed each service of a stack, or None if any service no longer matches the given stack
+    definition.
+    """
     pairs = list(_services_in(view, (digest,)))
     matching = tuple(row.revision for row, wanted in pairs if row is not None and has_definition(view, row, wanted))
     return matching if len(matching) == len(pairs) else None
@@ -232,7 +242,7 @@ def _definitions(
     view: View, revision: Revision, stacks: Set[str] | None
 ) -> Iterator[tuple[Service | None, ServiceManifest | None]]:
     """Yield each service of a revision with its definition. If the definitions are not stored, yield the services that the
-    revision changed and the others of its stacks, without one.
+    revision changed and the other services of its stacks, each without a definition.
     """
     digests: Iterable[ManifestDigest] = revision.manifests
     if stacks is not None:
@@ -244,7 +254,9 @@ def _definitions(
 
 
 def _services_in(view: View, digests: Iterable[ManifestDigest]) -> Iterator[tuple[Service | None, ServiceManifest]]:
-    """Yield each service of stored stack definitions, or None if it doesn't exist, with its definition."""
+    """Yield a (service, definition) pair for each service in the stored stack definitions. The service is None if it doesn't
+    exist.
+    """
     for row in filter(None, map(view.manifests.get, digests)):
         yield from ((view.service_named(f"{row.stack.name}_{one.name}"), one) for one in row.stack.services)
 
@@ -264,7 +276,9 @@ def _is_undone(view: View, service: Service, revision: Revision) -> bool:
 
 
 def _service_result(view: View, member: _Member, scope: Scope) -> _Result:
-    """Return the result that one service gives its revision, judging by the replica slots in `scope`."""
+    """Return one service's contribution to the result of a revision, such as converged or failed, judging by the replica slots
+    in `scope`.
+    """
     service = member.service
     assert service is not None
     rollout = view.rollouts.get(service.id)

@@ -59,7 +59,7 @@ def can_restore(view: View, revision: Revision, stack: str) -> bool:
 
 
 def has_converged(view: View, source: str, label: str) -> bool:
-    """Return True if any deployment of the commit `label` from a GitOps source has converged, and so has run as a whole."""
+    """Return True if the commit `label` of a GitOps source was ever deployed successfully, with all its services converged."""
     same = (row for row in view.revisions_in(RevisionState.CONVERGED) if (row.source, row.label) == (source, label))
     return any(inherited_failure(view, row) is None for row in same)
 
@@ -71,7 +71,7 @@ def failed_service_name(revision: Revision) -> str:
 
 
 def inherited_failure(view: View, revision: Revision) -> Revision | None:
-    """Return an earlier revision that failed because of a service definition which the converged `revision` still has, or None.
+    """Return an earlier failed revision whose faulty service definition is still part of `revision`, or None.
 
     Earlier releases judged a revision only by the services that it changed, so a commit that followed a failed migration could
     be recorded as converged. A failure doesn't count if the definition is known to have run since.

@@ -11,7 +11,7 @@ from stackd.engine.state.values import Principal
 
 
 class ScheduledTime(Record):
-    """Report that the scheduled time `due` of a job has come. Repeating it has no effect."""
+    """Report that a job's scheduled start time `due` has arrived. A repeated report has no effect."""
 
     needs_level: ClassVar[int] = 6
 
@@ -20,15 +20,15 @@ class ScheduledTime(Record):
 
 
 class StartRun(Record):
-    """Command to run a job now, as it is defined."""
+    """Command to run a job now, with its current definition."""
 
     name: str
     principal: Principal
 
 
 class StopRun(Record):
-    """Command to stop the current run of a triggered job or one-off command, if it is `iteration` or that is 0. `reason`
-    replaces the mention of the caller in the run's result.
+    """Command to stop the current run of a scheduled or manually started job, or of a one-off command. A nonzero `iteration`
+    stops only that run. `reason` replaces the mention of the caller in the run's result.
     """
 
     name: str

@@ -23,8 +23,8 @@ from stackd.spec.stack import ServiceMode
 
 
 def serve_scheduled_time(draft: Draft, dirty: Dirty, given: ScheduledTime) -> Applied:
-    """Start the run for a scheduled time, or skip it if the previous run is in progress. All times up to now count as served,
-    so that any number of missed times starts one run.
+    """Start a job's run for a scheduled time, or skip it if the previous run is in progress. All times up to now count as
+    handled, so that any number of missed times starts one run.
     """
     service = draft.services.get(given.service)
     if service is None or service.removing or not service.is_triggered:
@@ -89,7 +89,7 @@ def stop_run(draft: Draft, dirty: Dirty, given: StopRun) -> Applied:
 
 
 def end_run(draft: Draft, dirty: Dirty, service: Service, reason: str) -> None:
-    """Have the tasks of a job's current run stopped, unless the run already has a result."""
+    """Stop the tasks of a job's current run, unless the run already has a result."""
     if (run := current_run(service)) is not None and run.result is None:
         put_runs(draft, service, current=replace(run, result=RunResult.STOPPED, message=reason))
         draft.event("job.stopping", service.name, reason, stack=service.stack)
@@ -97,7 +97,9 @@ def end_run(draft: Draft, dirty: Dirty, service: Service, reason: str) -> None:
 
 
 def pause_schedule(draft: Draft, service: Service, given: PauseService) -> Applied:
-    """Pause or resume a job's schedule. A run in progress continues, and the times that pass meanwhile are not made up for."""
+    """Pause or resume a job's schedule. A run in progress continues, and runs that are missed during the pause are not started
+    later.
+    """
     service = with_current_schedule(draft, service)
     runs = service.runs
     if runs is None or not (runs.schedule or runs.paused_at):

@@ -1,4 +1,6 @@
-"""Everything outside itself that a service refers to by name, for deciding whether a limited user may deploy it."""
+"""Lists the objects that a service refers to by name, such as networks, secrets and host names, to decide whether a user who is
+limited to some stacks may deploy it.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ from stackd.spec.stack import TLS_AUTO, TLS_OFF, ExternalKind, TaskSpec
 
 
 class UseKind(enum.StrEnum):
-    """The kinds of things that a service uses. The values appear in messages."""
+    """The kinds of objects that a service can refer to, such as networks and secrets. The values appear in messages."""
 
     NETWORK = "network"
     CONFIG = "config"
@@ -36,8 +38,8 @@ class UseKind(enum.StrEnum):
 
 
 class Use(NamedTuple):
-    """One reference of a service. `key` is the stack file key under the service. `detail` tells apart uses of the same
-    name, and may contain passwords.
+    """A reference from a service to another object, such as a network or secret. `key` is the stack file key under the service.
+    `detail` tells apart uses of the same name, and may contain passwords.
     """
 
     kind: UseKind
@@ -51,7 +53,7 @@ class Use(NamedTuple):
 
 
 def uses_of(view: View, service: Service) -> Iterator[Use]:
-    """Yield the references of one version of a service."""
+    """Yield the objects that one version of a service refers to, such as networks, secrets and host names."""
     if (row := view.specs.get(service.spec)) is not None:
         for kind in ExternalKind:
             names = names_in(row.spec, kind) - (PREDEFINED if kind is ExternalKind.NETWORK else set())
@@ -65,12 +67,12 @@ def uses_of(view: View, service: Service) -> Iterator[Use]:
 
 
 def middlewares_of(view: View, service: Service) -> set[str]:
-    """Return the names of the middlewares that a service's labels define."""
+    """Return the names of the HTTP proxy middlewares that a service's labels define."""
     return {name for name, _ in label_routing(view, service).middlewares}
 
 
 def dns_names_of(view: View, service: Service) -> set[str]:
-    """Return the names under which a forward authentication URL can find a service."""
+    """Return the DNS names by which the URL of a forward-auth middleware can refer to a service."""
     row = view.specs.get(service.spec)
     aliases = [alias for network in row.spec.networks for alias in network.aliases] if row is not None else []
     hosts = (claim.route.host for claim in route_claims(view, service))
@@ -78,7 +80,7 @@ def dns_names_of(view: View, service: Service) -> set[str]:
 
 
 def middleware_uses(middleware: Middleware, key: str = "") -> Iterator[Use]:
-    """Yield the references of one middleware: to further middlewares, to a secret, and to an authentication service."""
+    """Yield the objects that an HTTP proxy middleware refers to: other middlewares, a secret, and an authentication service."""
     rules = middleware.rules
     yield from (Use(UseKind.MIDDLEWARE, middleware_key(name), key) for name in middleware.chain)
     if rules.basic_auth is not None and rules.basic_auth.secret:
@@ -98,7 +100,9 @@ def _external_storage(spec: TaskSpec) -> Iterator[Use]:
 
 
 def _routing_uses(view: View, service: Service) -> Iterator[Use]:
-    """Yield the references of a service's routes. Labels always count, because a proxy other than stackd's may read them."""
+    """Yield the host names and other objects that a service's HTTP routes refer to. Labels always count, because a proxy other
+    than stackd's may read them.
+    """
     labelled = label_routing(view, service)
     key = "x-stackd.route" if service.settings.routes else "deploy.labels"
     for router in (*routers_of(view, service), *labelled.routers):

@@ -105,7 +105,9 @@ def _queue_change(
     principal: Principal,
     fields: dict[str, Any],
 ) -> Service:
-    """Store a change of a job as its pending version. If the caller has amended an existing pending version, keep that."""
+    """Queue a change to a job as its pending version, to apply after the current run. If the caller has edited an existing
+    pending version, keep that.
+    """
     allowed = fields.pop("allowed", service.allowed)
     version = NextVersion(spec=spec, settings=settings, spec_version=draft.next_version, at=draft.now, allowed=allowed)
     queued = msgspec.structs.replace(service, next=service.next or version, version=draft.next_version, frozen="", **fields)

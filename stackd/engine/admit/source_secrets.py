@@ -55,7 +55,9 @@ def _adoption_risks(view: View, given: DeployRevision) -> Iterator[tuple[str, Se
 def _service_risks(
     view: View, name: str, present: Service | None, spec: TaskSpec, settings: ServiceSettings, supplied: Collection[str] = ()
 ) -> Iterator[tuple[str, Secret]]:
-    """Yield the secrets of sources that a service would mount while running other code than it does now."""
+    """Yield the secrets from git sources that a manual change could reveal, because the service would mount them while running
+    different code.
+    """
     if present is not None:
         has_same_spec = any(unresolved_spec(one.spec) == unresolved_spec(spec) for one in granted_specs(view, present))
         if has_same_spec and _backup_command(settings) in ("", _backup_command(present.submitted.settings)):

@@ -53,7 +53,9 @@ settings.
 """
 
 UNPROMOTED = "promotion.waiting"
-"""Refusal code for a commit that the source which this one follows has withdrawn, or has not passed yet."""
+"""Refusal code for a commit that is not promoted: it has not yet passed on the upstream git source (`--after`), or was
+withdrawn there.
+"""
 
 DEFERRAL_CODES = (HELD, UNAPPROVED, WAITING, UNPROMOTED)
 """Refusal codes that defer a deployment and are not errors. The GitOps source retries at its next poll."""
@@ -118,7 +120,7 @@ def _upstream(source: Source) -> tuple[object, ...]:
 
 
 def _with_environment_of(before: Source, source: Source) -> Source:
-    """Return a source from `stackd up` with the stored settings for which that command has no options."""
+    """Return a GitOps source as configured by `stackd up`, plus the stored settings that this command has no options for."""
     return msgspec.structs.replace(
         source, environment=before.environment, suffix=before.suffix, after=before.after, after_time_ns=before.after_time_ns
     )
@@ -162,7 +164,9 @@ def suspend_source(draft: Draft, given: SuspendSource) -> Applied:
 
 
 def approve_source(draft: Draft, given: ApproveSource) -> Applied:
-    """Approve a commit for deployment, even if it was reverted before. With `at_once`, it may be one that waits upstream."""
+    """Approve a commit for deployment, even if it was reverted before. With `at_once`, it may also be a commit that still
+    awaits promotion from another git source.
+    """
     source = _source(draft, given.name)
     status = draft.source_statuses.get(given.name)
     pending = promotion_of(draft, source, draft.now).pending if source.after and given.at_once else None

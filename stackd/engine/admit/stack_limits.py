@@ -35,7 +35,7 @@ _HINTS = {
 
 
 def check_stack_limit(access: LimitedAccess, user: str, changes: Sequence[RowChange]) -> None:
-    """Raise Refusal if the `changes` that a limited user's command has made reach beyond the user's stacks."""
+    """Raise Refusal if a user who is limited to some stacks has made `changes` outside of those stacks."""
     limited = f"{user} is limited to the stacks {access.limit}"
     for before, after in changes:
         if what := _foreign_change(access, before, after):
@@ -48,7 +48,7 @@ def check_stack_limit(access: LimitedAccess, user: str, changes: Sequence[RowCha
 
 
 def _foreign_change(access: LimitedAccess, before: Row | None, after: Row | None) -> str:
-    """Describe a change of a record that isn't the user's, or return ""."""
+    """Describe a change to a record outside the stacks that the user is limited to, or return "" if the change is permitted."""
     covers = access.limit.covers
     for row in filter(None, (before, after)):
         action = f"{'change' if before else 'create'} the {type(row).__name__.lower()}"
@@ -73,7 +73,9 @@ def _is_free_name(access: LimitedAccess, service: Service) -> bool:
 
 
 class _ServiceCheck:
-    """Finds what the services that a command has written start to use, although it isn't the user's."""
+    """Finds the networks, secrets and other objects that a command's services newly use, but that are outside the stacks which
+    the user is limited to.
+    """
 
     def __init__(self, access: LimitedAccess, changes: Sequence[RowChange]) -> None:
         self._access = access
@@ -93,7 +95,7 @@ class _ServiceCheck:
                 )
 
     def _problems(self, service: Service) -> Iterator[tuple[str, str, str]]:
-        """Yield the action, the hint and the stack file key of everything that a service may not do."""
+        """Yield the action, the hint and the stack file key for each use of an object outside the user's permitted stacks."""
         view = self._view
         for use in uses_of(view, service):
             if not (self._is_held(use) or self._may_use(service, use)):
@@ -106,7 +108,9 @@ class _ServiceCheck:
                     yield f'provide the {kind} "{name}", which other stacks refer to', "choose another name", key
 
     def _is_held(self, use: Use) -> bool:
-        """Return True if the user's stacks had this use before. A host name that others serve too stays with its stack."""
+        """Return True if the user's stacks already used this object before the command. That does not count for a host name
+        which other users' stacks also serve.
+        """
         return use.target in self._held and not (use.kind is UseKind.HOST and self._is_served_by_others(use.name))
 
     def _may_use(self, service: Service, use: Use) -> bool:
@@ -135,7 +139,9 @@ class _ServiceCheck:
                 return False
 
     def _is_served_by_others(self, host: str) -> bool:
-        """Return True if another stack has a route on a host name, or on a name that it covers as a wildcard."""
+        """Return True if another stack has an HTTP route for this host name or, if it is a wildcard, for a name that it
+        matches.
+        """
         claims = self._access.claims_of_others.on_host(host)
         return any(host.startswith("*.") or claim.route.host == host for claim in claims)
 
@@ -152,7 +158,9 @@ class _ServiceCheck:
 
     @cached_property
     def _wanted_by_others(self) -> set[tuple[UseKind, str]]:
-        """Return the middlewares and authentication services that routes of others look up beyond their own stack."""
+        """Return the names of the proxy middlewares and authentication services that other users' HTTP routes look up outside
+        their own stack.
+        """
         view, others = self._view, self._access.other_services
         provided = {(one.stack, UseKind.MIDDLEWARE, name) for one in others for name in middlewares_of(view, one)}
         provided |= {(one.stack, UseKind.AUTH_HOST, name) for one in others for name in dns_names_of(view, one)}

@@ -1,4 +1,4 @@
-"""Leaves out of a commit's admission the stacks for which it would do nothing (design/038).
+"""Speeds up the deployment of a commit by skipping the stacks that it would not change (design/038).
 
 Whether a stack is unchanged is not decided by rules of its own. The stack is admitted alone, on a draft that allows no writes,
 and the result is memoized. So a manual change, a removed secret or a new allowlist brings it back into the next commit.
@@ -32,8 +32,8 @@ _CHANGED = ManifestDigest("")
 
 
 def without_unchanged_stacks(draft: Draft, given: DeployRevision) -> DeployRevision:
-    """Return a command with the same effect as `given`, whose `stacks` lack those that are deployed already and that no other
-    stack of the commit affects. Only the ordinary commits of a source are reduced.
+    """Return an equivalent deploy command without the stacks that are unchanged and unaffected by the commit's other stacks.
+    Only the ordinary commits of a source are reduced.
     """
     if given.principal.kind is not PrincipalKind.SOURCE or given.adopt or given.back_from or draft.level < FEATURE_LEVEL:
         return given
@@ -88,7 +88,9 @@ def _digest_if_unchanged(view: View, stack: StackManifest, keys: StackKeys | Non
 
 
 class _ReadOnlyDraft:
-    """A stand-in for a draft that raises at the first write. What a view lacks, such as `event`, raises AttributeError."""
+    """A read-only stand-in for the uncommitted cluster state, which raises at the first write. Methods that a read-only view
+    lacks, such as `event`, raise AttributeError.
+    """
 
     level = FEATURE_LEVEL
 

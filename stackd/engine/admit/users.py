@@ -27,11 +27,11 @@ _CLAIM_NAME = re.compile(r"[!-~]{1,200}")
 _CLAIM_VALUE_LENGTH = 1000
 
 _COMMON_CLAIMS = ("iss", "aud", "exp", "nbf", "iat", "jti")
-"""The claims that say nothing about whose job a token is for."""
+"""The standard OIDC token claims, which do not identify the repository or CI job that a token was issued to."""
 
 
 def put_user(draft: Draft, given: PutUser) -> Applied:
-    """Add a remote user, or change an existing user's role, limit or OIDC login."""
+    """Add a remote user, or change an existing user's role, permitted stacks or OIDC login."""
     if not _NAME.fullmatch(given.name):
         raise Refusal("cluster.user.name", f'invalid user name "{given.name}"', "use up to 64 letters, digits and . _ @ -")
     present = draft.users.get(given.name)
@@ -64,7 +64,9 @@ def remove_user(draft: Draft, given: RemoveUser) -> Applied:
 
 
 def _check_restrictions(given: PutUser, present: User | None) -> None:
-    """Raise Refusal if a restriction can't hold for the role, or if a forgotten option would lift one."""
+    """Raise Refusal if a user's stack limit or OIDC login can't be enforced for the role, or if the update omits one that the
+    user has.
+    """
     if given.role is UserRole.ADMIN and (given.limit or given.oidc):
         message = "an admin cannot have --stacks or --issuer, because an admin can issue any certificate"
         raise Refusal("cluster.user.limit", message, "use the role deployer or viewer")
