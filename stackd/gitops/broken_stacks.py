@@ -17,8 +17,8 @@ STACKS_SKIPPED = "source.stack.skipped"
 
 
 def without_stacks(snapshot: SourceSnapshot, problems: Mapping[str, Problem], files: Mapping[str, str]) -> SourceSnapshot:
-    """Return `snapshot` with the stacks that `problems` names marked as broken. `files` has the paths of those that it
-    lacks.
+    """Return `snapshot` with the stacks named in `problems` marked as broken. `files` has the file paths of stacks that are
+    missing from the snapshot.
     """
     paths = {**files, **snapshot.stack_files}
     return replace(

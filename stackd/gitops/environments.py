@@ -27,7 +27,9 @@ _NOT_ENVIRONMENTS = ("override", "stack", "compose", "docker-compose", "secrets"
 
 
 class Overlay(NamedTuple):
-    """A file that is named like the overlay of `base` for `environment`. `base` has no extension."""
+    """An environment-specific override file, such as `stack.staging.yaml`: the overlay of `base` for `environment`. `base` has
+    no extension.
+    """
 
     base: str
     environment: str
@@ -44,8 +46,9 @@ def as_overlay(path: str) -> Overlay | None:
 def sort_out_overlays(
     paths: Iterable[str], files: Mapping[str, StackFile], settings: SourceSettings
 ) -> tuple[set[str], dict[str, Overlay]]:
-    """Return those of the YAML files `paths` that are overlays of the stack `files`, and those that have no base file but are
-    named after a known environment. Each of the latter is a whole stack, which exists only in that environment.
+    """Find the environment-specific files, such as `stack.staging.yaml`, among `paths`. Return the overlays of the stack
+    `files`, and the files for a known environment that have no base file. Each of the latter is a whole stack, which exists
+    only in that environment.
     """
     bases = {posixpath.splitext(path)[0] for path in files}
     overlays, whole = set(), {}
@@ -105,7 +108,9 @@ def environment_problems(
 
 
 def _unknown_environment(settings: SourceSettings, present: Collection[str]) -> Problem | None:
-    """Return an error unless the selected environment is listed or, without a list, has one of the overlays `present`."""
+    """Return an error if the selected environment is unknown: it is not listed in `.stackd.yaml` or, without a list, none of
+    the overlay files in `present` is named after it.
+    """
     name, known = settings.environment.name, settings.environments or present
     if not name or name in known:
         return None

@@ -50,7 +50,9 @@ output is read.
 """
 
 MIN_FILES_TO_DIFF = 1000
-"""Number of files from which a commit is compared with the previous one. Listing fewer is faster than starting git again."""
+"""Minimum number of files at which a commit is diffed against the previous one instead of listed in full. Listing fewer is
+faster than starting git again.
+"""
 
 MAX_DIFF_BYTES = 16 * 1024
 """Maximum total length of the changed paths that are listed one by one. They must fit on a command line."""

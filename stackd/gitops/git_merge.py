@@ -60,6 +60,6 @@ class MergingMirror(GitMirror):
         return Merge(base, head, tree)
 
     async def _query(self, *arguments: str) -> str:
-        """Run a git command whose exit status 1 is an answer, and return its output."""
+        """Run a git command for which exit status 1 means "no" rather than an error, and return its output."""
         output = await self._git.run(*arguments, options=self._git_dir_options(), success=(0, 1))
         return output.decode(errors="replace")

@@ -132,8 +132,8 @@ def _is_override(path: str) -> bool:
 
 
 def _names_a_stack(path: str, is_alone: bool) -> bool:
-    """Return True if an unconventional file name marks a stack. In the root, `web-stack.yaml` already is the stack
-    `web-stack`.
+    """Return True if a file name such as `app.compose.yaml` marks a stack file. In the repository root, `web-stack.yaml` is
+    already a stack by the conventional rule, named `web-stack`.
     """
     if ("/" not in path and "." not in _stem(path)) or _NOT_DEPLOYED.fullmatch(_stem(path)):
         return False
@@ -145,7 +145,9 @@ def _is_included(path: str, settings: SourceSettings) -> bool:
 
 
 def with_settings(file: StackFile, settings: SourceSettings, exists: Callable[[str], bool]) -> StackFile:
-    """Return `file` with its name from `names` and, if they exist and are to be merged, its override file and overlay."""
+    """Return a stack file with the settings in `.stackd.yaml` applied: its stack name from `names`, and the override file and
+    environment overlay to merge into it, if any.
+    """
     overlays = [settings.environment.overlay_of(file.path, suffix) for suffix in SUFFIXES if settings.environment.name]
     overrides = [
         override_path(file.path, suffix) for suffix in SUFFIXES if settings.merges_overrides and is_conventional(file.path)
@@ -161,8 +163,9 @@ def with_settings(file: StackFile, settings: SourceSettings, exists: Callable[[s
 
 
 def _linked_paths(paths: list[str], links: Mapping[str, str]) -> tuple[dict[str, str], set[str]]:
-    """Return the further paths that symlinks give to the files `paths`, each with the listed path, and those of them whose
-    directory has several symlinks. One symlink is usually an alias such as `current`; several make instances of a template.
+    """Return the additional paths at which directory symlinks expose the files `paths`, each mapped to its listed path. Also
+    return the paths whose directory is the target of several symlinks. One symlink is usually an alias such as `current`;
+    several make instances of a template.
     """
     linked: dict[str, str] = {}
     repeated: set[str] = set()

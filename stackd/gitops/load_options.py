@@ -1,5 +1,5 @@
-"""Applies a source's settings to the loading of one stack file, alike in the cluster and in commands such as `stackd
-validate`.
+"""Applies the settings in `.stackd.yaml` when loading one stack file, in the same way on managers and in commands such as
+`stackd validate`.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ def env_file_format(settings: SourceSettings, file: StackFile, text: bytes) -> s
 
 
 def excluded_stack(settings: SourceSettings, file: StackFile, loaded_name: str | None, text: bytes) -> tuple[str, str]:
-    """Return the name of the stack in `file`, and why `only` keeps it out of the selected environment ("" if it doesn't).
-    `loaded_name` is None if the file, whose content is `text`, has errors.
+    """Return the name of the stack in `file`, and the reason why its `only` setting excludes it from the selected environment
+    ("" if it is included). `loaded_name` is None if the file, whose content is `text`, has errors.
     """
     if not any(rules.only for rules in settings.stacks.values()):
         return "", ""

@@ -73,7 +73,7 @@ def is_compose_file(text: bytes) -> bool:
 
 
 def _reason_of_its_own(file: StackFile, text_of: Callable[[StackFile], bytes]) -> str:
-    """Return why a file with errors is not meant to be a stack, or "" if it may be."""
+    """Return the reason to treat a file that failed to load as not being a stack file, or "" if it may be one."""
     if _EXAMPLE_FOLDERS & set(file.path.split("/")[:-1]):
         return "has errors, and is in a directory for tests or examples"
     if is_conventional(file.path):
@@ -85,8 +85,8 @@ def _reason_of_its_own(file: StackFile, text_of: Callable[[StackFile], bytes]) -
 
 
 def _is_part_of(path: str, user: str) -> bool:
-    """Return True if the file `path`, which `user` reads, is only a part of that stack although it loads by itself. It isn't if
-    a staging stack includes the production stack next to it.
+    """Return True if the file `path` is only a fragment of the stack file `user` that references it, although it also loads by
+    itself. A production stack that the staging stack next to it includes is not a fragment.
     """
     folder, name = posixpath.split(path)
     if _BASE_NAME.fullmatch(posixpath.basename(folder)) or _BASE_NAME.fullmatch(posixpath.splitext(name)[0]):

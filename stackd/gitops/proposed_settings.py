@@ -1,5 +1,5 @@
-"""Proposes the `.stackd.yaml` with which an existing Compose repository deploys as it does with Compose, for `stackd import
-repo`.
+"""Generates a `.stackd.yaml` that makes an existing Compose repository deploy as it does with Docker Compose, for `stackd
+import repo`.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ _NOT_DEPLOYED = frozenset({"test", "tests", "testdata", "fixtures", "e2e", "exam
 def propose_settings(
     tree: SourceTree, root_name: str, variables_in: Callable[[str], Mapping[str, str]] = lambda _folder: {}
 ) -> SourceSettings:
-    """Return the settings for the repository `tree`. They name every decision, so they also suit a source that already
-    exists. `variables_in` returns the variables of the `.env` file in a directory, even if git ignores it.
+    """Return the proposed `.stackd.yaml` settings for the repository `tree`. They rely on no defaults, so they also suit an
+    existing git source. `variables_in` returns the variables of the `.env` file in a directory, even if git ignores it.
     """
     paths = sorted(tree.paths())
     settings = SourceSettings(
@@ -92,7 +92,9 @@ def _outranked(paths: Iterable[str]) -> list[str]:
 
 
 def _counts_everywhere(path: str) -> bool:
-    """Return True if even a source that an earlier release added takes `path` for a stack, under the same name."""
+    """Return True if `path` is recognized as a stack file, with the same stack name, even by a git source that was added with
+    an earlier stackd release.
+    """
     return is_conventional(path) or ("/" not in path and path.count(".") == 1)
 
 

@@ -255,7 +255,9 @@ class _Parsed:
 
     @cached_property
     def file_digests(self) -> bytes:
-        """Return the paths and hashes of the files read, as they enter the digest of the whole tree."""
+        """Return the paths and hashes of the files read for this stack, encoded as input for the hash of the whole
+        repository.
+        """
         lines = (f"{self.file.path}\0{path}\0{seen.digest}\0" for path, seen in sorted(self.seen.items()))
         return "".join(lines).encode(errors="surrogateescape")
 
@@ -264,7 +266,9 @@ class _Parsed:
         return tuple(seen.fingerprint for seen in self.seen.values())
 
     def may_depend_on(self, edits: Set[str]) -> bool:
-        """Return False if this result is certain to be current after edits of the files that had these fingerprints."""
+        """Return True if this cached stack may be affected by file edits. `edits` has the fingerprints that the files had
+        before.
+        """
         return bool(self.packed) or self.stack is None or not edits.isdisjoint(self._fingerprints)
 
     def is_current(self, files: TreeFiles) -> bool:

@@ -126,8 +126,8 @@ async def select_stacks(
     adopt: bool = False,
     settled: tuple[BrokenStack, ...] | None = None,
 ) -> tuple[SyncDecision, SourceSnapshot]:
-    """Decide what to deploy and remove for `snapshot`, and return it without the stacks to skip. Deployments and plans both
-    start here. If the commit is deployed already, `settled` has the stacks that were skipped then. Raises SpecErrors.
+    """Decide what to deploy and remove for `snapshot`, and return it without the stacks to skip. Both deployments and `stackd
+    plan` use this. If the commit is deployed already, `settled` has the stacks that were skipped then. Raises SpecErrors.
     """
     owned = deployer.owned_stacks(source)
     if not approve_prune and (hidden := hidden_stacks(owned, snapshot)):

@@ -1,4 +1,6 @@
-"""Handles what several stacks of one repository claim at once: network, config and secret names, and ports. Does no I/O."""
+"""Handles conflicts between the stacks of one repository over network, config and secret names, and published ports. Does no
+I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ from stackd.spec.stack import External, ExternalKind, NetworkSpec, PublishMode, 
 
 
 def share_networks(stacks: Sequence[LoadedStack]) -> tuple[LoadedStack, ...]:
-    """Return `stacks` with one owner for each network that several of them define, if they are read as Compose reads them.
+    """Return `stacks` with one owner for each network that several of them define, if they are loaded with Compose semantics.
 
     Compose lets a project use the network that another one has created. Here, the others use it as an external network. The
     owner is the first stack by name that gives the network any options, or else the first of all.
@@ -47,8 +49,8 @@ def _using(stack: LoadedStack, owners: Mapping[str, str]) -> LoadedStack:
 
 
 def conflicts_between(stacks: Iterable[LoadedStack]) -> Iterator[tuple[str, Problem]]:
-    """Yield the errors with which a cluster would refuse a stack because of an earlier one in `stacks`, each with the
-    path of the stack's file.
+    """Yield an error, with the stack file's path, for each stack that defines the same object or publishes the same port as an
+    earlier one in `stacks`.
     """
     owners: dict[tuple[ExternalKind, str], str] = {}
     publishers: dict[tuple[str, PublishMode], str] = {}

@@ -21,7 +21,9 @@ from stackd.spec.load import LoadedStack
 
 @dataclass(frozen=True, slots=True)
 class BrokenStack:
-    """A stack that is set aside because of `problem`. If its file can't be parsed, `name` is only a guess from the path."""
+    """A stack that is skipped because of the error `problem`. If its file can't be parsed, `name` is only a guess from the
+    path.
+    """
 
     file: str
     name: str
@@ -140,8 +142,8 @@ class SourceTree(Protocol):
     def files(self, folder: str) -> TreeFiles: ...
 
     def edits_since(self, earlier: SourceTree) -> Set[str] | None:
-        """Return the fingerprints that edited files had in the tree `earlier`, if the trees are known to differ only in the
-        content of regular files. Otherwise return None.
+        """Return the old fingerprints of the files that were edited since the tree `earlier`. Return None unless the two trees
+        are known to differ only in the content of regular files.
         """
         ...
 

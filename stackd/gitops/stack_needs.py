@@ -31,7 +31,9 @@ _QUOTED = re.compile(r'"([^"]+)"')
 
 @dataclass(frozen=True, slots=True)
 class SeededVolume:
-    """A writable directory `path` (relative to the repository's root) that becomes the volume `name`."""
+    """A writable bind-mounted directory in a repository, which becomes the initial content of the volume `name`. `path` is
+    relative to the repository's root.
+    """
 
     name: str
     path: str
@@ -39,9 +41,10 @@ class SeededVolume:
 
 @dataclass(frozen=True, slots=True)
 class StackNeeds:
-    """A stack's needs: allowlist entries, external objects, variables without a value, and files that git doesn't have. Of
-    those, `secret_files` are env files and secrets, which may be committed encrypted. `errors` are its other errors, which need
-    a change of its files. `images` must be built. `stack` is incomplete if anything is missing.
+    """The prerequisites for deploying a stack from git: allowlist entries, external objects, variables without a value, and
+    files that git doesn't have. Of those, `secret_files` are env files and secrets, which may be committed encrypted. `errors`
+    are its other errors, which need a change of its files. `images` must be built. `stack` is incomplete if anything is
+    missing.
     """
 
     stack: LoadedStack
@@ -68,8 +71,8 @@ class StackNeeds:
 def needs_of_stacks(
     files: Sequence[StackFile], tree: SourceTree, settings: SourceSettings, ignored_variables: Mapping[str, Mapping[str, str]]
 ) -> list[StackNeeds]:
-    """Return the needs of the stacks in `files`, including the conflicts between them. `ignored_variables` has the variables of
-    the `.env` files that git ignores, by directory.
+    """Return the prerequisites for deploying the stacks in `files` from git, including the conflicts between them.
+    `ignored_variables` has the variables of the `.env` files that git ignores, by directory.
     """
     alone = [_needs_of(file, tree.files(file.folder), settings, ignored_variables.get(file.folder, {})) for file in files]
     stacks = share_networks([one.stack for one in alone])
@@ -100,7 +103,9 @@ class _NoVariables(Mapping[str, str]):
 
 
 def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignored_variables: Mapping[str, str]) -> StackNeeds:
-    """Load a stack as far as possible, so that one missing file doesn't hide its other needs, and return them."""
+    """Load a stack as far as possible, so that one missing file doesn't hide its other prerequisites for deployment, and return
+    them.
+    """
     assert files.packer is not None
     looked_up = _NoVariables()
     try:

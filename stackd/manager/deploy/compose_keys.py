@@ -29,7 +29,7 @@ from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 
 _AFTER_UPGRADE = ("domainname", "expose", "mac_address")
-"""The keys that stay ignored while an older manager couldn't store them, so that their stacks still deploy."""
+"""The Compose keys that stay ignored while a manager is too old to store them, so that their stacks can still be deployed."""
 
 
 class KeyDecision(NamedTuple):
@@ -64,7 +64,9 @@ def refusal_of(violations: Sequence[Violation]) -> Rejected | None:
 
 
 class _Decider:
-    """Applies the rule to one service after another, and collects the resulting task specs and the violations."""
+    """Decides for each service which of the formerly ignored Compose keys take effect, and collects the resulting task specs
+    and violations.
+    """
 
     def __init__(self, view: View, specs: Iterable[SpecRow]) -> None:
         self.specs = {row.digest: row for row in specs}
@@ -73,7 +75,7 @@ class _Decider:
         self._view = view
 
     def decide(self, stack: str, service: ServiceSpec, manifest: ServiceManifest) -> tuple[ServiceManifest, list[IgnoredKey]]:
-        """Return the service to deploy, and its keys that stay ignored."""
+        """Return the service to deploy, and those of its Compose keys that stay ignored."""
         has_seeds = any(mount.seeded_from for mount in service.task.container.mounts)
         if not service.compose_keys and not has_seeds:
             return manifest, []
@@ -94,8 +96,8 @@ class _Decider:
     def _still_ignored(
         self, present: Service, task: TaskSpec, settings: ServiceSettings, keys: Sequence[ComposeKey]
     ) -> list[ComposeKey]:
-        """Return those of a deployed service's `keys` that must not take effect yet. `task` is its new spec without any of
-        them.
+        """Return the formerly ignored Compose `keys` of a deployed service that must not take effect yet. `task` is its new
+        spec without any of them.
         """
         row = self._view.specs.get(present.submitted.spec)
         if row is None:
@@ -113,7 +115,7 @@ class _Decider:
         return [key for key in ignored if key.effect in (KeyEffect.HOST, KeyEffect.UNSUPPORTED)]
 
     def _was_ignored(self, service: Service, key: ComposeKey) -> bool:
-        """Return True if `key` may have been ignored when `service` was last deployed."""
+        """Return True if the Compose key `key` may have been ignored when `service` was last deployed."""
         stack = self._view.stacks.get(service.stack)
         if stack is None or stack.ignored_keys is None:
             return True

@@ -44,8 +44,9 @@ def deploy_environment(
 
 
 def as_preview(stack: StackSpec, preview_id: str) -> StackSpec:
-    """Return a stack with free ports instead of fixed ones, without schedules, backups and fixed MAC addresses, and with
-    volume names that end with `preview_id`. Admission refuses whatever else it would share.
+    """Return a stack converted to a temporary preview: with dynamically assigned ports instead of fixed ones, without
+    schedules, backups and fixed MAC addresses, and with volume names that end with `preview_id`. Admission refuses whatever
+    else it would share.
     """
 
     def mount_of(mount: Mount) -> Mount:
@@ -67,8 +68,8 @@ def as_preview(stack: StackSpec, preview_id: str) -> StackSpec:
 
 
 def takeover_warnings(before: View, stacks: Sequence[StackSpec], environment: str) -> Iterator[WarningView]:
-    """Yield a warning for each running stack that is about to get its first environment. That is how an existing stack becomes
-    production, but also what a forgotten `--suffix` looks like.
+    """Yield a warning for each running stack that is about to be assigned to an environment for the first time. That is how an
+    existing stack becomes production, but also what a forgotten `--suffix` looks like.
     """
     for row in filter(None, (before.stacks.get(stack.name) for stack in stacks if environment)):
         if not (row.environment or row.preview):

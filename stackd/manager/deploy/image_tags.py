@@ -90,14 +90,14 @@ class TagResolver:
         return await self._pin(prepared, fixed, only_deployed=False)
 
     async def pin_deployed(self, prepared: PreparedStacks, fixed: FixedDigest = no_fixed_digest) -> PreparedStacks:
-        """Do what `pin_all` does, but only for the tags that the services run already. A plan needs no more to tell which tags
-        have moved, and so a viewer cannot make the manager contact other hosts.
+        """Resolve image tags to digests like `pin_all`, but only the tags that the services already run. A plan needs no more
+        to tell which tags have moved, and so a viewer cannot make the manager contact other hosts.
         """
         return await self._pin(prepared, fixed, only_deployed=True)
 
     async def _pin(self, prepared: PreparedStacks, fixed: FixedDigest, *, only_deployed: bool) -> PreparedStacks:
-        """Resolve the tags of the services that keep no digest. If a lookup fails, the service stays on its current image.
-        A `fixed` digest wins over any other, except one that `pin_image` keeps.
+        """Resolve image tags to digests for the services that don't keep their current digest. If a lookup fails, the service
+        stays on its current image. A `fixed` digest wins over any other, except one that `pin_image` keeps.
         """
         view = self._get_view()
         kept = _kept_digests(view, prepared)
@@ -118,7 +118,9 @@ class TagResolver:
         return _with_digests(prepared, kept | {key: self._next_digest(found, *one) for key, one in unresolved.items()})
 
     def _next_digest(self, found: Mapping[str, str], image: str, known: str) -> str:
-        """Return the digest to pin after the lookups `found`: none for a local image, and `known` if the lookup failed."""
+        """Return the image digest to pin, given the registry lookups in `found`: none for a local image, and `known` if the
+        lookup failed.
+        """
         return "" if image in found and self._is_local(image) else found.get(image) or known
 
     async def pin_again(self, spec: TaskSpec) -> TaskSpec:

@@ -19,7 +19,7 @@ _SHORT_DIGEST = len("sha256:") + 12
 
 
 class MovedTag(NamedTuple):
-    """A service whose `image` is unchanged, but would run the digest `after` instead of `before`. `after` is "" if each node
+    """A service whose image tag is unchanged, but would run the digest `after` instead of `before`. `after` is "" if each node
     would look up the tag by itself. `before` is "" for an image that was pushed to the cluster, which has no digest. `volumes`
     are the service's persistent volumes.
     """
@@ -41,7 +41,9 @@ class MovedTag(NamedTuple):
 
 
 def moved_tags(view: View, prepared: PreparedStacks) -> list[MovedTag]:
-    """Return the services that `prepared`, whose tags are resolved already, moves to another image under the same tag."""
+    """Return the services that would get a different image under the same tag by deploying `prepared`, whose tags are already
+    resolved.
+    """
     specs = {row.digest: row.spec for row in prepared.specs}
     found = []
     for stack in prepared.manifests:
@@ -55,7 +57,9 @@ def moved_tags(view: View, prepared: PreparedStacks) -> list[MovedTag]:
 
 
 def _was_pushed_again(view: View, stack: StackManifest, one: ServiceManifest, spec: TaskSpec) -> bool:
-    """Return True if `spec` replaces tasks of a service that are older than the image pushed to the cluster under their tag."""
+    """Return True if deploying `spec` replaces a service's tasks, and their image tag was pushed to the cluster again after
+    they started.
+    """
     service, image = view.service_named(f"{stack.name}_{one.name}"), spec.container.image
     row = view.specs.get(service.submitted.spec) if service is not None else None
     if service is None or row is None or row.spec.container.image != image or is_same_spec(row.spec, spec):
@@ -66,8 +70,7 @@ def _was_pushed_again(view: View, stack: StackManifest, one: ServiceManifest, sp
 
 
 def deployed_digest(view: View, stack: StackManifest, one: ServiceManifest, spec: TaskSpec) -> str:
-    """Return the digest with which a service runs the image tag of its new `spec` now, or "" if it has another tag or no
-    digest.
+    """Return the image digest that a service runs now, or "" if it has none or if its new `spec` names another tag.
 
     A new service may be a renamed one. It has the digest of a service with the same tag that uses one of its volumes, or that
     leaves its stack.
@@ -84,7 +87,9 @@ def deployed_digest(view: View, stack: StackManifest, one: ServiceManifest, spec
 
 
 def moved_tag_warnings(moved: Iterable[MovedTag]) -> Iterator[WarningView]:
-    """Yield a warning for each service with a volume, because a newer image may convert its data for good."""
+    """Yield a warning for each service that has a volume and would get a newer image under the same tag, because that image may
+    migrate its data irreversibly.
+    """
     pin = ", or set `x-stackd: {pin_image: true}` to keep the current image"
     for one in moved:
         if one.volumes:

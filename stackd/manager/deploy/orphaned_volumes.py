@@ -23,10 +23,12 @@ from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.stack import TaskSpec
 
 RECENT_REVISIONS = 10
-"""Number of a source's latest revisions in which the first half of a rename is looked for."""
+"""Number of a git source's latest revisions that are searched for a removed volume, to detect a rename that spans two
+commits.
+"""
 
 _STRONG = 2
-"""Weight of the same mount path or image in the likeness of two mounts. Each name that they share adds 1."""
+"""Score for an equal mount path or image when comparing two volume mounts to detect a rename. Each equal name adds 1."""
 
 _SERVICE_NAME = re.compile(r"\{\{\s*\.Service\.Name\s*\}\}")
 
@@ -148,7 +150,9 @@ def _abandon_hint(orphans: Iterable[OrphanedVolume], source: str) -> str:
 
 
 def contest_refusal(old: VolumeUse, new: VolumeUse, source: str) -> Rejected:
-    """Return the refusal of a commit that would run a service on the volume of a stack whose removal is held back."""
+    """Return the refusal of a commit whose service would mount a volume that is still used by a stack whose removal is waiting
+    for approval.
+    """
     return Rejected(
         code="volume.in_use",
         message=f"the commit is held back: {new.service} would use volume {new.volume} while {old.service} still runs on it",
@@ -157,22 +161,24 @@ def contest_refusal(old: VolumeUse, new: VolumeUse, source: str) -> Rejected:
 
 
 def orphan_warnings(orphans: Iterable[OrphanedVolume]) -> Iterator[WarningView]:
-    """Yield the warnings of a plan about the data that it leaves behind."""
+    """Yield the `stackd plan` warnings about volumes with data that no service would mount after the deployment."""
     for one in orphans:
         hint = f"to keep the data, {one.remedy}" if one.remedy else "the volume is kept; `stackd volume ls` lists it"
         yield WarningView(message=one.description, hint=hint)
 
 
 def _orphan(view: View, uses: list[VolumeUse], empty: list[VolumeUse]) -> OrphanedVolume:
-    """Describe a volume that loses all its `uses`, with the most similar of the `empty` volumes as its replacement."""
+    """Describe a volume that no service would mount any more, with the most similar of the new `empty` volumes as its
+    replacement.
+    """
     pairs = [(old, new) for old in uses for new in empty if _likeness(old, new)]
     old, new = max(pairs, key=lambda pair: _likeness(*pair)) if pairs else (uses[0], None)
     return OrphanedVolume(old, _nodes_with_data(view, old), new)
 
 
 def _recently_dropped(view: View, source: str, present: list[VolumeUse]) -> Iterator[VolumeUse]:
-    """Yield the last uses of the volumes with data that a recent revision of `source` mounted, and that are neither among the
-    `present` uses nor already replaced by one of them.
+    """Yield the last mounts of the volumes with data that a recent revision of `source` stopped using. Skip volumes that one of
+    the `present` mounts uses or has already replaced.
     """
     revisions = [row for row in view.revisions.values() if row.source == source]
     revisions.sort(key=lambda row: (row.created_at, row.id), reverse=True)

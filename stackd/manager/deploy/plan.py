@@ -65,7 +65,9 @@ class PlanOptions:
     is_missing: Callable[[str], bool] = lambda _image: False
     sign: Callable[[object], str] = lambda _effect: ""
     now: Instant = Instant(0)
-    """The time after which the next runs of schedules are listed. The state's own time stands still in an idle cluster."""
+    """The time from which the upcoming runs of scheduled jobs are listed. The cluster state's timestamp can't be used, because
+    it doesn't advance in an idle cluster.
+    """
 
 
 ALL = PlanOptions()
@@ -125,7 +127,9 @@ def make_plan(
 
 
 def _effect(before: View, after: View, plan: ServicePlanView) -> object:
-    """Return what a deployment does to a service, without nodes and times, which unrelated deployments change."""
+    """Return what a deployment does to a service, leaving out node placement and timing, because unrelated deployments can
+    change those.
+    """
     old, new = (row.submitted if (row := view.service_named(plan.name)) else None for view in (before, after))
     changes = _changes(before, after, old, new, values=True, from_source=True)
     return plan.name, plan.action, [(one.field, one.before, one.after) for one in changes], bool(plan.blocked)
@@ -284,8 +288,8 @@ def _with_changes(
 def _changes(
     before: View, after: View, old: Service | None, new: Service | None, *, values: bool, from_source: bool
 ) -> list[ChangeView]:
-    """Return the changed fields of a service. Without `values`, hide what the caller doesn't know: the old values, and also the
-    new ones if they come from a source.
+    """Return the changed fields of a service. If `values` is False, hide the values that the caller didn't supply: the old
+    ones, and also the new ones if they come from a git source.
     """
     if old is None or new is None:
         return []

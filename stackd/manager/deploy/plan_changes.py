@@ -102,7 +102,9 @@ def _compare(was: bytes | None, will: bytes | None) -> tuple[str, tuple[str, ...
 
 
 def without_file_contents(old: TaskSpec, new: TaskSpec) -> TaskSpec:
-    """Return `old` with the file contents of `new`, so that what `file_changes` reports is no change of a field as well."""
+    """Return the spec `old` with the file contents of `new`, so that a changed file is not reported a second time as a changed
+    field.
+    """
     archives = {mount.target: mount for mount in new.container.mounts if mount.content}
     mounts = tuple(
         replace(mount, content=other.content, size_bytes=other.size_bytes)

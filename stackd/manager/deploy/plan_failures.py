@@ -1,4 +1,4 @@
-"""Pure functions that describe what a crashing release or a lost node would leave behind, for `stackd plan`.
+"""Pure functions that predict which services would lose tasks if a new version crashed or a node failed, for `stackd plan`.
 
 Each takes a copy of the cluster state, never the live one, and may take seconds.
 """
@@ -26,8 +26,8 @@ from stackd.spec.stack import FailureAction, ServiceMode, TaskSpec, UpdateConfig
 
 MAX_LOSS_NODES = 20
 MAX_LOSS_TASKS = 40_000
-"""Limits on the nodes whose loss one plan simulates, and on their number times the cluster's tasks. Each simulation copies the
-whole state.
+"""Limits for the node failures that one `stackd plan` simulates: the number of nodes, and that number multiplied by the
+cluster's task count. Each simulation copies the whole state.
 """
 
 Abandoned = Callable[[], bool]
@@ -68,7 +68,9 @@ def _remedy(update: UpdateConfig, spec: TaskSpec) -> str:
 
 
 def node_loss(state: Store, node: NodeId, abandoned: Abandoned = lambda: False, *, drain: bool = False) -> NodeLossView:
-    """Predict what would not come back if `node` were lost. A drained node keeps its vote, its proxy and its data."""
+    """Predict what would stay unavailable if `node` failed. A drained node keeps its Raft vote, its ingress proxy and its
+    volumes.
+    """
     view, name = state.view, node_name(state.view, node)
     if drain:
         return NodeLossView(node=name, services=_shortfalls(state, node, abandoned, drain=True))
@@ -93,8 +95,8 @@ def _services_on(view: View, node: NodeId) -> list[Service]:
 
 
 def _shortfall(before: View, service: Service, running: int, reason: str) -> ShortfallView | None:
-    """Return the shortfall of a service that is left with `running` tasks, or None if it is no worse off. A global service is
-    expected to shrink with the cluster, as long as a task is left.
+    """Describe the tasks that a service lacks if only `running` tasks survive the loss of a node, or return None if it loses
+    none. A global service is expected to shrink with the cluster, as long as a task is left.
     """
     wanted = desired_task_count(before, service)
     if running >= min(wanted, working_tasks(before, service.id)) or (running and service.settings.mode is ServiceMode.GLOBAL):

@@ -212,7 +212,9 @@ def _rollback_changes(view: View, manifests: dict[str, StackManifest], gone: Seq
 
 
 def _rollback_warnings(view: View, rollback: _Rollback) -> Iterator[str]:
-    """Yield the risks of a rollback: a target that never ran, data that is left behind, and jobs that are not undone."""
+    """Yield warnings about a rollback: a target revision that never converged, volumes that would be left unused, and jobs
+    whose effects are not undone.
+    """
     target, manifests, gone = rollback
     stored = PreparedStacks(manifests=tuple(manifests.values()), specs=(), blobs=())
     yield from (one.description for one in orphaned_volumes(view, stored, gone))
@@ -245,8 +247,8 @@ def find_revision(view: View, name: str, source: str = "") -> Revision:
 
 
 def _revision_or_source(view: View, name: str, *, is_alone: bool = False) -> Revision:
-    """Return the revision with this name or else, for the name of a source, its latest revision. If there is nothing else to
-    compare with (`is_alone`), a source stands for the converged revision before that.
+    """Return the revision with this name or, if it names a git source, that source's latest revision. If it is the only
+    argument of a diff (`is_alone`), a source name means the last converged revision before the latest.
     """
     try:
         return find_revision(view, name)
@@ -259,7 +261,9 @@ def _revision_or_source(view: View, name: str, *, is_alone: bool = False) -> Rev
 
 
 def _in_one_source(view: View, before: Revision, after: Revision) -> tuple[Revision, Revision]:
-    """Return revisions of the same two commits from one source, if it has both: several environments deploy each commit."""
+    """Return the revisions of two commits from a single git source, if one has deployed both. Several environments may each
+    have deployed the same commit.
+    """
     for source in (after.source, before.source) if before.source != after.source and before.label != after.label else ():
         labels = {row.label for row in view.revisions.values() if row.source == source}
         if _has_environment(view, source) and {before.label, after.label} <= labels:
@@ -273,7 +277,9 @@ def _has_environment(view: View, source: str) -> bool:
 
 
 def _compares_sources(view: View, request: DiffRequest, before: Revision, after: Revision) -> bool:
-    """Return True if two revisions are of different sources, and one is named by its source or has an environment."""
+    """Return True if a diff compares two git sources: the revisions come from different sources, and one was selected by source
+    name or has an environment.
+    """
     names = {before.source, after.source}
     are_two = len(names) == 2 and all(name in view.sources for name in names)
     return are_two and any(name in (request.before, request.after) or _has_environment(view, name) for name in names)

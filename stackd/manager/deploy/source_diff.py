@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 def without_suffix(view: View, source: str, stacks: Mapping[str, StackManifest]) -> dict[str, StackManifest]:
-    """Return the stacks of a source, keyed by their names without its suffix."""
+    """Return the stacks of a git source, keyed by their names without the source's environment suffix, such as `-staging`."""
     row = view.sources.get(source)
     return {name.removesuffix(row.suffix if row is not None else ""): stack for name, stack in stacks.items()}
 
@@ -29,7 +29,9 @@ def without_suffix(view: View, source: str, stacks: Mapping[str, StackManifest])
 def source_differences(
     view: View, first: Mapping[str, StackManifest], second: Mapping[str, StackManifest], *, values: bool
 ) -> Iterator[RevisionChangeView]:
-    """Yield the differences between two sets of stacks. Without `values`, those of variables and other lists are left out."""
+    """Yield the differences between two sets of stacks. If `values` is False, omit the values of environment variables and
+    other lists.
+    """
     for name in sorted({*first, *second}):
         one, other = first.get(name), second.get(name)
         old, new = ({service.name: service for service in stack.services} if stack else {} for stack in (one, other))
@@ -57,7 +59,7 @@ def _objects(stack: StackManifest | None, kind: str, name: str) -> dict[str, obj
 
 
 def _renamed(value: T, old: str, new: str) -> T:
-    """Return a record in which the names of the objects of the stack `old` are those of the stack `new`."""
+    """Return a copy of a record with the object names of the stack `old` replaced by those of the stack `new`."""
 
     def rename(item: Any) -> Any:
         if isinstance(item, tuple):

@@ -1,4 +1,4 @@
-"""Handles a commit that changes a directory from which a volume was seeded. Does no I/O.
+"""Handles a commit that changes a directory that provided a volume's initial content (its seed). Does no I/O.
 
 The volume keeps its data, so such a change alone replaces no tasks. It is recorded with the stack's ignored keys, which `plan`
 and `status` report, until the service changes for another reason.
@@ -18,7 +18,9 @@ from stackd.spec.stack import KeyEffect, Mount, ServiceSettings, TaskSpec
 
 
 def keep_seeds(view: View, present: Service, task: TaskSpec, settings: ServiceSettings) -> tuple[TaskSpec, list[IgnoredKey]]:
-    """Return the task spec to deploy for the service `present`, and a record for each of its seeds that `task` changes."""
+    """Return the task spec to deploy for the existing service `present`, and a record for each changed git directory that only
+    provided a volume's initial content.
+    """
     row = view.specs.get(present.submitted.spec)
     if row is None:
         return task, []

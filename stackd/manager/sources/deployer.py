@@ -139,8 +139,8 @@ class SourceDeployer:
         abandoned: Collection[str] = (),
         new_images: bool = True,
     ) -> Deployment | DeployResult:
-        """Build the command that deploys a commit, or return why there is none. Nothing is changed. Without `new_images`, only
-        tags that are deployed already are looked up.
+        """Build the command that deploys a commit, or return the reason why nothing can be deployed. Nothing is changed.
+        Without `new_images`, only tags that are deployed already are looked up.
         """
         specs = self._files.decrypt(stack.spec for stack in snapshot.stacks)
         fixed = promoted_digests(self._writer, source, snapshot.label)

@@ -17,8 +17,8 @@ from stackd.manager.deploy.staging import PreparedStacks
 
 
 def approved_copy(store: Store, source: str, commit: str) -> Store:
-    """Return a copy of the state in which `source` may deploy `commit`: it is approved, neither suspended nor held, and
-    follows no other source.
+    """Return a copy of the state in which `source` may deploy `commit`: the commit is approved, and the git source is not
+    suspended, paused by a rollback or waiting for promotion.
     """
     copy, resume = store.fork(), SuspendSource(name=source, principal=SYSTEM, resume=True)
     inputs = (resume, resume, ApproveSource(name=source, commit=commit, principal=SYSTEM))  # a hold outlasts a suspension

@@ -1,4 +1,4 @@
-"""Pure functions that prepare the plan of a commit for readers who don't have its files."""
+"""Pure functions that format the deployment plan of a git commit for readers who don't have its stack files."""
 
 from __future__ import annotations
 
@@ -48,7 +48,9 @@ def _at(item: Located, position: Position | None) -> Located:
 
 
 def masked(value: T, patterns: Mapping[str, str]) -> T:
-    """Return a view or a string in which each match of a regular expression in `patterns` is replaced with its value."""
+    """Return an API object or string with each match of a regular expression in `patterns` replaced by the text that it maps
+    to.
+    """
     compiled = [(re.compile(pattern), text) for pattern, text in patterns.items()]
 
     def mask(item: Any) -> Any:

@@ -1,5 +1,5 @@
-"""Plans a commit of a source. The stacks are selected and prepared by the code that deploys them, and the resulting command
-is then applied to a copy of the state (docs/design/030).
+"""Computes the deployment plan (a dry run) for a commit of a git source. The stacks are selected and prepared by the code that
+deploys them, and the resulting command is then applied to a copy of the state (docs/design/030).
 
 The plan is that of the whole commit, once it is approved and its deployment windows are open.
 """
@@ -48,19 +48,21 @@ CHECKOUT_LABEL = "working tree"
 
 
 class SourcePreviews(Protocol):
-    """Reads sources for plans, independently of the polls that deploy them."""
+    """Reads commits of git sources for `stackd plan`, independently of the polls that deploy them."""
 
     async def read(self, source: Source, ref: str, commit: str = "") -> Preview:
-        """Read the merge of `ref` into a source's branch, or else `commit`, or else its newest commit. Raises StackdError."""
+        """Read the stack files to plan from a git source: the merge of `ref` into its branch if given, otherwise `commit`,
+        otherwise its newest commit. Raises StackdError.
+        """
         ...
 
     def archive(self, digest: str) -> Mapping[str, bytes] | None:
-        """Return the files of a mounted archive by path, or None if it is unavailable. Blocks."""
+        """Return the files, by path, in the archive of a bind mount from git, or None if it is unavailable. Blocks."""
         ...
 
 
 class SourcePlanner:
-    """Makes the plans of commits, one at a time."""
+    """Computes the deployment plans (dry runs) of git commits, one at a time."""
 
     def __init__(
         self, writer: Writer, sealer: BlobSealer, tags: TagResolver, previews: SourcePreviews | None, off_loop: OffLoop
@@ -104,7 +106,9 @@ class SourcePlanner:
         return replace(plan, outline=tuple(outline(plan)))
 
     async def check_digest(self, source: str, commit: str, digest: str) -> None:
-        """Raise Refused("plan.stale") unless `commit` would now have the effect of the plan with this `digest`."""
+        """Raise Refused("plan.stale") unless deploying `commit` now would make the same changes as the reviewed plan with this
+        `digest`.
+        """
         plan = await self.plan(PlanSourceRequest(source=source, commit=commit), values=False)
         if plan.digest != digest:
             message = f"the commit would no longer have the effect of plan {digest}"
@@ -120,7 +124,9 @@ class SourcePlanner:
     async def _plan(
         self, source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, values: bool, is_trusted: bool
     ) -> PlanView:
-        """Simulate the deployment. Unless the stacks are trusted, only deployed tags are looked up."""
+        """Simulate the deployment of a commit. For untrusted stack files, only the image tags that are already deployed are
+        looked up in registries.
+        """
         writer = self._writer
         if not decision.deploy:
             digest = self._sign(source.name, decision.held)
@@ -158,7 +164,9 @@ class SourcePlanner:
         return replace(plan, deferred=tuple(deferred) if plan.changes else ())
 
     def _sign(self, *effect: object) -> str:
-        """Return the digest of a plan. It is keyed, because viewers see it and the effect includes passwords."""
+        """Return a keyed hash of the changes in a deployment plan. It is keyed because viewers can see it, and the changes may
+        include passwords.
+        """
         return self._sealer.secret_digest(b"plan" + encode(effect))[-DIGEST_LENGTH:]
 
 

@@ -1,5 +1,6 @@
-"""Deployment by a source that follows another (`--after`): it reads the promoted commit instead of a branch, and takes the
-image digests that ran upstream. `engine.state.promotion` decides which commit that is.
+"""Deployment by a git source that takes its commits from another (`--after`), as production does from staging: it reads the
+promoted commit instead of a branch, and takes the image digests that ran upstream. `engine.state.promotion` decides which
+commit that is.
 """
 
 from __future__ import annotations
@@ -31,7 +32,9 @@ class CommitReader(Protocol):
 
 
 class PromotedCommits:
-    """Provides the promoted commit of the source `name` to its sync loop. Implements `gitops.runner.SnapshotProvider`."""
+    """Provides the sync loop of the git source `name` with the commit that was promoted from its upstream source (`--after`).
+    Implements `gitops.runner.SnapshotProvider`.
+    """
 
     def __init__(self, name: str, reader: CommitReader, writer: Writer, interval_ns: Duration) -> None:
         self._name = name
@@ -41,8 +44,9 @@ class PromotedCommits:
         self._provided = ""
 
     async def snapshot(self) -> SourceSnapshot:
-        """Read the promoted commit. Before the first one, return a snapshot without a label, which deploys nothing. The newest
-        commit is read for that, so that a wrong URL or environment is reported at once.
+        """Read the commit that was promoted from the upstream git source. If there is none yet, return a snapshot without a
+        label, which deploys nothing. The newest commit is read for that, so that a wrong URL or environment is reported at
+        once.
         """
         self._provided = commit = self._promoted()
         found = await self._reader.snapshot(commit)
@@ -68,8 +72,8 @@ class PromotedCommits:
 
 
 def commit_to_plan(writer: Writer, source: Source, requested: str) -> str:
-    """Return the commit that a plan of `source` is about: the one that waits upstream, unless the promoted one is `requested`
-    or is the only one. "" stands for the newest commit of the repository.
+    """Return the commit that `stackd plan` previews for a git source with `--after`. That is the commit awaiting promotion, or
+    the already promoted one if it is `requested` or nothing is waiting. "" stands for the newest commit of the repository.
     """
     if not source.after:
         return ""
@@ -78,8 +82,8 @@ def commit_to_plan(writer: Writer, source: Source, requested: str) -> str:
 
 
 def promoted_digests(writer: Writer, name: str, commit: str) -> FixedDigest:
-    """Return the image digests with which the source `name` must deploy `commit`: those that it has deployed that commit with
-    before, or else those of the source that it follows.
+    """Return the image digests that the git source `name` must use for `commit`. They come from its own earlier deployment of
+    that commit, or else from the upstream source (`--after`).
     """
     view, source = writer.view, writer.view.sources.get(name)
     upstream = view.sources.get(source.after) if source is not None else None

@@ -46,7 +46,9 @@ class StackDrafts:
         self.violations = [violation for one in drafts for violation in one.violations]
 
     def completed_with(self, pinned: PreparedStacks) -> PreparedStacks:
-        """Return all stacks in their order, given the `changed` ones with their image tags `pinned`."""
+        """Return all stacks of the commit in order, using the versions in `pinned`, whose image tags are resolved, for the
+        changed ones.
+        """
         whole = merge([*(one.prepared for one in self._drafts if not one.is_changed), pinned])
         new = iter(pinned.manifests)
         return replace(

@@ -1,4 +1,4 @@
-"""API representations of canaries: their progress, and the decision that one waits for. Pure."""
+"""API representations of canary rollouts: their progress, and whether they wait for a user to continue or abort. No I/O."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from stackd.manager.views.hints import rollback_command
 from stackd.manager.views.revisions import revision_label
 
 CANARY = "canary"
-"""Kind of the problem of a canary that waits for a decision."""
+"""Problem kind for a canary rollout that waits for a user to continue or abort it."""
 
 
 def canary_view(view: View, service: Service, rollout: Rollout, counts: CanaryCounts) -> CanaryView | None:
@@ -56,7 +56,7 @@ def canary_progress(view: View, service: Service, counts: CanaryCounts, now: Ins
 
 
 def canary_problem(view: View, service: Service) -> ProblemView | None:
-    """Return the request for a decision if the service's canary waits for one."""
+    """Return a problem for `stackd status` if the service's canary waits for a user to continue or abort the update."""
     canary = unfinished_canary(view, service)
     if canary is None or canary.phase is not CanaryPhase.WAITING:
         return None

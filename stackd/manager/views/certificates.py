@@ -14,7 +14,9 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import ACT, KNOW
 
 SECRET_WARNING_NS, SECRET_PROBLEM_NS = 21 * 24 * HOUR, 7 * 24 * HOUR
-"""Times before its expiry from which a user-supplied certificate is a warning, and a problem."""
+"""How long before its expiry a user-supplied certificate is reported: first as a warning, then as a problem that needs
+action.
+"""
 
 NODE_LIFETIME_LEFT = 0.1
 """Share of a node certificate's lifetime below which its renewal is overdue."""

@@ -67,7 +67,7 @@ class ContainedViews:
 
     @classmethod
     def of(cls, writer: Writer) -> ContainedViews:
-        """Return the builder for a manager's current state and time."""
+        """Return a builder of API responses for a manager's current cluster state and time."""
         return cls(writer.view, writer.faults, writer.now, writer.ingress_activity)
 
     def part(self, name: str, build: Callable[[], Iterable[T]]) -> tuple[T, ...]:

@@ -13,7 +13,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 
 NEARLY_FULL_PERCENT = 95
-"""Usage from which the problem is worded more urgently, which notifies it again."""
+"""Disk usage at which the low-space problem gets a more urgent text, which triggers a new notification."""
 
 
 def disk_view(disk: DiskUsage) -> DiskView:

@@ -1,5 +1,5 @@
-"""Warnings about services that use a node's own files without saying so, or use something that needs the `host` permission
-(full access to a node) without having it. Read-only.
+"""Warnings about services that run directly on the host instead of in their image without asking for it, or use something that
+needs the `host` permission (full access to a node) without having it. Read-only.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _RUN_IMAGE = "`x-stackd: {executor: container}` to run its image"
 
 
 def host_access_warnings(view: View, stack: str) -> Iterator[WarningView]:
-    """Yield a warning for each of a stack's services that may run on a node's own files instead of its image, and for each
+    """Yield a warning for each of a stack's services that may run directly on the host instead of in its image, and for each
     setting that a new service could not use without the `host` permission.
     """
     for service in sorted(view.services_of_stack(stack), key=lambda one: one.name):

@@ -11,8 +11,8 @@ from stackd.spec.stack import KeyEffect
 
 
 def ignored_key_warnings(view: View, stack: str) -> Iterator[WarningView]:
-    """Yield a warning for each ignored key that changes what a service can reach or do, and one for all keys that only add
-    names.
+    """Yield a warning for each ignored Compose key that affects what a service can reach or do, and one combined warning for
+    the keys that only add names.
     """
     row = view.stacks.get(stack)
     ignored = [key for key in (row.ignored_keys or () if row is not None else ()) if view.service_named(key.service)]

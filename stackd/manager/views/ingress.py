@@ -131,7 +131,9 @@ def route_warnings(view: View, stack: str, resolver: RouteResolver | None = None
 
 
 def wildcard_warnings(view: View, stacks: Set[str]) -> list[WarningView]:
-    """Return a warning for each access rule of a wildcard route that a host name escapes, if either belongs to `stacks`."""
+    """Return a warning for each host name whose own route bypasses the access rules of a matching wildcard route, if either
+    route belongs to `stacks`.
+    """
     served = (route for route, winner in _shown_routes(view, IngressActivity()) if route is winner)
     return [one.warning for one in bypassed_rules(served) if one.stacks & stacks]
 

@@ -1,4 +1,6 @@
-"""Problems of the nodes' networks: blocked paths, reduced modes, and subnets that hide a route. Read-only."""
+"""Network problems of nodes: blocked traffic between nodes, unavailable networking features, and subnets that overlap a host
+route. Read-only.
+"""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ UNHEALTHY = "unhealthy"
 
 
 def node_state_word(status: NodeStatus) -> str:
-    """Return a node's state for people. A connected node that can't run tasks is stored as disconnected."""
+    """Return the word that is displayed for a node's state. A connected node that can't run tasks is stored as disconnected."""
     return UNHEALTHY if status.is_unhealthy and status.state is NodeState.DISCONNECTED else status.state.value
 
 

@@ -14,11 +14,13 @@ from stackd.engine.state.view import View
 from stackd.manager.views.problems import KNOW
 
 SHOWN_FOR_NS = 3600 * SECOND
-"""Time after the last kill for which the problem is listed. The event stays in the history."""
+"""How long after the last out-of-memory kill the problem stays listed. The event stays in the history."""
 
 
 def oom_kill_problems(view: View, now: Instant) -> Iterator[ProblemView]:
-    """Yield a problem for each service with recent kills. Failed tasks are left out, because their error is reported."""
+    """Yield a problem for each service with recent out-of-memory kills. Failed tasks are left out, because their error is
+    reported.
+    """
     affected: dict[ServiceId, list[TaskStatus]] = defaultdict(list)
     for status in view.statuses.values():
         is_recent = status.oom_kills and now - status.oom_killed_at < SHOWN_FOR_NS

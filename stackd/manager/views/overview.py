@@ -32,8 +32,9 @@ class Overview(NamedTuple):
 
 
 class _Summary(NamedTuple):
-    """The view of a stack by itself, and the diagnoses of its services. `is_quiet` means that none of them has a problem
-    or a route, and `is_alone` that they have neither volumes nor routes, whose warnings depend on other stacks.
+    """The API representation of one stack, computed without regard to other stacks, and the health diagnoses of its services.
+    `is_quiet` means that none of them has a problem or a route, and `is_alone` that they have neither volumes nor routes, whose
+    warnings depend on other stacks.
     """
 
     shown: StackView

@@ -1,4 +1,4 @@
-"""The public view of a preview: where to reach it, and when it is removed."""
+"""The API representation of a temporary preview stack: its URLs and its expiry time."""
 
 from __future__ import annotations
 
@@ -39,7 +39,9 @@ def _route_urls(view: View, service: Service) -> Iterator[str]:
 
 
 def _port_urls(view: View, service: Service) -> Iterator[str]:
-    """Yield a URL for each port of the routing mesh, on any node, and for the host ports of the tasks that run already."""
+    """Yield a preview stack's URLs: one for each routing mesh port, on any node, and one for each host port of its running
+    tasks.
+    """
     endpoint = view.endpoints.get(service.id)
     ready = sorted(status.id for status in view.node_statuses.values() if status.state is NodeState.READY)
     tasks = [task for task in view.tasks_of_service(service.id) if task.node_id and is_live(task)]

@@ -1,4 +1,4 @@
-"""The public view of what a source with `--after` waits for."""
+"""The API representation of the commit that a git source with `--after` is waiting to have promoted."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from stackd.engine.state.view import View
 
 
 def promotion_view(view: View, source: Source, now: Instant) -> PromotionView | None:
-    """Return the upstream commit that `source` waits for, or None if it follows no source or has caught up with it."""
+    """Return the commit that awaits promotion to the git source `source`, or None if it has no `--after` source or has caught
+    up with it.
+    """
     if not source.after:
         return None
     commit, _, pending = promotion_of(view, source, now)

@@ -1,4 +1,4 @@
-"""Views of the runs of triggered jobs, and the problems that `stackd status` lists for them."""
+"""Views of the runs of scheduled and manually started jobs, and the problems that `stackd status` lists for them."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from stackd.spec.cron import load_time_zone, next_after, next_times, parse_sched
 from stackd.spec.stack import ServiceMode
 
 SKIPS_TOLERATED = 1
-"""Number of scheduled times that a run may overlap before that is a problem."""
+"""Number of scheduled runs that may be skipped, because an earlier run is still in progress, before a problem is reported."""
 
 RETRIES_TOLERATED = 2
 """Number of failed tasks after which a run that is still being retried needs attention."""
@@ -36,7 +36,7 @@ LAG_TOLERATED = 5 * MINUTE
 
 
 def next_scheduled_time(service: Service) -> Instant | None:
-    """Return the first scheduled time of a job that has not been served, or None if it has no active schedule. Raises
+    """Return a job's next scheduled time that has not been handled yet, or None if it has no active schedule. Raises
     StackdError if this host doesn't know the time zone.
     """
     runs = service.runs
@@ -46,7 +46,7 @@ def next_scheduled_time(service: Service) -> Instant | None:
 
 
 def planned_times(service: Service, now: Instant) -> tuple[str, ...]:
-    """Return the next few times of the schedule that a job was last given."""
+    """Return the next few run times of a job, according to its most recently submitted schedule."""
     run = service.submitted.settings.run
     with suppress(StackdError):
         return next_times(run.schedule, run.time_zone, now) if run is not None and run.schedule else ()

@@ -1,5 +1,5 @@
-"""The health that users see for a service. It is worse than the engine's if the engine has nothing left to do, but the service
-lacks tasks.
+"""The health of a service as shown to users. A service that lacks tasks is shown as degraded even if the orchestration engine
+has nothing left to do for it.
 """
 
 from __future__ import annotations

@@ -19,7 +19,9 @@ WINDOW_NS = MINUTE
 
 MIN_RESPONSES = 10
 MIN_SPAN_NS = 15 * SECOND
-"""A service is judged by its latest responses: those of at least this long, and at least MIN_RESPONSES of them."""
+"""Minimum time span of the recent responses from which a service's error rate is computed. It must also cover MIN_RESPONSES
+responses.
+"""
 
 _CLASSES = len(STATUS_CLASSES)
 _EMPTY = (0,) * (_CLASSES + len(LATENCY_BOUNDS_MS))
@@ -76,7 +78,9 @@ def server_error_problems(now: Instant, routes: Iterable[ResolvedRoute], activit
 
 
 def _latest(samples: Sequence[Sample]) -> Counts:
-    """Return the responses by status class in as many of the newest samples as it takes to judge a service."""
+    """Return the response counts by status class (such as 5xx) from the newest samples, using enough samples to compute a
+    service's error rate.
+    """
     counts: Counts = _EMPTY[:_CLASSES]
     newest = max((sample.at for sample in samples), default=0)
     for sample in sorted(samples, reverse=True):

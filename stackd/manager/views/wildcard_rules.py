@@ -1,4 +1,4 @@
-"""Finds the access rules of wildcard routes that a host name with routes of its own doesn't get. Pure.
+"""Finds the host names whose own HTTP routes bypass the access rules of a matching wildcard route. No I/O.
 
 The routes of a host name take precedence over all routes of a wildcard name, whatever their paths. Applying the wildcard's
 rule instead would let one stack intercept the requests for another stack's host name.
@@ -17,7 +17,9 @@ from stackd.manager.ingress.resolve import ResolvedRoute
 
 
 class BypassedRule(NamedTuple):
-    """A `wildcard` route with an access rule, and a shorter `route` without one that gets its requests for one host name."""
+    """A `wildcard` HTTP route with an access rule, and the unprotected `route` with a shorter path that receives its requests
+    for one host name.
+    """
 
     wildcard: ResolvedRoute
     route: ResolvedRoute
@@ -37,7 +39,9 @@ class BypassedRule(NamedTuple):
 
 
 def bypassed_rules(served: Iterable[ResolvedRoute]) -> Iterator[BypassedRule]:
-    """Yield each access rule of a wildcard route that a host name escapes without having a route for that very path."""
+    """Yield each access rule of a wildcard HTTP route that is bypassed for a host name, unless that name has its own route for
+    exactly the same path.
+    """
     by_host: defaultdict[str, list[ResolvedRoute]] = defaultdict(list)
     for route in served:
         by_host[route.host].append(route)

@@ -1,4 +1,6 @@
-"""A snapshot of the host's network interfaces and routes, which tells stackd's own devices from the site's network."""
+"""A snapshot of the host's network interfaces and routes, which distinguishes stackd's own devices from the host's other
+networks.
+"""
 
 from __future__ import annotations
 

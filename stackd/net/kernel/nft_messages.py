@@ -21,7 +21,7 @@ _BATCH_HEAD, _INET_HEAD = struct.pack("!BBH", 0, 0, _SUBSYSTEM), struct.pack("!B
 
 
 class NftMessage(NamedTuple):
-    """One change to a table of the `inet` family."""
+    """One netlink message that changes an nftables table of the `inet` family."""
 
     kind: int
     flags: int
@@ -29,7 +29,9 @@ class NftMessage(NamedTuple):
 
 
 def transaction(messages: Iterable[NftMessage]) -> bytes:
-    """Encode changes as one transaction. Only the last one requests an acknowledgement, which arrives after any errors."""
+    """Encode nftables changes as one netlink transaction. Only the last one requests an acknowledgement, which arrives after
+    any errors.
+    """
     *parts, last = messages
     parts.append(last._replace(flags=last.flags | _ACKNOWLEDGED))
     return b"".join(
@@ -42,7 +44,7 @@ def transaction(messages: Iterable[NftMessage]) -> bytes:
 
 
 def new_rule(table: str, chain: str, *expressions: bytes) -> NftMessage:
-    """Return the change that appends a rule to a chain."""
+    """Return the netlink message that appends a rule to an nftables chain."""
     return NftMessage(NEW_RULE, CREATE | APPEND, text(1, table) + text(2, chain) + nested(4, *expressions))
 
 

@@ -29,7 +29,7 @@ from stackd.net.kernel.nft_messages import (
 )
 
 QUEUE = 0x5364
-"""The queue's number. Each network namespace has its own numbers."""
+"""The number of the netfilter queue (NFQUEUE). Each network namespace has its own numbers."""
 
 _PACKET, _CONFIG, _VERDICT_BATCH = 0x300, 0x302, 0x303
 _HEAD = struct.pack("!BBH", socket.AF_UNSPEC, 0, QUEUE)
@@ -51,7 +51,9 @@ _EXPRESSIONS = (
 
 
 class PacketQueue(NetlinkSocket):
-    """The queue of the caller's network namespace. Raises OSError if the kernel has no queues, or if this one is in use."""
+    """The netfilter queue (NFQUEUE) of the caller's network namespace. Raises OSError if the kernel has no queues, or if this
+    one is in use.
+    """
 
     def __init__(self) -> None:
         super().__init__(NETLINK_NETFILTER)
@@ -92,8 +94,8 @@ class PacketQueue(NetlinkSocket):
                         yield split_attributes(message, HEADER_BYTES + len(_HEAD))
 
     def _check_bound(self) -> None:
-        """Raise OSError if the kernel has answered the request to bind with an error. The next message is only peeked at,
-        because it may be a packet: the rule of an earlier daemon may still be there.
+        """Raise OSError if the kernel has answered the request to bind the netfilter queue with an error. The next message is
+        only peeked at, because it may be a packet: the rule of an earlier daemon may still be there.
         """
         with suppress(BlockingIOError):
             kind, _ = next(split_messages(self._socket.recv(4096, socket.MSG_DONTWAIT | socket.MSG_PEEK)))
@@ -103,7 +105,9 @@ class PacketQueue(NetlinkSocket):
 
 @cache
 def queue_expression() -> bytes:
-    """Return the nftables expression that sends a packet to the queue on this kernel, or b"" if the kernel has none."""
+    """Return the nftables expression that sends a packet to the netfilter queue on this kernel, or b"" if the kernel has
+    none.
+    """
     table = NftMessage(NEW_TABLE, CREATE, text(1, "probe"))
     chain = NftMessage(NEW_CHAIN, CREATE, text(1, "probe") + text(3, "probe"))
     with suppress(OSError), namespaces.anonymous() as descriptor:
