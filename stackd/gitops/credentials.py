@@ -112,7 +112,9 @@ def _check_key(text: str) -> None:
         try:
             is_encrypted = not base64.b64decode(found["body"]).startswith(_UNENCRYPTED)
         except binascii.Error as exc:
-            raise _credentials_error("the ssh key is corrupt", "copy the whole file") from exc
+            raise _credentials_error(
+                "the ssh key is corrupt", "copy the whole private key file, including its BEGIN and END lines"
+            ) from exc
     if is_encrypted:
         raise _credentials_error(
             "the ssh key is protected by a passphrase", "create a deploy key without a passphrase: ssh-keygen -t ed25519 -N ''"

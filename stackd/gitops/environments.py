@@ -116,7 +116,7 @@ def _unknown_environment(settings: SourceSettings, present: Collection[str]) -> 
         return None
     why = f"{SETTINGS_FILE} doesn't list it" if settings.environments else f"no stack has stack.{name}.yaml or .env.{name}"
     near = nearest(name, known)
-    hint = f'did you mean "{near}"?' if near else f"list it under environments in {SETTINGS_FILE}"
+    hint = f'did you mean "{near}"?' if near else f"list the environment under `environments` in {SETTINGS_FILE}"
     return Problem("environment.unknown", f'unknown environment "{name}": {why}', hint=hint)
 
 
@@ -137,4 +137,4 @@ def _duplicates(settings: SourceSettings, overlays: Iterable[tuple[str, str]]) -
     first, *others = [path for path, name in overlays if name == settings.environment.name] or [""]
     for path in others:
         message = f"found two overlays of the same stack file: {posixpath.basename(first)} and {posixpath.basename(path)}"
-        yield Problem("source.stack.ambiguous", message, Position(path), "remove one of them")
+        yield Problem("source.stack.ambiguous", message, Position(path), "remove one of the two overlay files")

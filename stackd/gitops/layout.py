@@ -71,7 +71,7 @@ def find_candidates(
         elif path in linked and not is_included and not (new_names and path in repeated):
             reason = f"is the same file as {linked[path]}; it {NEEDS_INCLUDE}"
         elif new_names and not is_included and path in templates:
-            reason = "is a template that several symlinks lead to"
+            reason = "is in a template directory that several symlinks point to"
         elif new_names and not is_included and _FIXTURE_FOLDERS & set(path.split("/")[:-1]):
             reason = "is in a directory for tests or dependencies"
         else:

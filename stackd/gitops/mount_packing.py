@@ -113,7 +113,7 @@ def _list_entries(commit: CommitTree, folder: str, path: str) -> list[_MountEntr
         if len(found) > MAX_MOUNT_FILES:
             raise StackdError("spec.mount.too_large", f'"{path}" has more than {MAX_MOUNT_FILES} files', hint=_TOO_LARGE)
     if not found:
-        hint = "commit it, or mount it from an absolute path on the nodes; a relative path starts at the stack file's directory"
+        hint = "commit the file, or mount it from an absolute path on the nodes; paths are relative to the stack file"
         raise StackdError("spec.file.missing", f'file or directory "{path}" not found in the commit', hint=hint)
     return sorted(found)
 
@@ -132,7 +132,7 @@ def _walk(commit: CommitTree, top: str, prefix: str, links: int) -> Iterator[_Mo
         path = posixpath.join(prefix, inner) if inner else prefix
         if entry.mode == SUBMODULE:
             message = f'"{commit_path}" is a submodule, and submodules are not supported'
-            raise StackdError("spec.file.missing", message, hint="commit the files directly")
+            raise StackdError("spec.file.missing", message, hint="commit the files to this repository instead of a submodule")
         if entry.mode != LINK:
             yield _MountEntry(path, commit_path, entry)
             continue

@@ -349,7 +349,11 @@ def _unlisted_environments(root: Node) -> Iterator[Problem]:
     for stack, rules in configured.get("stacks", {}).items():
         for index, name in enumerate(rules.get("only", ())):
             if name not in listed:
-                hint = f'did you mean "{near}"?' if (near := nearest(name, listed)) else "list it under environments"
+                hint = (
+                    f'did you mean "{near}"?'
+                    if (near := nearest(name, listed))
+                    else "add the name to the top-level `environments` list"
+                )
                 position = _node_at(root, ("stacks", stack, "only", index)).position()
                 yield Problem("environment.unknown", f'unknown environment "{name}" under stacks.{stack}.only', position, hint)
 

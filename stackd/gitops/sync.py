@@ -44,7 +44,10 @@ def hidden_stacks(owned: Mapping[str, str], snapshot: SourceSnapshot) -> dict[st
     for name in sorted(missing):
         file = owned[name]
         if path := next((path for path in snapshot.unseen if file.startswith(f"{path}/")), ""):
-            message, hint = f'cannot read the stack "{name}": {path} {snapshot.unseen[path]}', "commit the directory itself"
+            message, hint = (
+                f'cannot read the stack "{name}": {path} {snapshot.unseen[path]}',
+                "commit the directory itself instead of a submodule or symlink",
+            )
             problems[name] = Problem("source.stack.hidden", message, Position(path), f"{hint}, {_OR_REMOVE}")
         elif file not in loaded and (path := _unrecognized_file(name, file, snapshot)):
             reason = snapshot.skipped.get(path, "is not a stack file")
@@ -87,7 +90,9 @@ def decide(
     if approve_prune:
         return SyncDecision(deploy=bool(now or removed), prune=removed)
     if removed and (unknown := [one for one in snapshot.broken if one.is_guess and one.file not in owned.values()]):
-        return SyncDecision(deploy=bool(now), held=removed, reason=f"{unknown[0].file} can't be parsed and may define them")
+        return SyncDecision(
+            deploy=bool(now), held=removed, reason=f"{unknown[0].file} can't be parsed and may define the missing stacks"
+        )
     if reason := reason_to_hold(len(removed), len(owned), len(now | kept), has_moved, settings.prune_limit):
         return SyncDecision(deploy=bool(now), held=removed, reason=reason)
     held = tuple(name for name in removed if not settings.rules_for(name, owned[name]).prunes)

@@ -152,7 +152,7 @@ def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
         if copy is None or not copy.holders:
             raise Refusal(
                 "volume.elsewhere",
-                f"the data of volume {name} is not on that node",
+                f"the data of volume {name} is not on the node that it was to be moved from",
                 "run `stackd volume ls` to see which node has it",
             )
         target_copy = draft.volumes.get(f"{name}@{given.to}") or Volume(name=name, node_id=given.to, hostname=hostname)

@@ -46,7 +46,7 @@ def promote_canary(draft: Draft, dirty: Dirty, service: Service, rollout: Rollou
     are running.
     """
     if not _is_intact(draft, service):
-        hint = f"wait until it runs; `stackd why {service.name}` shows its state"
+        hint = f"wait until the canary tasks are running; `stackd why {service.name}` shows its state"
         raise Refusal(
             "service.canary.starting", f"cannot continue the update of {service.name}: its canary is not running", hint
         )

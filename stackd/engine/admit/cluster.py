@@ -109,7 +109,9 @@ def _with_log_retention(cluster: Cluster, given: UpdateCluster) -> Cluster:
         raise Refusal("cluster.setting", "the retention of logs must be between 0 and 3650d")
     if not MIN_BYTES <= size <= MAX_BYTES:
         raise Refusal(
-            "cluster.setting", "the size limit of logs must be between 1m and 1t", "use `--log-retention 0` to keep none"
+            "cluster.setting",
+            "the size limit of logs must be between 1m and 1t",
+            "use `--log-retention 0` to keep no logs of removed tasks",
         )
     return msgspec.structs.replace(cluster, log_retention=LogRetention(age_ns=age, max_bytes=size))
 

@@ -52,13 +52,13 @@ def stage_content(draft: Draft, given: StageContent) -> Applied:
     changed = False
     for row in given.specs:
         if spec_digest(row.spec) != row.digest:
-            raise Refusal("deploy.content.digest", f"a staged spec does not match its digest {row.digest}")
+            raise Refusal("deploy.content.digest", f"an uploaded task spec does not match its digest {row.digest}")
         if row.digest not in draft.specs:
             draft.put(msgspec.structs.replace(row, staged_at=draft.now))
             changed = True
     for blob in given.blobs:
         if not blob.sealed and blob_digest(blob.data) != blob.digest:
-            raise Refusal("deploy.content.digest", f"a staged config does not match its digest {blob.digest}")
+            raise Refusal("deploy.content.digest", f"an uploaded config does not match its digest {blob.digest}")
         if blob.digest not in draft.blobs:
             draft.put(msgspec.structs.replace(blob, staged_at=draft.now))
             changed = True
@@ -167,7 +167,9 @@ def _check_manifest(view: View, given: DeployRevision) -> None:
         for service in stack.services:
             if service.spec not in view.specs:
                 raise Refusal(
-                    "deploy.content.missing", f"the spec of {stack.name}_{service.name} was not staged", "retry the deployment"
+                    "deploy.content.missing",
+                    f"the spec of {stack.name}_{service.name} was not uploaded",
+                    "retry the deployment",
                 )
             _check_blobs(view, stack, service)
 
@@ -191,7 +193,7 @@ def _check_blobs(view: View, stack: StackManifest, service: ServiceManifest) -> 
         if ref.digest and ref.digest not in view.blobs:
             raise Refusal(
                 "deploy.content.missing",
-                f'the content of "{ref.source}" for {stack.name}_{service.name} was not staged',
+                f'the content of "{ref.source}" for {stack.name}_{service.name} was not uploaded',
                 "retry the deployment",
             )
 

@@ -99,7 +99,11 @@ def _check_not_taken(view: View, given: DeployRevision, stack: StackManifest, en
         return
     if not (given.source and given.source == present.owner.source):
         how = f"`stackd sync {given.source} --adopt`" if given.source else "--adopt"
-        fix = f"use --suffix -{environment} to run both" if environment else f"use --environment {present.environment}"
+        fix = (
+            f"use --suffix -{environment} to run both environments"
+            if environment
+            else f"use --environment {present.environment}"
+        )
         message = f'stack "{stack.name}" belongs to the environment {present.environment}'
         raise Refusal("environment.conflict", message, f"{fix}, or take it over with {how}")
 
@@ -145,7 +149,7 @@ def _is_shared(data: _Data, other: _Data, stack: StackManifest, has_environment:
 def _violation(one: ServiceMount, data: _Data, rival: Stack) -> Violation:
     owner = f"stack {rival.name}" + (f" of the environment {rival.environment}" if rival.environment else "")
     if data.is_volume:
-        hint = "remove its `name:` or put ${STACKD_ENVIRONMENT} in it; to share it on purpose, mark it `external`"
+        hint = "remove the volume's `name:` or put ${STACKD_ENVIRONMENT} in it; to share the volume, mark it `external`"
         return one.violation("environment.shared", f'would share the volume "{data.name}" with {owner}', hint)
-    hint = "put ${STACKD_ENVIRONMENT} in the path, use a volume, or mount it read-only in both"
+    hint = "put ${STACKD_ENVIRONMENT} in the path, use a volume, or mount the directory read-only in both stacks"
     return one.violation("environment.shared", f"would share the directory {data.name} with {owner}", hint)

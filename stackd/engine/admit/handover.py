@@ -47,7 +47,7 @@ def finish_handovers(draft: Draft, dirty: Dirty) -> None:
     remaining = _Remaining(draft)
     for group in _by_stack(serving):
         for service in _unneeded(draft, remaining, group):
-            draft.put(msgspec.structs.replace(service, keeps_serving=False), "its host names were handed over")
+            draft.put(msgspec.structs.replace(service, keeps_serving=False), "another service has taken over its host names")
             draft.more[service.id] = None
 
 

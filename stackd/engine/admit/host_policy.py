@@ -72,7 +72,7 @@ class HostAccessChecker:
         denied = [*denied_access(host_access_of(spec), allowed), *foreign_secrets(self._view, stack, spec, source)]
         denied += self._new_admission_only_access(spec, present)
         if spec.executor == PROCESS and not self._uses_node_files(present):
-            denied.append(HostAccess("runs on the nodes' own files", "x-stackd.executor"))
+            denied.append(HostAccess("runs directly on the host, without an image", "x-stackd.executor"))
         if present is not None and self._has_same_spec(present, spec):
             granted_by_admin = HOST in present.allowed and not source
             return present.allowed if denied or granted_by_admin else allowed

@@ -69,7 +69,7 @@ def check_image_users(view: View, changes: Sequence[RowChange]) -> None:
                 stacks = ", ".join(limited[name].stacks)
                 raise Refusal(
                     "policy.limit",
-                    f'{after.name} may not run the image "{name}": a user who is limited to the stacks {stacks} has pushed it',
+                    f'{after.name} may not run the image "{name}": it was pushed by a user limited to the stacks {stacks}',
                     "push the image again with `stackd image push`, or remove it with `stackd image rm --pushed`",
                 )
 

@@ -43,7 +43,9 @@ def _trusted_proxies(present: tuple[str, ...], changes: IngressChanges) -> tuple
     except StackdError as error:
         raise Refusal("cluster.setting", error.message, error.hint or "") from None
     if unknown := sorted(removed - set(present)):
-        raise Refusal("cluster.setting", f"{unknown[0]} is not a trusted proxy", "`stackd cluster info` lists them")
+        raise Refusal(
+            "cluster.setting", f"{unknown[0]} is not a trusted proxy", "run `stackd cluster info` to list the trusted proxies"
+        )
     networks = (set(present) - removed) | added
     if len(networks) > MAX_TRUSTED_PROXIES:
         raise Refusal("cluster.setting", f"a cluster can have at most {MAX_TRUSTED_PROXIES} trusted proxy networks")

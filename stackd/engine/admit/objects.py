@@ -109,7 +109,7 @@ def check_file(view: View, kind: ExternalKind, file: FileManifest) -> None:
             f"put the {kind}'s content in a file, and name that file",
         )
     if file.digest not in view.blobs:
-        raise Refusal("deploy.content.missing", f'the content of {kind} "{file.name}" was not staged', "retry the command")
+        raise Refusal("deploy.content.missing", f'the content of {kind} "{file.name}" was not uploaded', "retry the command")
 
 
 def put_file(draft: Draft, kind: ExternalKind, file: FileManifest, stack: str) -> None:

@@ -111,7 +111,9 @@ def _check_request(view: View, origin: Service, given: StartOneOff) -> None:
     if any("\0" in text for text in (*given.command, *(given.entrypoint or ()), *given.env, given.user, given.working_dir)):
         raise Refusal("spec.value.form", "cannot run the command: it or one of its options contains a NUL character")
     if not all(entry.find("=") > 0 for entry in given.env):
-        raise Refusal("spec.pair.bad", "cannot run the command: a variable has no name or no value", "write NAME=VALUE")
+        raise Refusal(
+            "spec.pair.bad", "cannot run the command: an environment variable has no name or no value", "write NAME=VALUE"
+        )
 
 
 def _make_room(draft: Draft, dirty: Dirty, stack: str) -> None:
@@ -120,9 +122,11 @@ def _make_room(draft: Draft, dirty: Dirty, stack: str) -> None:
         return
     finished = [job for job in present if current_run(job) is None]
     if not finished:
-        hint = "wait for one to end, or stop one with `stackd run --stop NAME`"
+        hint = "wait for a one-off command to end, or stop one with `stackd run --stop NAME`"
         raise Refusal("run.too_many", f"cannot run the command: the stack already runs {PER_STACK_MAX} one-off commands", hint)
-    drop_service(draft, dirty, min(finished, key=lambda job: job.version), "newer one-off commands need the room")
+    drop_service(
+        draft, dirty, min(finished, key=lambda job: job.version), "the stack has reached its limit of stored one-off commands"
+    )
 
 
 def _one_off_spec(view: View, origin: Service, given: StartOneOff) -> TaskSpec:

@@ -70,7 +70,7 @@ def check_preview_hosts(view: View, given: DeployRevision) -> None:
                     Violation(
                         code=_SHARED,
                         message=f"{service.name} is a preview, and cannot share the host {route.host} with {rival.service}",
-                        hint="give it its own host name in the preview's overlay, with `!override`",
+                        hint="give the service its own host name in the preview's overlay file, with `!override`",
                         stack=service.stack,
                         key=f"services.{service.name.removeprefix(f'{service.stack}_')}.{key}",
                     )
@@ -142,8 +142,8 @@ def _violations(view: View, stack: StackManifest, preview_id: str) -> Iterator[V
     yield from _address_violations(view, stack)
     for kind, objects in (("network", stack.networks), ("config", stack.configs), ("secret", stack.secrets)):
         for name in (one.name for one in objects if not one.name.startswith(f"{stack.name}_")):
-            message = f'the preview {stack.name} would own the {kind} "{name}", which has the same name in every copy'
-            hint = "remove its `name:` in the preview's overlay, or mark it `external`"
+            message = f'the preview {stack.name} would own the {kind} "{name}", whose name is the same in every stack copy'
+            hint = "remove the `name:` key in the preview's overlay file, or mark the object `external`"
             yield Violation(code=_SHARED, message=message, hint=hint, stack=stack.name, key=f"{kind}s")
 
 
@@ -160,7 +160,7 @@ def _address_violations(view: View, stack: StackManifest) -> Iterator[Violation]
                 yield Violation(
                     code=_SHARED,
                     message=f"{stack.name}_{service.name} is a preview, and cannot have {what}",
-                    hint="replace the service's `networks` in the preview's overlay, with `!override`",
+                    hint="replace the service's `networks` in the preview's overlay file, with `!override`",
                     stack=stack.name,
                     key=f"services.{service.name}.networks",
                 )
@@ -169,11 +169,11 @@ def _address_violations(view: View, stack: StackManifest) -> Iterator[Violation]
 def _mount_violation(view: View, one: ServiceMount, preview_id: str, own: tuple[str, ...]) -> Violation | None:
     mount = one.mount
     if mount.type is MountType.BIND and not mount.read_only:
-        hint = "mount it read-only, or mount a volume there in the preview's overlay"
+        hint = "mount the path read-only, or replace it with a volume in the preview's overlay file"
         return one.violation(_SHARED, f"is a preview, and cannot write to {mount.source} on the host", hint)
     if mount.type not in (MountType.VOLUME, MountType.CLUSTER) or not mount.source:
         return None
-    hint = "mount a volume without `name:`, `external` and driver options there in the preview's overlay"
+    hint = "in the preview's overlay file, use a volume that has no `name:`, `external` or driver options"
     is_plain = mount.type is MountType.VOLUME and mount.driver in ("", LOCAL_DRIVER) and not mount.driver_options
     is_named_by_us = mount.source.startswith(f"{one.stack}_") and mount.source.endswith(f"-{preview_id}")
     if not (is_plain and is_named_by_us) or "{{" in mount.source:

@@ -26,7 +26,7 @@ _BAD = "promotion.source.bad"
 def check_upstream(view: View, source: Source) -> None:
     """Raise Refusal unless a git source's `--after` option names another git source from which it can take promoted commits."""
     if source.after_time_ns and not source.after:
-        raise Refusal(_BAD, f"source {source.name} has --after-time, but follows no source", "add --after SOURCE")
+        raise Refusal(_BAD, f"source {source.name} has --after-time, but no --after source", "add --after SOURCE")
     if not source.after:
         return
     if source.after_time_ns > MAX_AFTER_TIME:
@@ -40,7 +40,11 @@ def check_upstream(view: View, source: Source) -> None:
         raise Refusal(_BAD, f"{subject} and also track {source.ref}: it deploys only that source's commits", hint)
     while upstream is not None:
         if upstream.name == source.name:
-            raise Refusal(_BAD, f"{subject}: it would wait for itself", "let only the later source follow the earlier one")
+            raise Refusal(
+                _BAD,
+                f"{subject}: it would wait for itself",
+                "use --after in one direction only, such as production after staging",
+            )
         upstream = view.sources.get(upstream.after)
 
 
@@ -49,7 +53,7 @@ def check_not_followed(view: View, name: str) -> None:
     to stop being a git source.
     """
     for other in (one for one in view.sources.values() if one.after == name):
-        hint = f"first remove it, or run `stackd source update {other.name} --no-after`"
+        hint = f"first remove source {other.name}, or run `stackd source update {other.name} --no-after`"
         raise Refusal("promotion.followed", f"source {other.name} takes its commits from source {name}", hint)
 
 
@@ -61,7 +65,7 @@ def check_ref_change(view: View, source: Source) -> None:
         if other.ref not in ("", source.ref):
             hint = f"first run `stackd source update {other.name} --ref ''`"
         elif other.suspension is None:
-            hint = f"first run `stackd source suspend {other.name}`, and resume it when the ref is the one to release from"
+            hint = f"first run `stackd source suspend {other.name}`, and resume it once its upstream tracks the release branch"
         else:
             continue
         message = f"cannot change the ref of source {source.name}: source {other.name} would deploy its commits too"
@@ -77,7 +81,7 @@ def check_may_skip(view: View, source: Source, pending: Revision) -> None:
     """
     subject = f"cannot promote {pending.label[:12]} to {source.name}"
     if pending.state is RevisionState.ROLLING or pending.left:
-        message = f"{subject}: it has not run as a whole on {source.after} yet"
+        message = f"{subject}: it has not been fully deployed on {source.after} yet"
         raise Refusal("promotion.untested", message, f"run `stackd sync {source.after} --wait`")
     current = promotion_of(view, source, view.now).tested
     broken = [
@@ -89,7 +93,9 @@ def check_may_skip(view: View, source: Source, pending: Revision) -> None:
     ]
     if broken or pending.state not in (RevisionState.CONVERGED, RevisionState.FAILED) or is_redefined(view, pending):
         why = next(iter(broken), "it was rolled back or changed by hand there")
-        raise Refusal("promotion.untested", f"{subject}: it has failed on {source.after}: {why}", "push a commit that fixes it")
+        raise Refusal(
+            "promotion.untested", f"{subject}: it has failed on {source.after}: {why}", "push a commit that fixes the failure"
+        )
 
 
 def is_tracked(view: View, name: str) -> bool:

@@ -66,9 +66,9 @@ def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
             rows = (view.manifests.get(digest) for digest in good.manifests)
             stacks.update((row.stack.name, row.stack) for row in rows if row is not None and name in ("", row.stack.name))
     if not stacks:
-        raise Refusal("revision.gone", "there is no earlier revision that had converged")
+        raise Refusal("revision.gone", "no earlier revision was deployed successfully")
     if failed.state is RevisionState.FAILED and not _would_repair(view, failed, stacks):
-        raise Refusal("revision.unrelated", "the failed services have not changed since the last revision that had converged")
+        raise Refusal("revision.unrelated", "the failed services have not changed since the last successful revision")
     target = max(targets, key=lambda one: one.created_at)
     return DeployRevision(
         label=target.label,

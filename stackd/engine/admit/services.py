@@ -35,7 +35,7 @@ def existing_spec(view: View, digest: SpecDigest) -> TaskSpec:
     """Return the task spec with the given digest. Raises Refusal if it was not uploaded beforehand."""
     row = view.specs.get(digest)
     if row is None:
-        raise Refusal("deploy.content.missing", f"the spec {digest} was not staged", "retry the command")
+        raise Refusal("deploy.content.missing", f"the spec {digest} was not uploaded", "retry the command")
     return row.spec
 
 
@@ -113,7 +113,7 @@ def _queue_change(
     queued = msgspec.structs.replace(service, next=service.next or version, version=draft.next_version, frozen="", **fields)
     draft.put(queued)
     dirty.mark([service.id])
-    message, revision = "the change applies from the next run", fields.get("revision", RevisionId(""))
+    message, revision = "the change takes effect at the job's next run", fields.get("revision", RevisionId(""))
     draft.event("service.waits", service.name, message, stack=service.stack, principal=principal, revision=revision)
     return queued
 

@@ -44,7 +44,7 @@ def _adoption_risks(view: View, given: DeployRevision) -> Iterator[tuple[str, Se
     taken = [secret for stack in stacks for secret in view.secrets_of_stack(stack.name)]
     for secret in (*taken, *filter(None, map(view.secrets.get, supplied))):
         if source_of(view, secret.stack) and supplied.get(secret.name) != secret.digest:
-            yield f'adopt from the stack "{secret.stack}" without the present content of its secrets', secret
+            yield f'take over the stack "{secret.stack}" or its secrets without supplying their current content', secret
     for stack in (one for one in stacks if source_of(view, one.name)):
         for service in stack.services:
             if (row := view.specs.get(service.spec)) is not None:

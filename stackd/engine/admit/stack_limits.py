@@ -22,12 +22,14 @@ from stackd.spec.stack import ExternalKind
 
 CODE = "policy.limit"
 
-_SHARE_HINT = "give it a name that starts with {stack}_, or ask an admin to deploy one of the user's stacks with it once"
+_SHARE_HINT = (
+    "use a name that starts with {stack}_, or ask an admin to share the object by deploying a user's stack that uses it"
+)
 _HINTS = {
     UseKind.HOST: "use another host name, or ask an admin to add it to the user's `--hosts`",
     UseKind.NETWORK_OWNER: "name a service of the same stack",
-    UseKind.STORAGE: "ask an admin to deploy the stack with it once",
-    UseKind.MAC_ADDRESS: "remove it, or ask an admin to deploy the stack with it once: all stacks share a node's bridge",
+    UseKind.STORAGE: "ask an admin to deploy the stack once with this volume",
+    UseKind.MAC_ADDRESS: "remove the MAC address, or ask an admin to deploy the stack once with it",
     UseKind.RULE: "use x-stackd.route, or a rule that names its hosts with Host(`NAME`)",
     UseKind.MIDDLEWARE: "define the middleware in the stack's own labels",
     UseKind.AUTH_HOST: "use a service of the user's stacks, or a middleware in the cluster's settings",
@@ -39,7 +41,7 @@ def check_stack_limit(access: LimitedAccess, user: str, changes: Sequence[RowCha
     limited = f"{user} is limited to the stacks {access.limit}"
     for before, after in changes:
         if what := _foreign_change(access, before, after):
-            hint = "use names that start with the name of one of these stacks and _, or ask an admin to make the change"
+            hint = "prefix each name with one of the user's stack names and an underscore, or ask an admin to make the change"
             raise Refusal(CODE, f"cannot {what}: {limited}", hint)
     violations = tuple(_ServiceCheck(access, changes).violations(limited))
     if violations:

@@ -85,7 +85,7 @@ def _validated_limit(limit: StackLimit) -> StackLimit:
     allowed = validate_allowlist(limit.allowed)
     if (entry := next((one for one in allowed if one == "/" or not one.startswith("/")), None)) is not None:
         message = f'cannot allow "{entry}" for a user who is limited to some stacks'
-        raise Refusal("cluster.user.limit", message, "allow only the directories of these stacks, such as /srv/shop")
+        raise Refusal("cluster.user.limit", message, "allow only the directories of the user's stacks, such as /srv/shop")
     return replace(
         limit,
         stacks=_patterns("stack", limit.stacks, _STACK_PATTERN, "shop-pr-*"),
@@ -118,9 +118,11 @@ def _validated_binding(binding: OidcBinding) -> OidcBinding:
         if not (_CLAIM_NAME.fullmatch(name) and value.isprintable() and 0 < len(value) <= _CLAIM_VALUE_LENGTH):
             raise Refusal("cluster.user.oidc", f"invalid claim {shortened(f'{name}={value}')!r}", hint)
         if name in _COMMON_CLAIMS:
-            raise Refusal("cluster.user.oidc", f'the claim "{name}" is always checked, and identifies no job', hint)
+            raise Refusal("cluster.user.oidc", f'the claim "{name}" is a standard claim that does not identify a CI job', hint)
         if names.count(name) > 1:
-            raise Refusal("cluster.user.oidc", f'the claim "{name}" is given twice', "create one user for each value")
+            raise Refusal(
+                "cluster.user.oidc", f'the claim "{name}" is given twice', "create a separate user for each value of the claim"
+            )
     return replace(binding, claims=tuple(sorted(binding.claims)))
 
 

@@ -75,7 +75,7 @@ def takeover_warnings(before: View, stacks: Sequence[StackSpec], environment: st
         if not (row.environment or row.preview):
             yield WarningView(
                 message=f"the existing stack {row.name} becomes part of the environment {environment}, with its volumes",
-                hint=f"to run a copy beside it instead, use --suffix -{environment}",
+                hint=f"to run a copy beside the existing stack instead, use --suffix -{environment}",
             )
 
 
@@ -86,13 +86,13 @@ def preview_warnings(after: View, stacks: Sequence[StackSpec]) -> Iterator[Warni
         attached = {one.network for service in stack.services for one in effective_task(service).networks}
         for network in sorted({one.name for one in stack.externals if one.kind is ExternalKind.NETWORK} | attached & {"host"}):
             yield WarningView(
-                message=f"the preview {stack.name} joins the network {network}, where it can be mistaken for the original",
-                hint="remove the network in the preview's overlay, unless it needs the services there",
+                message=f"the preview {stack.name} joins the network {network}, where it can be confused with the real stack",
+                hint="remove the network in the preview's overlay file, unless the preview needs services on it",
             )
         routes = (route for row in after.services_of_stack(stack.name) if not row.removing for route in routes_of(after, row))
         for host in sorted({route.host for route in routes if has_acme and route.tls == TLS_AUTO}):
             if not is_private_name(host) and after.certificates.get(host) is None:
                 yield WarningView(
                     message=f"a certificate is ordered for {host}; one for each preview can exhaust the CA's rate limit",
-                    hint="store a wildcard certificate in a secret, and name that under the route's `tls`",
+                    hint="store a wildcard certificate in a secret, and name that secret under the route's `tls`",
                 )

@@ -146,7 +146,7 @@ def skipped_stack_refusal(
 
 def _abandon_hint(orphans: Iterable[OrphanedVolume], source: str) -> str:
     options = " ".join(f"--abandon-volume {shlex.quote(one.old.volume)}" for one in orphans)
-    return f"to go on without it, run `stackd sync {source} {options}`"
+    return f"to deploy without the old data, run `stackd sync {source} {options}`"
 
 
 def contest_refusal(old: VolumeUse, new: VolumeUse, source: str) -> Rejected:

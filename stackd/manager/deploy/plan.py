@@ -165,7 +165,7 @@ def _new_seeded_volumes(before: View, after: View, stacks: set[str]) -> Iterator
         start = "is seeded once from the commit" if new[name].content else "starts empty"
         yield WarningView(
             message=f"{new[name].seeded_from} is writable, so it becomes the volume {name}, which {start}",
-            hint="run `stackd import repo` on the checkout to see how to bring existing data along",
+            hint="run `stackd import repo` on the checkout to see how to copy existing data into the volume",
         )
 
 
@@ -247,7 +247,7 @@ def _blocked(result: Forecast, service: Service) -> str:
     _, converged, message = service_health(result.view, service)
     if converged:
         return ""
-    return message if result.complete else f"still in progress at the end of the forecast: {message}"
+    return message if result.complete else f"still in progress at the end of the simulated rollout: {message}"
 
 
 def _action(old: Service | None, new: Service | None) -> str:

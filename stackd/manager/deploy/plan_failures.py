@@ -52,7 +52,7 @@ def crash_outcomes(before: Store, inputs: Sequence[Input], after: View, abandone
         wanted = desired_task_count(after, service)
         if left < min(wanted, working_tasks(before.view, service.id)) and (row := after.specs.get(service.spec)) is not None:
             found[service.name] = (
-                f"{left} of {wanted} tasks run until someone acts; {_remedy(service.settings.update, row.spec)}"
+                f"{left} of {wanted} tasks run until an operator intervenes; {_remedy(service.settings.update, row.spec)}"
             )
     return found
 
@@ -61,7 +61,7 @@ def _remedy(update: UpdateConfig, spec: TaskSpec) -> str:
     """Name the settings under `deploy.update_config` that would keep a service's tasks running if its release crashed."""
     needed = ["`failure_action: rollback`"] if update.failure_action is not FailureAction.ROLLBACK else []
     needed += ["`max_failure_ratio: 0`"] if update.max_failure_ratio else []
-    restore = f"{' and '.join(needed) or 'a longer `monitor`'} in update_config would restore them"
+    restore = f"{' and '.join(needed) or 'a longer `monitor`'} in update_config would restore the tasks"
     missing = ["`order: start-first`"] if update.order is not UpdateOrder.START_FIRST else []
     missing += ["a healthcheck"] if not has_health_check(spec) else []
     return f"{restore}, and {' with '.join(missing)} would keep them running" if missing else restore
@@ -144,7 +144,7 @@ def _ingress_loss(view: View, node: NodeId) -> str:
     if node not in entries or not any(routes_of(view, service) for service in view.services.values()):
         return ""
     if others := sorted(node_name(view, one) for one in entries - {node} if _is_ready(view, one)):
-        return f"host names stay reachable only through {', '.join(others)}; DNS or a load balancer must lead there"
+        return f"host names stay reachable only through {', '.join(others)}; DNS or a load balancer must point to these nodes"
     return "no other entry node is ready, so no host name would be served"
 
 

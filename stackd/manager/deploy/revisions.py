@@ -174,7 +174,11 @@ def _plan_rollback(view: View, request: RollbackRevisionRequest) -> _Rollback:
         message = f"cannot roll back: source {target.source} has deployed another revision since the preview"
         raise Refused("revision.stale", message, hint="run `stackd rollback` again")
     for stack in (one for one in target.stacks if not can_restore(view, target, one)):
-        why = "was a preview then, which has ended" if target.is_preview else "is a preview now, and was another stack then"
+        why = (
+            "was a preview at that revision, and the preview has ended"
+            if target.is_preview
+            else "is now a preview, but was an ordinary stack at that revision"
+        )
         message = f'cannot roll back to {target.label[:12]}: "{stack}" {why}'
         raise Refused("preview.conflict", message, hint="deploy the stack file of that version with `stackd apply`")
     manifests = _manifests(view, target)
@@ -221,13 +225,13 @@ def _rollback_warnings(view: View, rollback: _Rollback) -> Iterator[str]:
     if not has_converged(view, target.source, target.label):
         cause = inherited_failure(view, target) or target
         result = f"{cause.state.replace('_', ' ')}: {cause.message}" if cause.message else cause.state
-        yield f"{target.label[:12]} has never run as a whole ({result})"
+        yield f"{target.label[:12]} was never deployed successfully in full ({result})"
     for stack in manifests.values():
         for one in stack.services:
             service = view.service_named(f"{stack.name}_{one.name}")
             is_reverted = service is not None and service.is_triggered and one.settings.run
             if service is not None and service.iteration and not is_reverted and not has_definition(view, service, one):
-                yield f"the job {service.name} is not run again, and what its later version did is not undone"
+                yield f"the job {service.name} is not run again, and the effects of its newer version are not undone"
 
 
 def find_revision(view: View, name: str, source: str = "") -> Revision:

@@ -111,7 +111,7 @@ class SourcePlanner:
         """
         plan = await self.plan(PlanSourceRequest(source=source, commit=commit), values=False)
         if plan.digest != digest:
-            message = f"the commit would no longer have the effect of plan {digest}"
+            message = f"deploying the commit would no longer make the changes in plan {digest}"
             raise Refused("plan.stale", message, hint=f"run `stackd plan --source {source}` to review its effect now")
 
     async def _read(self, source: Source, request: PlanSourceRequest) -> Preview:

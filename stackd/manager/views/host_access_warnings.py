@@ -25,7 +25,7 @@ def host_access_warnings(view: View, stack: str) -> Iterator[WarningView]:
         if row is None or service.removing:
             continue
         for access in () if HOST in service.allowed else admission_only_access(view, row.spec):
-            message = f"{service.name} {access.what}, which new services may do only with `host`"
+            message = f"{service.name} {access.what}, which new services may do only with the `host` permission"
             yield WarningView(message=message, hint="remove the setting, or ask an admin to deploy the service")
         if row.spec.executor and HOST in service.allowed:
             continue
@@ -36,7 +36,7 @@ def host_access_warnings(view: View, stack: str) -> Iterator[WarningView]:
 def _node_files_warning(service: Service, spec: TaskSpec) -> WarningView:
     if HOST not in service.allowed:
         return WarningView(
-            message=f"{service.name} runs on a node's own files, and sees only the system's programs and the allowed paths",
+            message=f"{service.name} runs on the host without an image, and sees only system programs and allowed paths",
             hint=f"set {_RUN_IMAGE}, or ask an admin to deploy the service",
         )
     executor, where = (PROCESS, "") if service.default_executor else (AUTO, "on nodes without Docker, ")

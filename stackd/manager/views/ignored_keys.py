@@ -22,8 +22,8 @@ def ignored_key_warnings(view: View, stack: str) -> Iterator[WarningView]:
             ", ".join(sorted(set(words))) for words in zip(*((key.name, key.service) for key in names), strict=True)
         )
         yield WarningView(
-            message=f"not in effect until the next change of {services}: {keys}",
-            hint=f"to apply them now, add x-stackd: {{confirm: [{keys}]}} to these services",
+            message=f"these keys are not in effect until the next change of {services}: {keys}",
+            hint=f"to apply the keys now, add x-stackd: {{confirm: [{keys}]}} to these services",
         )
 
 
@@ -40,6 +40,6 @@ def _warning(key: IgnoredKey) -> WarningView:
     if key.effect is KeyEffect.HOST:
         return WarningView(
             message=f"{message}, which was ignored when it was deployed",
-            hint=f"to give it this access to the host, {confirm}; otherwise remove the key",
+            hint=f"to give the service this access to the host, {confirm}; otherwise remove the key",
         )
     return WarningView(message=f"{message} until its next change", hint=f"to apply the key now, {confirm}")

@@ -142,7 +142,9 @@ def _service_warnings(view: View, resolver: RouteResolver, service: Service) -> 
     labels = label_routing(view, service) if not service.settings.routes else Routing()
     if labels.routers and not service.reads_label_rules:
         if unread := routes_from_labels(view, service).unread:
-            message = f"entry nodes ignore these labels, and the routers that have them, until it changes: {', '.join(unread)}"
+            message = (
+                f"entry nodes ignore these labels and their routers until the service is next changed: {', '.join(unread)}"
+            )
             yield Unsupported(message, "deploy any change to the service, such as a new label, once all managers are upgraded")
         return
     yield from labels.skipped
@@ -236,7 +238,7 @@ def name_problems(
             subject=unserved[0],
             what=_NO_ENTRY,
             why=f"{unserved[0]}{more} can't be reached",
-            next="run `stackd node update --entry on NODE` to serve them on that node's ports 80 and 443",
+            next="run `stackd node update --entry on NODE` to serve the host names on that node's ports 80 and 443",
         )
 
 

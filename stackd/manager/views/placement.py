@@ -101,12 +101,16 @@ def _reasons(view: View, comparison: FilterReport, info: NodeInfo, codes: Iterab
     if affinity is not None and info.id != affinity.copy.node_id:
         name, where = affinity.copy.name, affinity.copy.hostname or affinity.copy.node_id
         yield Reason(
-            f"the task's volume {name} is on {where}", 8, change=f"give up the data with `stackd volume release {name}`"
+            f"the task's volume {name} is on {where}",
+            8,
+            change=f"start without the volume's data by running `stackd volume release {name}`",
         )
     elif affinity is not None and affinity.other is not None:
         name, where = affinity.other.name, affinity.other.hostname or affinity.other.node_id
         yield Reason(
-            f"the task's volume {name} is on {where}", 8, change=f"give up that data with `stackd volume release {name}`"
+            f"the task's volume {name} is on {where}",
+            8,
+            change=f"start without that volume's data by running `stackd volume release {name}`",
         )
     for code in codes:
         if code == "schedule.port_in_use":
@@ -244,7 +248,7 @@ _REASONS: Mapping[str, Explain] = {
         lambda demand, info: "the node's stackd is too old for the service's settings", 7, "upgrade stackd on {node}"
     ),
     "schedule.volume_stale": _single_reason(
-        lambda demand, info: "the node has stale data in a volume of the same name",
+        lambda demand, info: "the node has outdated data in a volume of the same name",
         6,
         "choose the data to keep: run `stackd volume ls`, then `stackd volume release --to {node} NAME`",
     ),

@@ -61,7 +61,7 @@ _NEXT_FOR_NO_NODE = {
     "schedule.resources": "lower the service's resource reservations, or add a node",
     "schedule.max_per_node": "raise `max_replicas_per_node`, or add a node",
     "schedule.port_in_use": "publish another port, or add a node",
-    "schedule.volume_elsewhere": "bring that node back, or give up the data with `stackd volume release NAME`",
+    "schedule.volume_elsewhere": "bring that node back, or start without the volume's data: `stackd volume release NAME`",
     "schedule.network_owner": "get that service running, or move it with `stackd service update --force SERVICE`",
     "schedule.volume_stale": "choose the data to keep: run `stackd volume ls`, then `stackd volume release --to NODE NAME`",
 }
@@ -407,7 +407,7 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             if has_failed
             else f"{describe_principal(source.hold.principal)} rolled back from {commit}"
         )
-        why = f"{went}; a newer commit ends the hold"
+        why = f"{went}; syncing resumes with the next commit"
         yield problem(
             "held",
             ACT if has_failed else KNOW,

@@ -12,7 +12,7 @@ from stackd.engine.state.ownership import Claims, describe_source, is_foreign_se
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.view import View
 
-_HINT = "if that is not intended, give each source its own"
+_HINT = "if that is not intended, give each source its own volumes and host names"
 
 _claims: WeakKeyDictionary[View, tuple[int, Claims]] = WeakKeyDictionary()
 """Cache of which services use each volume and ingress host name. It is rebuilt when the cluster state changes, so that listing

@@ -71,7 +71,9 @@ def _unreachable_services(view: View, stack: str) -> tuple[WarningView, ...]:
                 (f"{name} on {_nodes(view, nodes)}" for name, nodes in sorted(nodes_by_service.items())),
                 "; ",
             )
-            message = f"services of {stack} are on different nodes and can't reach each other there: {listing}"
+            message = (
+                f"services of {stack} are on different nodes and can't reach each other on their shared network: {listing}"
+            )
             return (WarningView(message=message, hint=_HINT),)
     return ()
 

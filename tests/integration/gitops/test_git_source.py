@@ -406,7 +406,7 @@ def test_git_mirror_reports_that_git_is_not_installed(tmp_path: Path, monkeypatc
     assert caught.value.code == "source.git.missing"
 
 
-def test_a_commit_that_is_compared_with_the_previous_one_has_the_same_files_as_its_full_listing(
+def test_incremental_listing_of_a_git_commit_has_the_same_files_as_its_full_listing(
     repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("stackd.gitops.git.MIN_FILES_TO_DIFF", 1)

@@ -15,7 +15,7 @@ from tests.support.builders.sources import Repository, a_stack_file
 pytestmark = pytest.mark.needs("git")
 
 
-def test_a_branch_that_is_behind_is_merged_and_a_conflict_is_refused(tmp_path, monkeypatch) -> None:
+def test_pull_request_preview_merges_a_branch_that_is_behind_and_refuses_a_merge_conflict(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(git_merge, "MERGE_DEPTHS", (1, 10))
     repository = Repository(tmp_path / "ops")
     repository.commit({"shop.yaml": a_stack_file()})

@@ -111,7 +111,7 @@ def test_deployer_cannot_make_a_new_or_existing_service_run_directly_on_the_host
     cluster = a_cluster(PROCESS)
     refusal = deploy(cluster, owner=ANN, executor="process")
     assert isinstance(refusal, Rejected)
-    assert "runs on the nodes' own files, which is not allowed for ann" in refusal.message
+    assert "runs directly on the host, without an image, which is not allowed for ann" in refusal.message
     deploy(cluster)
     deploy(cluster, executor="container")
     assert isinstance(deploy(cluster, owner=ANN, executor="process"), Rejected)

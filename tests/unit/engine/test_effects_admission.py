@@ -205,7 +205,7 @@ def test_privilege_checked_only_by_managers_is_refused_if_new_and_warned_about_i
     assert isinstance(deploy(cluster, ANN, plain("v2", **fields)), Rejected)
     cluster.put(msgspec.structs.replace(cluster.service(), allowed=("/srv",)))  # as an earlier release admitted it
     assert isinstance(deploy(cluster, ANN, plain("v2", **fields)), Applied)
-    assert any("only with `host`" in one.message for one in warnings_of(cluster.view, "shop"))
+    assert any("only with the `host` permission" in one.message for one in warnings_of(cluster.view, "shop"))
 
 
 @pytest.mark.parametrize(("network", "is_allowed"), [("host", False), ("lan", False), ("bridge", True)])

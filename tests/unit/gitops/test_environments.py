@@ -39,13 +39,13 @@ def test_overlays_are_merged_and_the_suffix_renames_the_stack_with_its_volumes(t
     assert (container.image, container.hostname, web.settings.replicas) == ("app:2", "staging-big", 2)
 
 
-def test_overlays_mean_nothing_without_an_environment(tmp_path):
+def test_environment_overlay_files_are_ignored_when_no_environment_is_selected(tmp_path):
     found = read(tmp_path, SHOP | {"shop.yaml": "name: a\n" + app(), "shop.staging.yaml": "name: b\n" + app()})
     assert (found.problems, found.stack_names()) == ((), {"shop", "a", "b"})
     assert next(one for one in found.stacks if one.spec.name == "shop").spec.services[0].task.container.image == "app:1"
 
 
-def test_an_overlay_in_the_root_is_not_a_stack_in_any_environment(tmp_path):
+def test_environment_overlay_file_in_the_repository_root_is_not_loaded_as_its_own_stack(tmp_path):
     files = LISTED | {"shop.yaml": app(), "shop.staging.yaml": "name: shop\n" + app("app:2")}
     for name, image in (("staging", "app:2"), ("production", "app:1")):
         found = read(tmp_path, files, name)
@@ -74,7 +74,9 @@ def test_a_new_overlay_is_noticed_by_a_reader_that_has_cached_the_stack(tmp_path
         (LISTED, "shop/stack.staging.yml", "staging", "found two overlays"),
     ],
 )
-def test_a_misspelt_environment_stops_the_whole_commit(tmp_path, skips, settings, more, name, message):
+def test_misspelt_environment_name_prevents_the_whole_commit_from_being_deployed(
+    tmp_path, skips, settings, more, name, message
+):
     files = SHOP | settings | ({more: "" if ".env" in more else app()} if more else {})
     files[".stackd.yaml"] = skips + files.get(".stackd.yaml", "prune: automatic")
     (problem,) = read(tmp_path, files, name).problems
@@ -102,7 +104,7 @@ def test_files_with_other_purposes_are_not_taken_for_misspelt_overlays(tmp_path)
         | {".stackd.yaml": LISTED[".stackd.yaml"] + "stacks: {mail: {only: [staging]}}"},
     ],
 )
-def test_a_stack_of_one_environment_is_an_ordinary_removal_in_the_others(tmp_path, mail):
+def test_stack_restricted_to_one_environment_is_pruned_normally_in_the_other_environments(tmp_path, mail):
     files = LISTED | SHOP | mail
     assert read(tmp_path, files, "staging", "-s").stack_names() == {"shop-s", "mail-s"}
     found = read(tmp_path, files, "production")
@@ -111,13 +113,13 @@ def test_a_stack_of_one_environment_is_an_ordinary_removal_in_the_others(tmp_pat
     assert (hidden_stacks(owned, found), decide(owned, found).prune) == ({}, ("mail",))
 
 
-def test_a_skipped_stack_keeps_its_suffix_and_so_is_not_removed(tmp_path):
+def test_stack_skipped_for_errors_keeps_its_environment_suffix_and_is_not_pruned(tmp_path):
     files = SHOP | {".stackd.yaml": "on_error: skip-stack", "shop/stack.staging.yaml": "services: {web: {prots: []}}"}
     (broken,) = read(tmp_path, files, "staging", "-s").broken
     assert (broken.name, broken.problem.position.file) == ("shop-s", "shop/stack.staging.yaml")
 
 
-def test_rules_of_an_environment_override_the_top_level_but_not_a_stack():
+def test_deploy_rules_of_an_environment_override_top_level_rules_but_not_per_stack_rules():
     settings = read_settings(LISTED[".stackd.yaml"].encode() + b"prune: manual\nstacks: {docs: {approval: automatic}}")
     production = settings.for_environment(NamedEnvironment("production", "-p"))
     assert [production.rules_for(name, "x.yaml").needs_approval for name in ("shop-p", "docs-p")] == [True, False]

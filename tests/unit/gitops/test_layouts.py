@@ -34,7 +34,7 @@ def create(path, name):
 
 @pytest.mark.parametrize("kind", TREES)
 @pytest.mark.parametrize("name", [name for name, layout in LAYOUTS.items() if not layout.needs_settings])
-def test_new_source_finds_the_stacks_of_a_layout_without_settings(tmp_path, name, kind):
+def test_new_git_source_finds_the_stacks_in_common_repository_layouts_without_settings(tmp_path, name, kind):
     layout = create(tmp_path, name)
     found = read(tmp_path, kind=kind)
     assert (found.problems, found.stack_names()) == ((), set(layout.stacks))
@@ -42,14 +42,14 @@ def test_new_source_finds_the_stacks_of_a_layout_without_settings(tmp_path, name
 
 @pytest.mark.parametrize("new_names", [True, False])
 @pytest.mark.parametrize("name", LAYOUTS)
-def test_proposed_settings_give_new_and_existing_sources_the_stacks_of_a_layout(tmp_path, name, new_names):
+def test_generated_stackd_yaml_makes_new_and_existing_git_sources_find_the_same_stacks(tmp_path, name, new_names):
     layout = create(tmp_path, name)
     settings = yaml_text(settings_document(propose_settings(TREES["commit"](tmp_path), "repo")))
     found = read(tmp_path, {".stackd.yaml": settings}, new_names=new_names)
     assert (found.problems, found.broken, found.stack_names()) == ((), (), set(layout.stacks))
 
 
-def test_existing_source_keeps_its_stacks_and_gets_new_names_only_through_include(tmp_path):
+def test_git_source_from_an_older_release_recognizes_new_file_name_patterns_only_through_include(tmp_path):
     files = {
         "apps/wiki.compose.yaml": STACK,
         "tests/compose.yaml": STACK,
@@ -81,7 +81,7 @@ def test_deployed_stack_whose_file_is_no_longer_recognized_is_an_error(tmp_path,
     assert hidden_stacks({"shop": file}, read(tmp_path, files, new_names=False))["shop"].code == "source.stack.unrecognized"
 
 
-def test_source_without_a_stack_file_says_so(tmp_path):
+def test_git_source_without_a_stack_file_reports_that_it_found_none(tmp_path):
     assert [one.code for one in read(tmp_path, {"apps/wiki.yaml": STACK}).warnings] == ["source.stacks.none"]
 
 
@@ -133,7 +133,7 @@ def mounts(tmp_path, volumes, files):
     return found.problems or found.stacks[0].spec.services[0].task.container.mounts
 
 
-def test_writable_directory_becomes_a_seeded_volume_and_a_single_file_follows_git(tmp_path):
+def test_writable_directory_from_git_becomes_a_prefilled_volume_but_a_single_file_stays_synced(tmp_path):
     files = {"a/data/x": "1", "a/data/app.conf": "2", "a/db/.gitkeep": ""}
     volumes = "[./data:/a, './data/logs:/b:ro', ./data/app.conf:/c, ./db:/d]"
     found = [(one.type, one.source, one.subpath, bool(one.content), one.read_only) for one in mounts(tmp_path, volumes, files)]

@@ -43,7 +43,7 @@ def warnings(manager):
     return [one.message for one in ignored_key_warnings(manager.view, "shop")]
 
 
-def test_keys_of_a_new_service_take_effect_at_once():
+def test_formerly_ignored_compose_keys_take_effect_at_once_for_a_new_service():
     async def story(manager):
         await apply(manager, "container_name: shop-front\nexpose: [80, 53/udp, 90-91]\npid: host")
         assert task(manager).networks[0].aliases == ("shop-front", "web")
@@ -56,7 +56,7 @@ def test_keys_of_a_new_service_take_effect_at_once():
 @pytest.mark.parametrize(
     "key", ["container_name: front", "expose: [80]", "network_mode: none", "network_mode: host", "network_mode: service:vpn"]
 )
-def test_reading_the_same_commit_after_an_upgrade_changes_no_service_and_reports_the_key(key):
+def test_syncing_the_same_commit_after_an_upgrade_changes_no_service_and_reports_the_ignored_compose_key(key):
     async def story(manager):
         await manager.deploy_from_source(as_read_before(key))
         before, repository = manager.service(), Repository(manager)
@@ -71,7 +71,7 @@ def test_reading_the_same_commit_after_an_upgrade_changes_no_service_and_reports
     play(story)
 
 
-def test_next_change_applies_ignored_keys_except_host_access_which_needs_confirmation():
+def test_next_service_change_applies_ignored_compose_keys_but_host_access_needs_confirmation():
     keys = "container_name: front\nipc: host\n"
 
     async def story(manager):
@@ -87,7 +87,7 @@ def test_next_change_applies_ignored_keys_except_host_access_which_needs_confirm
     play(story)
 
 
-def test_key_added_to_a_deployed_service_takes_effect_at_once():
+def test_compose_key_added_to_a_deployed_service_takes_effect_at_once():
     async def story(manager):
         await manager.apply(as_read_before("ports: ['80:80']"))
         await apply(manager, "ports: ['80:80']")
@@ -108,7 +108,7 @@ def test_unsupported_key_is_refused_for_a_new_service_in_apply_and_plan():
 
 
 @pytest.mark.parametrize("key", ["network_mode: host", "pid: host", "ipc: host", "uts: host", "gpus: all"])
-def test_keys_that_touch_the_host_fall_under_the_host_policy(key):
+def test_compose_keys_that_give_host_access_are_checked_against_the_allowlist(key):
     async def story(manager):
         repository = Repository(manager)
         await repository.follow()

@@ -62,7 +62,7 @@ def with_database(story, *first):
     ],
     ids=str,
 )
-def test_rename_is_held_back_until_the_new_volume_has_the_old_name(renamed):
+def test_commit_with_a_rename_is_not_deployed_until_the_new_volume_has_the_old_name(renamed):
     async def story(manager):
         before = manager.service("shop_db")
         with pytest.raises(Refused) as held:
@@ -79,7 +79,7 @@ def test_rename_is_held_back_until_the_new_volume_has_the_old_name(renamed):
     with_database(story)
 
 
-def test_renamed_service_is_held_back_if_its_volume_is_named_after_it():
+def test_service_rename_is_not_deployed_if_its_volume_is_named_after_the_service():
     def templated(service):
         stack = a_stack(service=service)
         spec = msgspec.json.encode(stack.spec).replace(b"shop_data", b"{{.Service.Name}}-data")
@@ -117,7 +117,7 @@ def test_abandoning_the_volume_by_name_deploys_the_commit_and_keeps_the_old_data
     "changed",
     [{"service": "postgres"}, {"volume": ""}, {"name": "files", "service": "s3", "volume": "blobs", "image": "minio"}],
 )
-def test_change_that_starts_nothing_empty_in_place_of_the_data_is_deployed(changed):
+def test_commit_that_replaces_no_volume_with_an_empty_one_is_deployed(changed):
     async def story(manager):
         stack = a_stack(**changed).spec
         await push(manager, a_stack(**changed))
@@ -126,7 +126,7 @@ def test_change_that_starts_nothing_empty_in_place_of_the_data_is_deployed(chang
     with_database(story)
 
 
-def test_rename_is_held_back_while_the_removal_of_the_old_stack_waits():
+def test_stack_rename_is_not_deployed_while_the_removal_of_the_old_stack_is_pending():
     careful = dataclasses.replace(NO_SETTINGS, prune_limit=0)
 
     async def story(manager):
@@ -157,7 +157,7 @@ def test_plan_warns_of_a_replaced_volume_and_of_one_that_is_only_dropped():
     [((), {"name": "store"}), ((a_stack(volume=""),), {"volume": "pgdata"})],
     ids=["stack", "volume"],
 )
-def test_rename_that_is_split_over_two_commits_is_held_back(between, renamed):
+def test_rename_split_over_two_commits_is_not_deployed_if_it_would_orphan_a_volume(between, renamed):
     staging = a_stack("staging")
 
     async def story(manager):

@@ -156,7 +156,7 @@ def test_plan_reports_a_deployment_that_would_be_refused() -> None:
     play(story)
 
 
-def test_plan_reports_content_that_would_be_refused() -> None:
+def test_plan_reports_uploaded_content_that_the_cluster_would_refuse() -> None:
     store = Store()
     content = prepare([(a_stack("shop", a_service(config=b"a"), config=b"a"), Owner())], KEY)
     forged = msgspec.structs.replace(content, blobs=tuple(msgspec.structs.replace(blob, data=b"b") for blob in content.blobs))
@@ -189,7 +189,7 @@ def test_plan_reports_when_the_rollout_simulation_was_cut_short(monkeypatch: pyt
         await manager.settle()
         monkeypatch.setattr(forecast, "EVENTS_MAX", 6)
         service = planned(await manager.plan(a_stack("shop", a_service(image="img:v2", replicas=3))))
-        assert service.blocked.startswith("still in progress at the end of the forecast: ")
+        assert service.blocked.startswith("still in progress at the end of the simulated rollout: ")
 
     play(story)
 

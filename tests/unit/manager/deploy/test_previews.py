@@ -43,7 +43,7 @@ def volumes(manager):
     return {copy.name.partition("-")[0] + "-ID" * ("-" in copy.name): copy.removing for copy in manager.view.volumes.values()}
 
 
-def test_a_preview_runs_beside_its_original_on_a_free_port_and_without_backups():
+def test_preview_stack_runs_beside_the_original_stack_on_a_free_port_and_without_backups():
     text = app(more="ports: ['8080:80'], volumes: ['data:/data'], x-stackd: {backup: {schedule: '0 3 * * *'}}")
 
     async def story(manager):
@@ -84,7 +84,7 @@ def test_a_new_leader_removes_a_preview_when_its_time_is_up():
     run(story())
 
 
-def test_removal_deletes_all_volumes_that_the_preview_made_after_its_tasks_stop_and_no_others():
+def test_removing_a_preview_stack_deletes_only_its_own_volumes_once_its_tasks_have_stopped():
     async def story(manager):
         await apply(manager, preview=0)
         await manager.calls.call(REMOVE_STACK, NameRequest(name="pr"), ANN)
@@ -185,7 +185,7 @@ async def remove(manager, name="pr"):
 
 
 @pytest.mark.parametrize(("earlier", "now"), [(HOUR, None), (HOUR, HOUR), (HOUR, 0), (0, HOUR)])
-def test_a_rollback_never_crosses_between_a_preview_and_another_stack_of_its_name(earlier, now):
+def test_rollback_is_refused_between_a_preview_and_another_stack_with_the_same_name(earlier, now):
     async def story(manager):
         await apply(manager, preview=earlier)
         revision = await remove(manager)
@@ -201,7 +201,7 @@ def test_a_rollback_never_crosses_between_a_preview_and_another_stack_of_its_nam
 @pytest.mark.parametrize(
     ("earlier", "now", "is_same"), [(HOUR, HOUR, True), (HOUR, HOUR, False), (HOUR, 0, False), (0, HOUR, False)]
 )
-def test_a_failed_deployment_is_reverted_only_within_the_same_preview(earlier, now, is_same):
+def test_failed_preview_deployment_is_reverted_only_to_a_revision_of_the_same_preview_stack(earlier, now, is_same):
     async def story(manager):
         await apply(manager, preview=earlier)
         if not is_same:
@@ -255,7 +255,7 @@ def test_a_preview_cannot_take_requests_from_another_stack(text, is_shared):
 
 
 @pytest.mark.parametrize("copy", [{}, {"preview": 0, "environment": "staging"}])
-def test_a_copy_does_not_make_the_middlewares_of_its_original_ambiguous(copy):
+def test_copy_of_a_stack_does_not_make_the_proxy_middleware_names_of_the_original_ambiguous(copy):
     async def story(manager):
         await apply(manager, labelled("blog.test", "routers.r.middlewares=lan"), "blog", 0)
         await apply(manager, labelled("shop.test", "middlewares.lan.ipallowlist.sourcerange=10.0.0.0/8"), "shop", 0)
@@ -279,7 +279,7 @@ def test_a_preview_does_not_repeat_the_fixed_addresses_of_its_original():
 
 
 @pytest.mark.parametrize("environment", ["", "staging"])
-def test_a_suffix_alone_keeps_a_copy_from_sharing_a_volume(environment):
+def test_stack_copy_with_a_suffix_but_no_environment_may_not_share_a_volume_with_the_original(environment):
     async def story(manager):
         text = WITH_DATA.replace("{}", "{name: orders}")
         await apply(manager, text, "shop", 0, environment=environment)

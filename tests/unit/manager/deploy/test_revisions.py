@@ -218,7 +218,7 @@ def test_rollback_preview_compares_with_what_runs_and_is_refused_once_it_is_outd
             await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(latest=preview.latest), ANN)
         await repository.push("dddd4444", shop="v4", blog="v1")
         unproven = await manager.calls.call(PREVIEW_ROLLBACK, RollbackRevisionRequest(revision="cccc"), ANN)
-        assert unproven.warnings == ("cccc3333 has never run as a whole (superseded: superseded by dddd4444)",)
+        assert unproven.warnings == ("cccc3333 was never deployed successfully in full (superseded: superseded by dddd4444)",)
 
     play(story)
 

@@ -224,7 +224,7 @@ def test_after_an_upgrade_labels_with_middlewares_take_effect_only_at_the_servic
     shop.put(msgspec.structs.replace(shop.view.service_named("shop_web"), reads_label_rules=False))
     assert shop.deploy(web=labelled(labels), other=routed()) == {}
     shop.cluster.submit(ScaleService(name="shop_web", replicas=2, principal=TEST_USER))
-    assert (shop.routes(), "until it changes" in shop.warnings()) == ({}, True)
+    assert (shop.routes(), "until the service is next changed" in shop.warnings()) == ({}, True)
     assert shop.deploy(web=labelled(f"{labels}\nteam=a"))["a.test"].rules == ALLOW
 
 

@@ -86,4 +86,4 @@ def test_upgrading_stackd_does_not_start_serving_traefik_v1_frontends() -> None:
     shop = RoutedCluster()
     shop.deploy(web=labelled(frontend()))
     shop.put(msgspec.structs.replace(shop.view.service_named("shop_web"), reads_label_rules=False))
-    assert (shop.deploy(web=labelled(frontend())), "until it changes" in shop.warnings()) == ({}, True)
+    assert (shop.deploy(web=labelled(frontend())), "until the service is next changed" in shop.warnings()) == ({}, True)

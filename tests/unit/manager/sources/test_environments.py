@@ -40,7 +40,7 @@ async def both(manager, files, production="production", suffix="-staging"):
         (shop(volume="{driver_opts: {type: none, o: bind, device: /srv/shop}}"), "the directory /srv/shop"),
     ],
 )
-def test_shared_data_is_refused_with_its_line(files, shared, production):
+def test_sharing_data_between_environments_is_refused_with_the_stack_file_line(files, shared, production):
     error = play(lambda manager: both(manager, files, production))
     (problem,) = error.problems
     assert (problem.code, problem.position.file, problem.position.line) == ("environment.shared", "shop/stack.yaml", 2)
@@ -57,7 +57,7 @@ def test_shared_data_is_refused_with_its_line(files, shared, production):
         shop("/run/agent.sock:/agent.sock"),
     ],
 )
-def test_separate_or_deliberately_shared_data_is_accepted(files):
+def test_environments_may_have_separate_or_explicitly_shared_volumes_and_directories(files):
     assert play(lambda manager: both(manager, files)) is None
 
 
@@ -66,7 +66,7 @@ def test_a_second_environment_without_a_suffix_does_not_replace_the_first():
     assert (error.code, "--suffix -staging" in error.hint) == ("environment.conflict", True)
 
 
-def test_changing_the_suffix_holds_back_the_removal():
+def test_changing_the_stack_name_suffix_of_a_git_source_needs_approval_to_remove_the_old_stacks():
     async def story(manager):
         source = await PlannedSource(manager).add(environment="staging")
         await source.push(LISTED | {"shop.yaml": app()})
@@ -86,7 +86,7 @@ def test_restarting_the_daemon_with_its_git_option_keeps_the_environment():
     assert (source.environment, source.suffix) == ("staging", "-s")
 
 
-def test_diff_of_two_sources_shows_only_what_differs_beyond_the_suffix():
+def test_diff_of_two_git_sources_ignores_their_stack_name_suffixes():
     overlay = "services: {web: {environment: {LOG: debug}, deploy: {replicas: 2}}}"
     files = shop() | {"shop/stack.staging.yaml": overlay, "mail/stack.staging.yaml": app()}
 
@@ -105,7 +105,7 @@ def test_diff_of_two_sources_shows_only_what_differs_beyond_the_suffix():
     assert for_viewer == [*full[:2], ("shop_web", "update", "environment.LOG", "", "")]
 
 
-def test_the_name_of_a_revision_wins_over_that_of_a_source():
+def test_name_that_matches_both_a_revision_and_a_git_source_selects_the_revision():
     async def story(manager):
         await both(manager, shop())
         label = latest_revision(manager.view, "staging").label[:8]

@@ -41,7 +41,7 @@ def test_plan_lists_a_removed_stack_and_the_line_of_a_change() -> None:
     assert plan_text(plan).endswith(f"Plan {plan.digest}: 1 to update, 1 to remove, 1 unchanged.")
 
 
-def test_removals_that_would_be_held_back_are_not_reported_as_no_changes() -> None:
+def test_plan_does_not_report_no_changes_when_stack_removals_would_await_approval() -> None:
     plan = planned(THREE, {"wiki.yaml": None, "shop.yaml": None})
     assert (plan.prune, plan.held_prune) == ((), ("shop", "wiki"))
     assert "No changes" not in plan_text(plan)
@@ -65,7 +65,7 @@ def test_plan_shows_changed_lines_of_a_mounted_file_but_not_to_a_viewer() -> Non
     assert [(one.path, one.lines) for one in hidden.files] == [("/etc/app/a.conf", ())]
 
 
-def test_a_viewer_gets_the_same_digest_but_no_values() -> None:
+def test_plan_for_the_viewer_role_has_the_same_digest_but_hides_field_values() -> None:
     first, second = ({"shop.yaml": app(more=f"environment: {{A: kept-secret, B: {b}}}")} for b in ("old-secret", "new-secret"))
     full, hidden = planned(first, second), planned(first, second, values=False)
     assert "B=old-secret -> B=new-secret" in plan_text(full)
@@ -79,16 +79,16 @@ def test_plan_warns_about_a_tag_that_does_not_exist() -> None:
     assert warning.message == "the image app:typo of shop_web does not exist in its registry"
 
 
-def test_plan_names_the_setting_that_would_undo_a_crash() -> None:
+def test_plan_names_the_update_setting_that_would_roll_back_a_crashing_version() -> None:
     (service,) = planned({"shop.yaml": app()}, {"shop.yaml": app("app:2")}).services
-    assert service.if_crashes.startswith("0 of 1 tasks run until someone acts; `failure_action: rollback`")
+    assert service.if_crashes.startswith("0 of 1 tasks run until an operator intervenes; `failure_action: rollback`")
     for safe in ("failure_action: rollback}", "order: start-first}"):
         more = f"healthcheck: {{test: 'true'}}, deploy: {{update_config: {{{safe}}}"
         (service,) = planned({"shop.yaml": app(more=more)}, {"shop.yaml": app("app:2", more)}).services
         assert service.if_crashes == ""
 
 
-def test_digest_survives_unrelated_deployments_but_not_another_effect() -> None:
+def test_plan_digest_ignores_unrelated_deployments_but_changes_with_the_planned_changes() -> None:
     async def story(manager) -> None:
         source = await PlannedSource(manager).add()
         await source.push(THREE)

@@ -91,7 +91,7 @@ def with_pipeline(story, **production):
     play(main, FaultyNode())
 
 
-def test_a_commit_reaches_production_after_its_time_and_status_counts_down():
+def test_commit_is_promoted_to_production_after_the_waiting_time_and_status_shows_the_time_left():
     async def story(pipeline):
         commit = await pipeline.push("app:2")
         assert await pipeline.image_after(18.5) == "app:1"
@@ -130,7 +130,7 @@ def test_a_failed_commit_is_never_promoted_but_the_one_that_passed_before_it_is(
     with_pipeline(story)
 
 
-def test_a_commit_that_was_replaced_too_early_is_not_promoted_unless_no_stack_changed():
+def test_commit_superseded_during_its_waiting_time_is_promoted_only_if_no_stack_changed():
     async def story(pipeline):
         await pipeline.push("app:2")
         await asyncio.sleep(20 * 60)
@@ -143,7 +143,7 @@ def test_a_commit_that_was_replaced_too_early_is_not_promoted_unless_no_stack_ch
 
 
 @pytest.mark.parametrize("event", ["crash", "change by hand"])
-def test_the_time_starts_again_after_trouble_on_staging(event):
+def test_promotion_waiting_time_restarts_after_staging_was_unhealthy(event):
     async def story(pipeline):
         manager, name = pipeline.manager, "shop-staging_web"
         await pipeline.push("app:2")
@@ -163,7 +163,7 @@ def test_the_time_starts_again_after_trouble_on_staging(event):
     with_pipeline(story)
 
 
-def test_a_rollback_on_staging_withdraws_a_commit_and_never_moves_production_back():
+def test_rollback_on_staging_cancels_the_promotion_of_a_commit_but_never_rolls_back_production():
     async def story(pipeline):
         first = latest_revision(pipeline.manager.view, "staging").id
         await pipeline.push("app:2")
@@ -189,7 +189,7 @@ def test_a_commit_that_was_rolled_back_in_production_is_not_promoted_again():
     with_pipeline(story)
 
 
-def test_approve_now_lets_a_fix_through_even_if_another_service_was_broken_before():
+def test_approve_now_promotes_a_fix_even_if_another_service_was_already_broken():
     async def story(pipeline):
         assert await pipeline.approve_now(await pipeline.push("app:2", mail=app("mail:1"))) == ""
         assert await pipeline.image_after(0) == "app:2"
@@ -217,7 +217,7 @@ def test_a_commit_with_a_skipped_stack_is_not_promoted():
     with_pipeline(story)
 
 
-def test_the_digests_outlive_many_other_deployments():
+def test_image_digests_of_a_commit_to_promote_are_kept_through_many_other_deployments():
     async def story(pipeline):
         pipeline.manager.registry["app:2"] = TESTED
         await pipeline.push("app:2")
@@ -229,7 +229,7 @@ def test_the_digests_outlive_many_other_deployments():
     with_pipeline(story)
 
 
-def test_a_new_leader_continues_the_time():
+def test_promotion_waiting_time_continues_after_a_leader_change():
     async def story():
         async with FaultyNode().running() as first:
             before = await Pipeline(first).start()
@@ -243,7 +243,7 @@ def test_a_new_leader_continues_the_time():
     run(story())
 
 
-def test_a_source_cannot_follow_itself_or_nothing_and_a_followed_one_cannot_be_removed():
+def test_after_option_must_name_another_existing_git_source_which_then_cannot_be_removed():
     async def story(pipeline):
         requests = [
             PutSourceRequest(name="staging", after="production"),

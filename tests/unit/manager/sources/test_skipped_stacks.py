@@ -48,7 +48,7 @@ async def following(manager):
     ],
     ids=["syntax", "unsupported-key", "missing-network", "port-taken", "unrecognized"],
 )
-def test_broken_stack_stays_as_it_runs_while_the_rest_is_deployed(tmp_path, broken):
+def test_stack_with_errors_keeps_running_unchanged_while_the_other_stacks_are_deployed(tmp_path, broken):
     async def story(manager):
         repository = await following(manager)
         await push(repository, tmp_path, "one", {**SKIP, "a.yaml": stack("a:1", "ports: ['80:80']"), "b.yaml": stack("b:1")})
@@ -105,7 +105,7 @@ def test_skipped_stack_is_deployed_at_the_next_poll_once_its_network_exists(tmp_
     play(story)
 
 
-def test_changing_a_seeded_directory_replaces_no_task_and_is_reported_by_plan_and_status(tmp_path):
+def test_changing_the_git_directory_that_prefilled_a_volume_replaces_no_task_and_is_reported(tmp_path):
     async def story(manager):
         repository = await following(manager)
 

@@ -63,7 +63,7 @@ def test_closed_port_is_one_problem_with_the_command_for_the_receivers_firewall(
 
 
 @pytest.mark.parametrize(("path", "where"), [("encrypted", "on 2378/udp"), ("mesh", "through the routing mesh")])
-def test_other_paths_are_reported_while_overlay_networks_work(path: str, where: str) -> None:
+def test_other_blocked_traffic_between_nodes_is_reported_while_overlay_networks_work(path: str, where: str) -> None:
     view = view_of(a_node(1, silent={"overlay": [], path: []}), a_node(2, silent={"overlay": [], path: [1]}))
     assert [one.what for one in network_problems(view)] == [f"node2 receives nothing from node1 {where}"]
 
@@ -71,17 +71,17 @@ def test_other_paths_are_reported_while_overlay_networks_work(path: str, where: 
 @pytest.mark.parametrize(
     "sender", [a_node(1, NodeState.DOWN, {"encrypted": []}), a_node(1, silent={"overlay": []}), a_node(1, features=OLD)]
 )
-def test_silence_of_a_node_that_does_not_send_is_no_problem(sender: NodeStatus) -> None:
+def test_missing_network_probes_are_no_problem_if_the_node_does_not_send_any(sender: NodeStatus) -> None:
     assert list(network_problems(view_of(sender, a_node(2, silent={"encrypted": [1]})))) == []
 
 
-def test_many_silent_senders_are_one_problem() -> None:
+def test_missing_network_probes_from_many_nodes_are_reported_as_one_problem() -> None:
     senders = [a_node(number, silent={"overlay": []}) for number in range(1, 6)]
     (problem,) = network_problems(view_of(*senders, a_node(6, silent={"overlay": range(1, 6)})))
     assert problem.what == "node6 receives nothing from node1 and 4 other nodes on 2377/udp"
 
 
-def test_node_of_an_earlier_version_is_no_peer_and_counts_as_not_probed() -> None:
+def test_node_with_an_older_stackd_is_excluded_from_network_probes_and_shown_as_not_probed() -> None:
     view = view_of(a_node(1, silent={"overlay": []}), a_node(2, silent={"overlay": []}), a_node(3, features=OLD))
     assert [ProbeRing(view).peers_of(id).hosts for id in view.nodes] == [("192.0.2.2",), ("192.0.2.1",), ()]
     arriving, unprobed = check_probes(nodes_of(view), [])
@@ -89,7 +89,7 @@ def test_node_of_an_earlier_version_is_no_peer_and_counts_as_not_probed() -> Non
     assert unprobed.message.startswith("not probed: node3.")
 
 
-def test_reduced_mode_shows_in_status_and_node_ls_with_cause_and_fix() -> None:
+def test_limited_networking_on_a_node_is_shown_in_status_and_node_ls_with_cause_and_fix() -> None:
     relay = NodeWarning(code="net.mode.relay", effect="it uses the relay", cause="no nft", hint="install nftables")
     view = view_of(a_node(1, warnings=(relay, msgspec.structs.replace(relay, code="net.mode.no_mesh"))))
     (problem,) = network_problems(view)

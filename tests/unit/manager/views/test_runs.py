@@ -38,7 +38,7 @@ def test_service_list_shows_the_last_and_the_next_run() -> None:
     assert service_view(cluster.view, cluster.service()).health == "healthy"
 
 
-def test_failed_run_is_notified_with_its_last_lines_until_a_run_completes() -> None:
+def test_failed_job_run_is_reported_with_its_last_log_lines_until_a_run_succeeds() -> None:
     cluster = with_job("slow")
     next_minute(cluster)
     cluster.until(lambda: bool(cluster.running()))
@@ -53,7 +53,7 @@ def test_failed_run_is_notified_with_its_last_lines_until_a_run_completes() -> N
     assert problems(cluster) == []
 
 
-def test_second_skipped_time_in_a_row_is_a_problem() -> None:
+def test_second_consecutive_skipped_run_of_a_scheduled_job_is_reported_as_a_problem() -> None:
     cluster = with_job("slow")
     next_minute(cluster)
     next_minute(cluster)
@@ -62,21 +62,21 @@ def test_second_skipped_time_in_a_row_is_a_problem() -> None:
     assert problems(cluster) == [("act", "run-overlap")]
 
 
-def test_run_that_is_retried_without_end_is_a_problem() -> None:
+def test_job_run_that_is_retried_endlessly_is_reported_as_a_problem() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(FLAPPING), scheduled())
     next_minute(cluster)
     cluster.until(lambda: problems(cluster) == [("act", "run-retried")])
 
 
-def test_run_without_a_node_is_reported() -> None:
+def test_job_run_that_no_node_can_take_is_reported() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(placement=on("node.labels.disk == tape")), scheduled())
     next_minute(cluster)
     assert problems(cluster) == [("know", "run-waiting")]
 
 
-def test_time_zone_that_the_leader_lacks_is_a_problem() -> None:
+def test_job_schedule_with_a_time_zone_unknown_to_the_leader_is_reported_as_a_problem() -> None:
     run = RunSettings(schedule="@daily", time_zone="Mars/Olympus")
     cluster = with_job(wanted=settings(mode=ServiceMode.REPLICATED_JOB, run=run))
     assert problems(cluster) == [("act", "schedule")]
@@ -94,7 +94,7 @@ def waiting_for_a_migration() -> ToyCluster:
     return cluster
 
 
-def test_run_that_a_failed_migration_holds_is_a_problem_at_once() -> None:
+def test_job_run_blocked_by_a_failed_migration_is_reported_at_once() -> None:
     cluster = waiting_for_a_migration()
     cluster.report(cluster.running("shop_migrate")[0], TaskState.FAILED, error="exit 3")
     (problem,) = run_problems(cluster.view, cluster.now)
@@ -102,7 +102,7 @@ def test_run_that_a_failed_migration_holds_is_a_problem_at_once() -> None:
     assert service_view(cluster.view, cluster.service()).health == "degraded"
 
 
-def test_run_that_waits_long_for_a_dependency_is_a_problem() -> None:
+def test_job_run_that_waits_long_for_a_dependency_is_reported_as_a_problem() -> None:
     cluster = waiting_for_a_migration()
     cluster.round(20 * MINUTE)
     assert ("act", "run-blocked") in problems(cluster)

@@ -21,7 +21,7 @@ def alone(stack: StackSpec) -> ApplyRequest:
     return ApplyRequest(stacks=(stack,), files=("web.yaml",), alone=True)
 
 
-def test_standalone_service_is_unchanged_by_its_stack_file_and_can_be_extended() -> None:
+def test_standalone_service_is_unchanged_by_an_equivalent_stack_file_and_can_be_extended() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         made = await manager.calls.call(APPLY, alone(a_stack()), ANN)

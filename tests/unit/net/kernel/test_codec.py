@@ -20,6 +20,6 @@ with ThreadPoolExecutor(40) as pool:
 """
 
 
-def test_several_threads_can_encode_their_first_message_at_once() -> None:
+def test_several_threads_can_encode_their_first_netlink_message_at_once() -> None:
     done = subprocess.run([sys.executable, "-c", FIRST_USE], capture_output=True, text=True, check=False)
     assert done.stdout == "1\n", done.stderr

@@ -27,5 +27,5 @@ def test_mtu_is_that_of_the_preferred_default_route_or_the_smallest_uplink(route
     assert HostInterfaces(LINKS, routes).mtu == mtu
 
 
-def test_site_routes_leave_out_stackds_own_bridge() -> None:
+def test_list_of_host_routes_omits_the_route_of_stackds_own_bridge() -> None:
     assert HostInterfaces(LINKS, DIRECT).site_routes == (LAN, VPN)
