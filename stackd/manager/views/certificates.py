@@ -14,7 +14,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import ACT, KNOW
 
 SECRET_WARNING_NS, SECRET_PROBLEM_NS = 21 * 24 * HOUR, 7 * 24 * HOUR
-"""How long before its expiry a user-supplied certificate is reported: first as a warning, then as a problem that needs
+"""Times before expiry at which a user-supplied certificate is reported: first as a warning, then as a problem that needs
 action.
 """
 

@@ -14,7 +14,7 @@ from stackd.engine.state.view import View
 from stackd.manager.views.problems import KNOW
 
 SHOWN_FOR_NS = 3600 * SECOND
-"""How long after the last out-of-memory kill the problem stays listed. The event stays in the history."""
+"""Time after the last out-of-memory kill for which the problem stays listed. The event stays in the history."""
 
 
 def oom_kill_problems(view: View, now: Instant) -> Iterator[ProblemView]:
