@@ -85,7 +85,7 @@ class HostMonitor:
 
     def _check(self) -> None:
         host = HostInterfaces.read()
-        self.repair_count += self._firewall.sync(host)
+        self.repair_count += self._firewall.sync(host, uses_docker=self._uses_docker)
         ruleset = self._firewall.ruleset
         before, self._dropped = self._dropped, tuple(ruleset.warnings(host, uses_docker=self._uses_docker))
         lasting = (one for one in self._dropped if one in before)  # a firewall that is just loading drops packets briefly

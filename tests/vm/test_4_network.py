@@ -37,8 +37,10 @@ def assert_every_path_works(lab, guests, outside_url):
     return lambda: eventually(check)
 
 
-def guide_commands(firewall):
-    return commands_in("operations/firewalls.md", "Ports to open", starting=firewall).replace("10.0.0.0", f"{SUBNET}.0")
+def guide_commands(starting):
+    """Return a block of the firewall guide, with the guests' subnet and the port that node2's Docker task publishes."""
+    commands = commands_in("operations/firewalls.md", "Ports to open", starting=starting)
+    return commands.replace("10.0.0.0", f"{SUBNET}.0").replace("8080", str(PORTS["node2"]))
 
 
 def assert_unpublished_port_is_closed(guest):
@@ -73,7 +75,8 @@ def test_encrypted_network_goes_through_kernel_wireguard(guests, assert_every_pa
 def test_firewalld_started_later_and_reloaded_breaks_no_path(guests, assert_every_path_works):
     try:
         for guest in guests:
-            guest.run(f"systemctl start firewalld\n{guide_commands('firewall-cmd')}")
+            guest.run(f"systemctl start firewalld\n{guide_commands('firewall-cmd --permanent')}")
+        guests[1].run(guide_commands("firewall-cmd --add"))
         assert_every_path_works()
         assert_unpublished_port_is_closed(guests[0])
     finally:
@@ -91,7 +94,7 @@ def test_ufw_with_closed_ports_is_reported_and_the_guide_opens_them(lab, guests,
         assert f"ufw allow from {manager.address} to any port 2377 proto udp" in lab.problems()
 
     eventually(reported)
-    worker.run(guide_commands("ufw") + guide_commands("ufw allow in").replace("8080", str(PORTS[worker.name])))
+    worker.run(guide_commands("ufw") + guide_commands("ufw allow in"))
     manager.run(f"ufw allow 22/tcp\n{guide_commands('ufw')}ufw --force enable")
     assert_every_path_works()
     assert_unpublished_port_is_closed(manager)

@@ -5,7 +5,7 @@ Nothing is made permanent and firewalld is never reloaded, because a reload disc
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from stackd.net.constants import TUNNEL_NETWORK, vxlan_port
@@ -20,11 +20,11 @@ TABLE = "inet firewalld"
 _IP_FORWARD = Path("/proc/sys/net/ipv4/ip_forward")
 
 
-def configure(table: NftablesTable, host: HostInterfaces) -> bool:
-    """Add the runtime settings that stackd's devices need to firewalld, whose nftables `table` shows what is missing. Return
-    True if any was added. Raises OSError.
+def configure(table: NftablesTable, host: HostInterfaces, bridges: Sequence[str]) -> bool:
+    """Add the runtime settings that stackd's devices and the tasks' `bridges` need to firewalld, whose nftables `table` shows
+    what is missing. Return True if any was added. Raises OSError.
     """
-    options = [f"--add-interface={name}" for name in _interfaces_to_bind(table, host)]
+    options = [f"--add-interface={name}" for name in _interfaces_to_bind(table, host, bridges)]
     if host.wireguard_devices and not table.mentions(str(TUNNEL_NETWORK.network_address)):
         options.append(f"--add-rich-rule={rich_rule(str(TUNNEL_NETWORK), vxlan_port(), 'udp')}")
     for option in options:
@@ -32,16 +32,17 @@ def configure(table: NftablesTable, host: HostInterfaces) -> bool:
     return bool(options)
 
 
-def _interfaces_to_bind(table: NftablesTable, host: HostInterfaces) -> Iterator[str]:
+def _interfaces_to_bind(table: NftablesTable, host: HostInterfaces, bridges: Sequence[str]) -> Iterator[str]:
     """Yield the uplinks that must be bound to firewalld's default zone before tasks can send through them.
 
     An unbound interface is filtered by the default zone already, so binding it opens no port. But the zone forwards only to its
     bound interfaces. On a router, binding would also let its networks reach each other, so that is left to the administrator.
+    Docker's bridge needs this only if firewalld was started after Docker, which otherwise gives the bridge a zone of its own.
     """
     if len(host.uplinks) > 1 and _IP_FORWARD.read_text().strip() != "0":
         return
     chains = [chain for chain in table.base_chains if chain.hook is Hook.FORWARD]
     for link in host.uplinks:
-        is_blocked = any(chain.drops(Packet(bridge, link.name)) for chain in chains for bridge in host.task_bridges)
+        is_blocked = any(chain.drops(Packet(bridge, link.name)) for chain in chains for bridge in bridges)
         if is_blocked and not table.mentions(repr(link.name)):
             yield link.name

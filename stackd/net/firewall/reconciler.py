@@ -65,7 +65,7 @@ class HostRuleset:
             if chain is None or device in blocked:
                 continue
             blocked.add(device)
-            is_dockers = device == _DOCKER_BRIDGE and not chain.table and not _has_docker_rules(chain)
+            is_dockers = device == _DOCKER_BRIDGE and _lacks_docker_setup(chain)
             command = "systemctl restart docker" if is_dockers else commands.allow_forwarding(_owner_of(chain), device)
             cause = f"the {chain} drops the packets that are forwarded through {device}"
             yield NodeWarning(code="net.firewall.forward", effect=effect, cause=cause, hint=f"run `{command}`", is_outage=True)
@@ -82,12 +82,13 @@ class FirewallReconciler:
         self._is_first = True
         self._last_error = ""
 
-    def sync(self, host: HostInterfaces) -> bool:
+    def sync(self, host: HostInterfaces, *, uses_docker: bool) -> bool:
         """Bring the accept rules up to date with the host's devices and firewall, and return True if any rule was changed.
 
         Nothing is read unless the devices or the ruleset have changed. Errors are logged, and retried after a while.
         """
-        state = (_generation(), needed_rules(host), host.uplinks)
+        bridges = _bridges_of_tasks(host, uses_docker=uses_docker)
+        state = (_generation(), needed_rules(host), host.uplinks, bridges)
         is_retry_due = time.monotonic() >= self._retry_at
         if os.geteuid() != 0 or (state == self._synced and not is_retry_due and not iptables.legacy_versions()):
             return False
@@ -95,7 +96,7 @@ class FirewallReconciler:
         try:
             with _lock:
                 self.ruleset = read_ruleset()
-                has_changed = _extend(self.ruleset, host, remove_old_rules=self._is_first)
+                has_changed = _extend(self.ruleset, host, bridges, remove_old_rules=self._is_first)
                 if has_changed:
                     self.ruleset = read_ruleset()
         except (OSError, NftFailed) as error:
@@ -112,7 +113,8 @@ def sync_firewall() -> None:
     """Update stackd's accept rules in the host's firewall at once, after a device was created or deleted. Errors are logged."""
     try:
         with _lock:
-            _extend(read_ruleset(), HostInterfaces.read(), remove_old_rules=False)
+            host = HostInterfaces.read()
+            _extend(read_ruleset(), host, host.task_bridges, remove_old_rules=False)
     except (OSError, NftFailed) as error:
         log.warning("failed to add stackd's rules to the host's firewall: error=%s", error)
 
@@ -136,7 +138,7 @@ def read_ruleset() -> HostRuleset:
     return HostRuleset((*filter(None, filters), *readable.values()), tables)
 
 
-def _extend(ruleset: HostRuleset, host: HostInterfaces, *, remove_old_rules: bool) -> bool:
+def _extend(ruleset: HostRuleset, host: HostInterfaces, bridges: Sequence[str], *, remove_old_rules: bool) -> bool:
     """Add, move and delete stackd's accept rules in the host's packet filters, and return True if any was changed."""
     needed, has_changed = needed_rules(host), False
     for table in ruleset.iptables:
@@ -145,7 +147,7 @@ def _extend(ruleset: HostRuleset, host: HostInterfaces, *, remove_old_rules: boo
             has_changed = True
     for native in ruleset.nftables:
         if native.name == firewalld.TABLE:
-            has_changed |= firewalld.configure(native, host)
+            has_changed |= firewalld.configure(native, host, bridges)
         elif (changes := native.plan(needed)) and (nft := open_nft()):
             with closing(nft):
                 nft.run("\n".join(changes))
@@ -160,13 +162,17 @@ def _generation() -> int | None:
     return None
 
 
+def _bridges_of_tasks(host: HostInterfaces, *, uses_docker: bool) -> list[str]:
+    """Return the bridges through which this host's tasks reach other machines."""
+    return [*host.task_bridges, *([_DOCKER_BRIDGE] if uses_docker and host.has(_DOCKER_BRIDGE) else [])]
+
+
 def _forwarded_traffic(host: HostInterfaces, *, uses_docker: bool) -> Iterator[tuple[str, str, list[Packet]]]:
     """Yield each kind of traffic that the host forwards for tasks: its device, the effect of dropping it, and a packet for each
     path that it can take.
     """
     uplinks = [link.name for link in host.uplinks]
-    bridges = [*host.task_bridges, *([_DOCKER_BRIDGE] if uses_docker and host.has(_DOCKER_BRIDGE) else [])]
-    for bridge in bridges:
+    for bridge in _bridges_of_tasks(host, uses_docker=uses_docker):
         yield bridge, "its tasks cannot reach other machines", [Packet(bridge, uplink) for uplink in uplinks]
     for bridge in host.task_bridges:
         yield bridge, "other machines cannot reach its published ports", [Packet(one, bridge, is_dnat=True) for one in uplinks]
@@ -186,6 +192,11 @@ def _owner_of(chain: BaseChain) -> Firewall:
     return Firewall(commands.UFW if {"ufw-user-input", "ufw6-user-input"} & chain.chains.keys() else commands.IPTABLES)
 
 
-def _has_docker_rules(chain: BaseChain) -> bool:
-    """Return True if an iptables chain jumps to the rules that Docker adds when it starts."""
-    return any(rule.target in ("DOCKER", "DOCKER-FORWARD") for rule in chain.chains[chain.name])
+def _lacks_docker_setup(chain: BaseChain) -> bool:
+    """Return True if a chain that drops the packets of Docker's bridge lacks what Docker adds to it when it starts.
+
+    For firewalld, that is a zone. Docker refuses to start if its bridge has been put in any other zone.
+    """
+    if _owner_of(chain).name == commands.FIREWALLD:
+        return True
+    return not chain.table and not any(rule.target in ("DOCKER", "DOCKER-FORWARD") for rule in chain.chains[chain.name])

@@ -73,11 +73,11 @@ class Site:
         table = ports.render_table("stackd0", IPv4Network("10.9.0.0/24"))
         self.node.run("nft", f"{table}{published}flush chain ip stackd0 forward")
 
-    def sync(self) -> list[NodeWarning]:
+    def sync(self, *, uses_docker: bool = False) -> list[NodeWarning]:
         host = self.node.call(HostInterfaces.read)
-        self.node.call(lambda: self.reconciler.sync(host))
-        assert not self.node.call(lambda: self.reconciler.sync(host)), "a second pass changes nothing"
-        return list(self.reconciler.ruleset.warnings(host, uses_docker=False))
+        self.node.call(lambda: self.reconciler.sync(host, uses_docker=uses_docker))
+        assert not self.node.call(lambda: self.reconciler.sync(host, uses_docker=uses_docker)), "a second pass changes nothing"
+        return list(self.reconciler.ruleset.warnings(host, uses_docker=uses_docker))
 
     def passes(self, path: str, wait: float = 10) -> bool:
         """Return True if a TCP connection, or for the tunnel a datagram, gets through on a path."""
@@ -257,3 +257,23 @@ def test_tasks_work_beside_firewalld_and_after_its_reload(site: Site, tmp_path: 
             site.node.run("sh", "-ec", command_of(warning))
             assert site.sync() == []
             assert site.passes("outbound")
+
+
+@pytest.mark.long
+@pytest.mark.needs("firewalld")
+def test_docker_tasks_get_out_through_a_firewalld_that_started_after_docker(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site.node.run("sh", "-ec", "ip link set stackd0 down; ip link set stackd0 name docker0 alias bridge up")
+    with private_bus(tmp_path) as bus:
+        monkeypatch.setenv("DBUS_SYSTEM_BUS_ADDRESS", bus)
+        with firewalld_on(site.node, tmp_path):
+            assert site.sync(uses_docker=False) == []
+            assert site.blocks("outbound")
+            assert site.sync(uses_docker=True) == []
+            assert site.passes("outbound")
+            assert site.blocks("host")
+
+            site.node.run("firewall-cmd", "--zone=work", "--change-interface=eth0")
+            (warning,) = site.sync(uses_docker=True)
+            assert command_of(warning) == "systemctl restart docker", "Docker doesn't start with its bridge in another zone"
