@@ -5,6 +5,7 @@ The guests share a bridge in a network namespace that has no other interface. Te
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import shutil
@@ -13,9 +14,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from typing import Any, TypeVar
 
+from stackd.cli.core.invocation import Invocation
+from stackd.cli.main import run as run_cli
 from tests.vm.image import GATEWAY, SUBNET, Image, mac_address
 
 T = TypeVar("T")
@@ -73,6 +77,7 @@ class Guest:
         self._number = number
         self._image = image
         self._sockets = Path("/run", f"{NAMESPACE}-{number}")  # the path of a socket must be short
+        self._cli_environment = {"STACKD_HOST": f"unix://{self._sockets}/api"}
 
     def power_on(self) -> None:
         """Start the emulator, unless it is running. Doesn't wait for the boot."""
@@ -135,17 +140,21 @@ class Guest:
         self._connect()
         return output_of(*self._ssh(), f"set -e\n{script}" if check else script, stdin=stdin, check=check)
 
-    def stackd(self, *arguments: str | Path, check: bool = True) -> str:
+    def stackd(self, *arguments: str | Path) -> str:
         """Run this checkout's command line against the guest's daemon, which is much faster than running it in the guest."""
         self._connect()
-        environment = {**os.environ, "STACKD_HOST": f"unix://{self._sockets}/api"}
-        return output_of(sys.executable, "-m", "stackd.cli", *arguments, check=check, env=environment)
+        return output_of(sys.executable, "-m", "stackd.cli", *arguments, env={**os.environ, **self._cli_environment})
 
     def json(self, *arguments: str) -> Any:
-        """Return the JSON output of a command, whatever its exit code."""
-        text = self.stackd(*arguments, "-o", "json", check=False)
-        assert text, f"stackd {' '.join(arguments)} printed nothing on {self.name}"
-        return json.loads(text)
+        """Return the JSON output of a command, whatever its exit code. It runs in this process, so that polling is cheap."""
+        self._connect()
+        with redirect_stdout(io.StringIO()) as output, redirect_stderr(io.StringIO()) as errors:
+            run_cli([*arguments, "-o", "json"], Invocation(environment=self._cli_environment))
+        assert output.getvalue(), f"stackd {' '.join(arguments)} failed on {self.name}: {errors.getvalue()}"
+        return json.loads(output.getvalue())
+
+    def wait_for_daemon(self) -> None:
+        eventually(lambda: self.json("version", "--daemon"))
 
     def save_journal(self) -> None:
         if self._is_connected():

@@ -105,7 +105,7 @@ class Lab:
             guest.run(commands_in("getting-started/install.md", "Install the package"))
         if guest.run("systemctl is-active stackd", check=False) != "active":
             guest.run(f"{commands_in('getting-started/install.md', 'Run it as a service').strip()} {options}")
-        eventually(lambda: guest.stackd("version", "--daemon"))
+        guest.wait_for_daemon()
 
     def _has_node(self, guest: Guest) -> bool:
         return bool(guest.run("ls /var/lib/stackd/node.json", check=False))

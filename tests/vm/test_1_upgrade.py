@@ -18,7 +18,7 @@ def old_task(lab):
     assert not guest.run("command -v stackd", check=False), "this module needs a guest without stackd"
     guest.run(f"mv {OLD_INSTALLATION} /opt/stackd; ln -s /opt/stackd/bin/stackd /usr/local/bin/stackd")
     guest.run(f"stackd service-unit install {OPTIONS}", check=False)  # it waits too briefly for an emulated CPU
-    eventually(lambda: guest.stackd("version", "--daemon"))
+    guest.wait_for_daemon()
     limits = {"resources": {"limits": {"memory": "64M"}}}
     service = service_on(guest, port=PORT, volumes=["data:/data"], deploy=limits)
     guest.run("cat >old.yaml", stdin=lab.stack_file("old", {"web": service}, volumes={"data": {}}).read_bytes())
@@ -27,10 +27,12 @@ def old_task(lab):
     guest.run("stackd apply --detach -f old.yaml")
     eventually(lambda: run_in_task(guest.address, PORT, "echo kept >/data/file; touch /tmp/first-task"))
     yield lab.running_task("old_web")
-    lab.remove("old")
+    if lab.manager.json("stack", "ls")["items"]:
+        lab.remove("old")
 
 
 def assert_still_runs(lab, task):
+    lab.manager.wait_for_daemon()
     assert eventually(lambda: lab.manager.stackd("exec", "old_web", "cat", "/data/file", "/tmp/first-task")) == "kept"
     assert run_in_task(lab.manager.address, PORT, "cat /data/file /tmp/first-task") == "kept"
     assert [(one["id"], one["pid"]) for one in lab.tasks("old_web")] == [(task["id"], task["pid"])]
@@ -61,11 +63,17 @@ def test_package_upgrade_restarts_the_daemon_and_keeps_tasks_running(lab, old_ta
 
 def test_task_of_the_previous_release_is_replaced_and_its_cgroup_removed(lab, old_task):
     guest = lab.manager
+    find_cgroup = f"find /sys/fs/cgroup -name '*{old_task['id']}*'"
     guest.stackd("service", "update", "--force", "--detach", "old_web")
 
     def replaced():
         assert lab.running_task("old_web")["id"] != old_task["id"]
         assert run_in_task(guest.address, PORT, "cat /data/file /sys/fs/cgroup/memory.max").split() == ["kept", str(64 << 20)]
-        assert guest.run(f"find /sys/fs/cgroup -name '*{old_task['id']}*'") == ""
+
+    def cgroup_is_gone():
+        assert guest.run(find_cgroup) == ""
 
     eventually(replaced)
+    assert "populated 0" in guest.run(f"cat $({find_cgroup})/cgroup.events"), "it stays while the task is in the history"
+    lab.remove("old")
+    eventually(cgroup_is_gone)

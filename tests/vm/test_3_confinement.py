@@ -24,6 +24,7 @@ class Containers:
 
 def deploy(lab, containers):
     check = {"test": ["CMD-SHELL", f"{PROFILE} >/tmp/check"], "interval": "10m", "start_period": "10m", "timeout": "5m"}
+    check["start_interval"] = "5s"  # without it, Docker 26 waits a whole interval before the first check
     guest, port = containers.guest, containers.port
     services = {
         "free": service_on(guest, port=port, init=False, stop_signal="SIGKILL", cap_add=["SYS_ADMIN"], healthcheck=check),

@@ -21,10 +21,13 @@ PROGRAM = """
 @pytest.fixture(scope="module")
 def guests(lab, manager, worker, outside_url):
     command = ["sh", "-c", PROGRAM.format(url=outside_url, server=" ".join(WEB_SERVER)).replace("$", "$$")]
-    keys = {"command": command, "volumes": ["data:/data"], "stop_signal": "SIGUSR1", "stop_grace_period": "2m"}
+    keys = {"command": command, "stop_signal": "SIGUSR1", "stop_grace_period": "2m"}
     deploy = {"restart_policy": {"condition": "on-failure"}, "resources": {"limits": {"memory": "64M"}}}
-    services = {guest.name: service_on(guest, port=PORTS[guest.name], deploy=deploy, **keys) for guest in (manager, worker)}
-    lab.deploy("boot", services, volumes={"data": {}})
+    services = {
+        guest.name: service_on(guest, port=PORTS[guest.name], volumes=[f"{guest.name}:/data"], deploy=deploy, **keys)
+        for guest in (manager, worker)
+    }
+    lab.deploy("boot", services, volumes={name: {} for name in services})  # a volume stays on the node that first used it
     yield manager, worker
     lab.remove("boot")
 
