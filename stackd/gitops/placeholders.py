@@ -23,6 +23,6 @@ def reject_placeholder(path: str, data: bytes) -> bytes:
     """
     for magic, what, remedy in _KINDS:
         if data.startswith(magic):
-            hint = f"to deploy from git, commit the actual file; {remedy}"
+            hint = f"to deploy from git, commit the file's real content instead of this placeholder; {remedy}"
             raise StackdError("spec.file.placeholder", f'"{path}" is {what}, not the actual content', hint=hint)
     return data

@@ -238,7 +238,7 @@ class _Builder:
         """
         for identity, (_, event) in self._marks.items():
             if identity not in self._marked:
-                hint = "put the tag before the value of a key, outside of lists"
+                hint = "put the YAML tag between a key and its value, and not inside a list"
                 self._problems.error("spec.yaml.tag", f'the tag "{event.tag}" is not allowed here', self._position(event), hint)
 
     def _merge(self, mapping: Mapping, value: Node) -> None:

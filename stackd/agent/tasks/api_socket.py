@@ -161,7 +161,8 @@ def _listen(path: Path, backlog: int) -> socket.socket:
 class FilesWithApiSocket:
     """Provides the files that tasks bind-mount, and also redirects their Docker socket mounts to stackd's API socket for tasks.
 
-    This applies to mounts of the daemon's own `docker.sock` and, with `docker_socket: cluster`, of the Docker Engine's socket.
+    A mount of the `docker.sock` that stackd serves is always redirected. A mount of Docker Engine's own socket is redirected
+    only with `docker_socket: cluster`.
     """
 
     def __init__(self, files: MountedFiles, api_socket: TaskApiSocket) -> None:

@@ -103,7 +103,7 @@ def _open_revisions(draft: Draft, stacks: set[str]) -> list[Revision]:
 
 
 def _still_fails(view: View, revision: Revision) -> bool:
-    """Return True if the service that made a revision fail has not recovered. The other services then need not be scanned."""
+    """Return True if the service that caused a revision's failure is still failing, so the revision's result is unchanged."""
     service = view.service_named(failed_service_name(revision))
     if service is None or _is_undone(view, service, revision):
         return False

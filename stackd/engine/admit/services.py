@@ -105,8 +105,8 @@ def _queue_change(
     principal: Principal,
     fields: dict[str, Any],
 ) -> Service:
-    """Queue a change to a job as its pending version, to apply after the current run. If the caller has edited an existing
-    pending version, keep that.
+    """Queue a change to a job as its pending version, to apply after the current run. If `service` already has a pending
+    version, the caller has made the change there, and that version is stored.
     """
     allowed = fields.pop("allowed", service.allowed)
     version = NextVersion(spec=spec, settings=settings, spec_version=draft.next_version, at=draft.now, allowed=allowed)

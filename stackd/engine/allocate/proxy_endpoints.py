@@ -23,8 +23,8 @@ from stackd.spec.stack import ROUTES_LEVEL
 
 
 def reconcile_proxy_endpoints(draft: Draft, dirty: Dirty) -> None:
-    """Give the HTTP ingress proxy on each node that runs it an IP address on the networks of changed services with routes.
-    Release the addresses of nodes that no longer run the proxy.
+    """Allocate the IP addresses that the nodes' HTTP ingress proxies need to reach changed services: one per proxy on each
+    network of a service with routes. Release the addresses of nodes that no longer run the proxy.
     """
     if draft.level < ROUTES_LEVEL or not (draft.changed(Node) or draft.ingress_nodes()):
         return

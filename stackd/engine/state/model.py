@@ -456,7 +456,7 @@ class Event(Record, tag="event"):
 
 class AuditEntry(Record, tag="audit-entry"):
     """An event that was moved to the long-term audit log when it dropped out of the buffer of recent events. `number` is its
-    position among the entries of the same user, GitOps source or node.
+    sequence number among the entries of the same actor (the user, git source or node that caused the event).
     """
 
     needs_level: ClassVar[int] = AUDIT_LEVEL

@@ -53,8 +53,9 @@ def topics_of(view: View, problems: Iterable[ProblemView]) -> list[Topic]:
 
 
 def unsettled_groups(view: View, troubles: Troubles, activity: IngressActivity) -> frozenset[str]:
-    """Return the groups of problems that must not be reported as resolved yet: services that have not converged, git sources
-    that are deploying or suspended, nodes that are not ready, and server errors that a new leader has not had time to count.
+    """Return the alert groups for which no "resolved" notification may be sent yet: services that have not converged, git
+    sources that are deploying or suspended, and nodes that are not ready. Alerts about HTTP 5xx responses also stay open until
+    a new leader has collected enough request counts.
     """
     groups = {service.name for service in view.services.values() if troubles[service.id] is not None}
     if not activity.has_full_history:

@@ -33,8 +33,9 @@ class Overview(NamedTuple):
 
 class _Summary(NamedTuple):
     """The API representation of one stack, computed without regard to other stacks, and the health diagnoses of its services.
-    `is_quiet` means that none of them has a problem or a route, and `is_alone` that they have neither volumes nor routes, whose
-    warnings depend on other stacks.
+
+    `is_quiet`: no service has a problem or a route. `is_alone`: no service has a volume or a route, so the stack's warnings
+    don't depend on other stacks.
     """
 
     shown: StackView
