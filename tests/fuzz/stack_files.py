@@ -46,7 +46,7 @@ DIRECTORY = "/srv/shop"
 OTHER_FILE = b"A=1\n"
 BATCH = 1000
 CASE_SECONDS = 20
-"""Timeout for one case. Valid files of this size take a few milliseconds."""
+"""Limit of the CPU time of one case. Valid files of this size take a few milliseconds."""
 
 
 class FuzzFailure(AssertionError):
@@ -172,18 +172,18 @@ def _first_difference(one: StackSpec, other: StackSpec) -> str:
 def run_batch(seed: int, first: int, count: int, folder: Path) -> int:
     """Run cases in this process. The current case number is written to `folder`, so the parent can find it after a crash."""
     texts = seeds()
-    signal.signal(signal.SIGALRM, _too_long)
+    signal.signal(signal.SIGPROF, _too_long)
     accepted = 0
     for number in range(first, first + count):
         (folder / "number").write_text(str(number))
-        signal.alarm(CASE_SECONDS)
+        signal.setitimer(signal.ITIMER_PROF, CASE_SECONDS)
         accepted += check(case(texts, seed, number))
-        signal.alarm(0)
+        signal.setitimer(signal.ITIMER_PROF, 0)
     return accepted
 
 
 def _too_long(number: int, frame: FrameType | None) -> None:
-    raise FuzzFailure(f"a case took more than {CASE_SECONDS} s")
+    raise FuzzFailure(f"a case took more than {CASE_SECONDS} s of CPU time")
 
 
 def fuzz(seed: int, count: int, processes: int = 1) -> tuple[int, list[str]]:
