@@ -35,6 +35,7 @@ from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import assign
+from stackd.engine.schedule.stuck_tasks import has_no_suitable_node
 from stackd.engine.slots import global_service, jobs, reaper, replicated, triggered_jobs
 from stackd.engine.slots.canary import check_canary, fill_canary
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
@@ -240,14 +241,15 @@ def _orchestrate(slots: SlotSet) -> None:
 
 def _mark_changed(draft: Draft, dirty: Dirty) -> None:
     """Mark the replica slots whose tasks have uncommitted changes, so that the task reaper and the convergence checks look at
-    them. A slot that only got its first task is skipped.
+    them. A slot that only got its first task is skipped, unless no node is suitable for that task.
     """
     for key in draft.changed_tasks():
         task = draft.tasks.get(key)
         if task is None or task.service_id not in dirty.services:
             continue
         slot = slot_key(task)
-        if task.desired > TaskState.COMPLETE or (task.service_id, *slot) not in draft.opened:
+        is_first = task.desired <= TaskState.COMPLETE and (task.service_id, *slot) in draft.opened
+        if not is_first or has_no_suitable_node(draft.status_of(task.id)):
             dirty.mark_slot(task.service_id, slot)
     for key in draft.changed(Rollout):
         before, now = draft.former(Rollout, key), draft.rollouts.get(key)

@@ -58,7 +58,7 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
     rows = (draft.services.get(key) or draft.former(Service, key) for key in dirty.services)
     stacks = {row.stack for row in rows if row is not None}
     for revision in _open_revisions(draft, stacks):
-        if _still_fails(draft, revision):
+        if _is_final(draft, revision) or _still_fails(draft, revision):
             continue
         result = _result(draft, revision, dirty, stacks)
         if _replaces_state(revision.state, result.state):
@@ -100,6 +100,16 @@ def _open_revisions(draft: Draft, stacks: set[str]) -> list[Revision]:
     latest += [draft.revisions.get(row.revision) for row in rows if not row.owner.source]
     found |= {row.id: row for row in latest if row is not None and row.finished_at and row.state is not RevisionState.CONVERGED}
     return sorted(found.values(), key=lambda row: (row.created_at, row.id))
+
+
+def _is_final(view: View, revision: Revision) -> bool:
+    """Return True if a revision's result can no longer be corrected. Once its definitions are gone, services that were removed
+    or redefined go unnoticed, and the revision would seem to have converged.
+    """
+    if revision.manifests:
+        return False
+    failed = failed_service_name(revision)
+    return revision.state is RevisionState.SUPERSEDED or (bool(failed) and view.service_named(failed) is None)
 
 
 def _still_fails(view: View, revision: Revision) -> bool:
@@ -289,7 +299,8 @@ def _service_result(view: View, member: _Member, scope: Scope) -> _Result:
     health = service_health(view, service, scope)
     if health.health == FAILED:
         return _Result(RevisionState.FAILED, f"{service.name}: {health.message}")
-    stuck = find_stuck_task(view, service, scope) if health.health == DEGRADED and service.next is None else None
+    is_job = service.iteration and not service.is_triggered  # a job isn't degraded by a task that has no node
+    stuck = find_stuck_task(view, service, scope) if (health.health == DEGRADED or is_job) and service.next is None else None
     if stuck is not None and stuck.at >= service.updated_at:  # an older one is about to be replaced
         return _Result(RevisionState.FAILED, stuck.reason)
     return _CONVERGED if health.converged else _ROLLING

@@ -53,7 +53,7 @@ def find_stuck_task(view: View, service: Service, scope: Scope = None) -> StuckT
     for slot in slots_of(view, service, scope).values():
         for task in slot.live:
             status = view.status_of(task.id)
-            if status.state is TaskState.PENDING and status.reason in PERSISTENT_FAILURE_CODES:
+            if has_no_suitable_node(status):
                 return StuckTask(f"{task_name(service, task)}: {status.error}", status.at)
         refused = _consecutive_rejections(view, wanted, service.iteration, slot)
         if refused and (len(refused) > 1 or wanted.spec.restart.delay_ns > RETRY_WAIT_MAX):
@@ -61,6 +61,11 @@ def find_stuck_task(view: View, service: Service, scope: Scope = None) -> StuckT
             name = task_name(service, next(task for task in slot.tasks if task.id == last.id))
             return StuckTask(f"{name} {last.state.word}: {last.error or last.message}", last.at)
     return None
+
+
+def has_no_suitable_node(status: TaskStatus) -> bool:
+    """Return True if a task will stay pending until a user changes a node or the service."""
+    return status.state is TaskState.PENDING and status.reason in PERSISTENT_FAILURE_CODES
 
 
 def _consecutive_rejections(view: View, wanted: DesiredSpec, iteration: int, slot: Slot) -> list[TaskStatus]:

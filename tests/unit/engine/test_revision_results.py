@@ -11,8 +11,8 @@ from stackd.engine.admit.revisions import has_converged, last_good_revision, lat
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RevisionState
 from stackd.spec.stack import FailureAction, UpdateConfig
-from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
-from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, once, settings
+from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_spec, after
+from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 from tests.unit.engine.test_moved_sources import INFRA
 from tests.unit.engine.test_revert import a_cluster_with_source, commit, results
 
@@ -112,6 +112,36 @@ def test_commit_with_a_new_service_that_cannot_start_fails_and_converges_once_it
     cluster.broken.clear()
     cluster.settle()
     assert states(cluster) == ["converged"]
+
+
+def test_deployment_fails_if_a_service_that_waited_for_its_dependency_matches_no_node():
+    cluster = ToyCluster()
+    cluster.deploy(("db", a_spec(), settings()), ("web", a_spec(placement=on("node.labels.disk == ssd")), after("db", STARTED)))
+    assert states(cluster) == ["rolling"]
+    cluster.until(lambda: bool(cluster.tasks("shop_web")))
+    assert states(cluster) == ["failed"]
+
+
+def test_deployment_of_a_job_that_no_node_matches_fails_and_converges_once_one_does():
+    cluster = ToyCluster()
+    cluster.deploy(("migrate", a_spec(ENDING, placement=on("node.labels.disk == ssd")), JOB))
+    assert states(cluster) == ["failed"]
+    cluster.join(9, labels={"disk": "ssd"})
+    cluster.settle()
+    assert states(cluster) == ["converged"]
+
+
+def test_superseded_commit_does_not_converge_once_its_definitions_have_expired():
+    cluster = ToyCluster()
+    cluster.deploy(("web", a_spec("v1"), settings()), ("worker", a_spec(), settings()), source="infra", label="one")
+    cluster.settle()
+    cluster.deploy(("web", a_spec("v2"), settings()), ("worker", a_spec(), settings()), source="infra", label="two")
+    cluster.submit(RemoveService(name="shop_worker", principal=TEST_USER, override=True))
+    cluster.settle()
+    assert states(cluster) == ["converged", "superseded"]
+    cluster.put(msgspec.structs.replace(latest_revision(cluster.view, "infra"), manifests=()))
+    cluster.new_leader()
+    assert states(cluster) == ["converged", "superseded"]
 
 
 def test_failed_commit_converges_when_a_forced_update_repairs_it():
