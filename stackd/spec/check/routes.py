@@ -17,7 +17,7 @@ def check_routes(services: Iterable[ServiceDocument], problems: PathProblems) ->
     for service in sorted(routed, key=lambda service: problems.place(service.path)):
         for route in service.extension.routes:
             first, owner = taken.setdefault((route.value.host, route.value.path), (route, service))
-            if first is not route:
+            if first is not route or owner is not service:  # with `extends`, two services share one route object
                 message = f"{route.path}: {route.value} is already routed to the service {owner.name}"
                 problems.error_at("spec.route.duplicate", message, route, "use a different host name or path")
             if rules_of(route.value).restricts_access and any(port.value.target == route.value.port for port in service.ports):

@@ -62,6 +62,11 @@ def test_two_services_cannot_have_the_same_route() -> None:
     assert problem.position.line == 6
 
 
+def test_service_cannot_inherit_the_route_of_another_service_of_its_stack() -> None:
+    problem = problem_of(service_file("x-stackd: {route: app.example.com:8000}") + "  api: {extends: web}")
+    assert problem.code == "spec.route.duplicate"
+
+
 TRAEFIK = {
     "traefik.enable": "true",
     "traefik.http.routers.shop.rule": "Host(`app.example.com`)",
