@@ -153,7 +153,9 @@ def reconcile_volumes(slots: SlotSet) -> None:
         if not kept:
             continue
         open_at = {task.node_id for task in slot.tasks if not is_terminal(draft.status_of(task.id).state)}
-        written = {task.node_id for task in slot.tasks if _may_have_written(draft, task)}
+        written = {
+            (task.node_id, name) for task in slot.tasks if _may_have_written(draft, task) for name in kept.get(task.id, ())
+        }
         used_on: dict[str, NodeId] = {}  # the node of the newest started task, by volume
         for task in [task for task in reversed(slot.tasks) if task.id in kept]:
             volumes = tuple(name for name in kept[task.id] if used_on.get(name, task.node_id) == task.node_id)
@@ -162,8 +164,10 @@ def reconcile_volumes(slots: SlotSet) -> None:
                 if not _is_node_lost(draft, task.node_id):  # on a lost node, the copy may have been released
                     hold_volumes(draft, service, task, volumes)
                     used_on |= dict.fromkeys(volumes if state >= TaskState.STARTING else (), task.node_id)
-            elif task.node_id in written or task.node_id not in open_at:
-                _reconcile_ended(draft, service, task, kept[task.id], has_data=task.node_id in written)
+            else:
+                for name in kept[task.id]:
+                    if (has_data := (task.node_id, name) in written) or task.node_id not in open_at:
+                        _reconcile_ended(draft, service, task, name, has_data=has_data)
             _release_old_copies(draft, service, task, [name for name in kept[task.id] if name not in volumes])
 
 
@@ -193,21 +197,20 @@ def _may_have_written(view: View, task: Task) -> bool:
     return is_terminal(status.state)
 
 
-def _reconcile_ended(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...], *, has_data: bool) -> None:
-    """Record that the volumes on an ended task's node contain data or, if no task of the replica ever ran there, unpin the
-    replica from that node.
+def _reconcile_ended(draft: Draft, service: Service, task: Task, volume: str, *, has_data: bool) -> None:
+    """Record that a volume on an ended task's node contains data or, if no task of the replica ever ran there with that volume,
+    unpin the replica from that node.
 
     Data is recorded immediately, because the task's record may be deleted before the replica's other tasks end.
     """
     holder = _holder(service, task)
-    for name in volumes:
-        copy = draft.volumes.get(f"{name}@{task.node_id}")
-        if copy is None or copy.since or holder not in copy.holders:
-            continue
-        if has_data:
-            draft.put(msgspec.structs.replace(copy, since=draft.now))
-        else:
-            release_copy(draft, copy, holder)
+    copy = draft.volumes.get(f"{volume}@{task.node_id}")
+    if copy is None or copy.since or holder not in copy.holders:
+        return
+    if has_data:
+        draft.put(msgspec.structs.replace(copy, since=draft.now))
+    else:
+        release_copy(draft, copy, holder)
 
 
 def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:

@@ -144,6 +144,19 @@ def test_task_that_never_started_does_not_pin_its_slot_to_a_node() -> None:
     assert running_on(cluster) != volume_node
 
 
+def test_earlier_task_without_the_volume_does_not_pin_its_slot_to_a_node() -> None:
+    cluster = ToyCluster()
+    cluster.run(TaskSpec(container=ContainerSpec(image="v1"), restart=NO_WAIT), settings(1))
+    cluster.settle()
+    cluster.report(cluster.running()[0], TaskState.FAILED, exit_code=1)
+    cluster.settle()
+    cluster.broken.add("v2")
+    cluster.run(a_database("v2"), settings(1))
+    cluster.until(lambda: any(cluster.state(task) is TaskState.REJECTED for task in cluster.tasks()))
+    cluster.rounds(2)
+    assert [copy for copy in cluster.view.volumes.values() if copy.since] == []
+
+
 def test_volume_of_a_task_that_ran_while_stopping_stays_pinned_after_it_is_reaped() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_database(), settings(1))
