@@ -485,15 +485,14 @@ def test_unreferenced_specs_and_blobs_are_garbage_collected(monkeypatch: pytest.
     assert len(cluster.view.blobs) == 0
 
 
-def test_recent_uploads_of_a_removed_stack_are_garbage_collected_after_their_ttl(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_specs_of_a_removed_stack_are_garbage_collected_when_its_deployments_expire(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 0)
     cluster = ToyCluster()
     cluster.run()
     cluster.settle()
+    assert len(cluster.view.specs) == 1
     cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.until(lambda: not cluster.view.services)
-    assert len(cluster.view.specs) == 1
-    cluster.rounds(12, after_ns=MINUTE)
     assert len(cluster.view.specs) == 0
 
 
