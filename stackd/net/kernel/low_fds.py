@@ -21,6 +21,8 @@ KEPT = 64
 are always in use.
 """
 
+_ATTEMPTS = 16
+
 
 class LowDescriptors:
     """A pool of file descriptor numbers below 1024, kept for libnftables, whose select(2) call aborts the process on higher
@@ -41,13 +43,13 @@ class LowDescriptors:
             return open_socket()
         with self._lock:
             self._refill()
-            while self._reserved:
-                number = self._reserved.pop()
-                os.close(number)  # now the lowest free descriptor, unless another thread takes it first
+            for _ in range(_ATTEMPTS):
+                if (number := self._next_low_descriptor()) is None:
+                    break
                 result = open_socket()
                 if _is_nftables_socket(number):
                     return result
-                close(result)
+                close(result)  # another thread has opened or closed a file in between
         return None
 
     def release(self, close: Callable[[], None]) -> None:
@@ -58,6 +60,19 @@ class LowDescriptors:
         with self._lock:
             if self._reserved:
                 self._refill()
+
+    def _next_low_descriptor(self) -> int | None:
+        """Return the number below 1024 that the next opened file will get, or None if there is none. A reserved number is given
+        up only if no other is free.
+        """
+        number = os.open(os.devnull, os.O_RDONLY)
+        os.close(number)
+        if number < FD_SETSIZE:
+            return number
+        if not self._reserved:
+            return None
+        os.close(number := self._reserved.pop())
+        return number
 
     def _refill(self) -> None:
         """Reserve free file descriptor numbers below 1024 for libnftables by opening /dev/null on them, up to `KEPT`."""

@@ -19,7 +19,7 @@ from stackd.net.kernel import nftables
 resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
 first = open_nft()
 others = [os.open("/dev/null", os.O_RDONLY) for _ in range(1500)]
-opened = [open_nft() for _ in range(int(os.environ["KEPT"]) - 1)]
+opened = [open_nft() for _ in range(int(os.environ["KEPT"]))]
 first.run("add table inet a")
 opened[-1].run("add table inet b")
 beyond = open_nft()
@@ -37,3 +37,23 @@ def test_libnftables_works_in_a_process_with_over_1024_open_descriptors() -> Non
     command = ["unshare", "--net", sys.executable, "-c", SCRIPT]
     done = subprocess.run(command, capture_output=True, text=True, check=False, env={**os.environ, "KEPT": str(KEPT)})
     assert (done.returncode, done.stdout) == (0, "_Library _Command a b inet inet table table\n"), done.stderr
+
+
+AFTER_CLOSING_FILES = """
+import os, resource, threading
+from stackd.net.kernel.nftables import open_nft
+resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
+files = [os.open("/dev/null", os.O_RDONLY) for _ in range(5)]
+open_nft().close()
+for thread in threading.enumerate()[1:]:
+    thread.join()
+for number in files:
+    os.close(number)
+print(type(open_nft()).__name__)
+"""
+
+
+def test_libnftables_is_used_when_descriptors_below_the_reserved_ones_are_free() -> None:
+    """The fallback would start an `nft` process for every change."""
+    done = subprocess.run([sys.executable, "-c", AFTER_CLOSING_FILES], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (0, "_Library\n"), done.stderr
