@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
@@ -126,6 +126,7 @@ class OverlayReconciler:
         self._lock = threading.RLock()
         self._serving_changes: deque[tuple[TaskId, bool]] = deque()
         self._members: dict[TaskId, OverlayMember] = {}
+        self._tasks_by_network: Counter[NetworkId] = Counter()
         self._endpoints: dict[str, OverlayEndpoint] = {}
         self._desired: DesiredNetworks = {}
         self._effective = EffectiveNetworks()
@@ -307,10 +308,9 @@ class OverlayReconciler:
         namespace, and remove the networks that no local task uses any more.
         """
         with self._lock:
-            member = self._members.pop(task_id, None)
+            member = self._remove_member(task_id)
             if member is None:
                 return
-            self._effective.set_status(task_id, None)
             self._close_endpoint(member.name)
             self._update_isolation(has_changed=bool(member.isolation and member.isolation.unaddressed))
             self._filter.remove_container(member.name)
@@ -364,14 +364,24 @@ class OverlayReconciler:
 
     def _used(self) -> set[NetworkId]:
         """Return the networks that have local tasks."""
-        return {veth.network for member in self._members.values() for veth in member.veths}
+        return set(self._tasks_by_network)
 
     def _veths(self) -> list[Veth]:
         return [veth for member in self._members.values() if member.name in self._endpoints for veth in member.veths]
 
     def _set_member(self, member: OverlayMember) -> None:
+        if previous := self._members.get(member.id):
+            self._tasks_by_network -= Counter(veth.network for veth in previous.veths)
+        self._tasks_by_network.update(veth.network for veth in member.veths)
         self._members[member.id] = member
         self._effective.set_status(member.id, member.status)
+
+    def _remove_member(self, task_id: TaskId) -> OverlayMember | None:
+        """Forget a local task, and return its network settings if it was known."""
+        if member := self._members.pop(task_id, None):
+            self._tasks_by_network -= Counter(veth.network for veth in member.veths)
+            self._effective.set_status(task_id, None)
+        return member
 
     def _close_endpoint(self, name: str) -> None:
         self._balancer.remove(name)
