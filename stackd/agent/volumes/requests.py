@@ -10,7 +10,6 @@ import logging
 import time
 from pathlib import Path
 from typing import assert_never
-from zoneinfo import ZoneInfo
 
 from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.api.agent.messages import FromAgent, FromManager
@@ -119,6 +118,8 @@ class VolumeRequestHandler:
 
 
 async def _apply_retention(restic: Restic, work: ExpireSnapshots) -> None:
+    from zoneinfo import ZoneInfo  # only nodes that make backups need it
+
     try:
         zone = ZoneInfo(work.time_zone)
     except (ValueError, OSError, KeyError):

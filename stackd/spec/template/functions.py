@@ -6,7 +6,6 @@ would reject. `and` and `or` short-circuit, so the evaluator implements them.
 
 from __future__ import annotations
 
-import html
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -184,6 +183,12 @@ def _one_verb(found: re.Match[str], value: Value) -> str:
     raise TemplateError(f"printf: {found[0]} cannot format {kind_of(value)}")
 
 
+def _html(*values: Value) -> str:
+    import html  # its table of entities takes 0.4 MiB on every node, and few templates call this
+
+    return html.escape(_print(*values))
+
+
 def _join(separator: Value, *values: Value) -> str:
     """Join values like Swarm's `join`, which takes the separator first."""
     return format_value(separator).join(map(format_value, values))
@@ -205,7 +210,7 @@ FUNCTIONS: Mapping[str, Function] = {
     "print": _print,
     "printf": _printf,
     "println": _println,
-    "html": lambda *values: html.escape(_print(*values)),
+    "html": _html,
     "urlquery": lambda *values: quote_plus(_print(*values)),
     "join": _join,
 }

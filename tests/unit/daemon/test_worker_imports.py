@@ -39,6 +39,7 @@ MANAGER_ONLY = {
     "stackd.web",
 }
 UNUSED_LIBRARIES = {
+    "html",
     "jsonschema",
     "jwt",
     "prometheus_client",
@@ -46,6 +47,7 @@ UNUSED_LIBRARIES = {
     "pyroute2.netlink.nlsocket",
     "rich",
     "sqlite3",
+    "zoneinfo",
 }
 
 
