@@ -567,7 +567,7 @@ class ReportTasks(Record):
 class Wake(Record):
     """Request to reconcile services again: completely if `whole`, otherwise only the slots that wait for a deadline.
 
-    The services in `unfilled` only need the rest of their tasks created, which did not fit into the previous Raft log entry.
+    The services in `unfilled` only need the rest of their tasks created or scheduled, which the previous step left undone.
     """
 
     services: tuple[ServiceId, ...]

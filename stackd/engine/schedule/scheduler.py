@@ -57,11 +57,27 @@ def assign(draft: Draft, dirty: Dirty, guard: Guard) -> None:
         groups = _groups(draft, dirty)
     nodes = NodeSet(draft)
     unplaced = {service_id: draft.number_unplaced(service_id) for service_id, _ in groups}
+    copies = _changed_copies(draft)
     for (service_id, digest), tasks in groups.items():
         guard(service_id, partial(_assign_group, draft, service_id, digest, tasks, nodes))
+    _retry_volume_users(draft, {copy.name for copy in _changed_copies(draft) - copies})
     for service_id, number in unplaced.items():
         if number >= UNPLACED_MAX > draft.number_unplaced(service_id):
             draft.unfilled[service_id] = None  # task creation was paused while this many tasks were pending
+
+
+def _changed_copies(draft: Draft) -> set[Volume]:
+    return {copy for key in draft.changed(Volume) if (copy := draft.volumes.get(key)) is not None}
+
+
+def _retry_volume_users(draft: Draft, volumes: set[str]) -> None:
+    """Schedule the pending tasks that mount any of `volumes` again in the next step. Another task has just been assigned with
+    those volumes, which pins them to its node.
+    """
+    waiting = draft.waiting_tasks() if volumes else []
+    for service_id, digest in dict.fromkeys((task.service_id, task.spec) for task in waiting):
+        if (row := draft.specs.get(digest)) is not None and not volumes.isdisjoint(persistent_volumes(row.spec)):
+            draft.unfilled[service_id] = None
 
 
 def _groups(draft: Draft, dirty: Dirty) -> dict[tuple[ServiceId, SpecDigest], list[Task]]:

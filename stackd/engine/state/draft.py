@@ -80,7 +80,7 @@ class Draft(Tables):
     - `next_version`: the version for the client-visible records that are written.
     - `wakeups`, `reasons`: the requested timers by service, and the reasons for changes by record key.
     - `more`, `unfilled`: services whose changes did not fit into the log entry. The former must be reconciled again; the
-      latter only lack tasks or addresses.
+      latter only lack tasks, addresses or another attempt at scheduling.
     - `opened`: the replica slots that got their first task.
     - `level`: the feature level that all managers support (`base.levels`).
     - `actor`: the sender of the command being applied, or SYSTEM.

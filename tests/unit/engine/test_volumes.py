@@ -277,3 +277,11 @@ def test_replicas_start_on_the_nodes_that_the_deployment_says_already_have_their
     cluster.run(a_database("v2"), settings(2), homes=(elsewhere,))
     cluster.settle()
     assert {task.slot: task.node_id for task in cluster.running("shop_web")} == where
+
+
+def test_pending_task_names_the_node_that_another_service_has_just_pinned_their_volume_to() -> None:
+    cluster = ToyCluster(nodes=2)
+    cluster.deploy(("backup", a_database(placement=NOWHERE), settings(1)))
+    cluster.deploy(("backup", a_database(placement=NOWHERE), settings(1)), ("web", a_database(), settings(1)))
+    (task,) = cluster.live()
+    assert f"volume shop_data is on host{number_of(task.node_id)}" in pending_reason(cluster, "shop_backup")[1]
