@@ -19,7 +19,7 @@ import msgspec
 from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.engine.admit.failure_evidence import evidence_of
 from stackd.engine.admit.revisions import FAILURES, failed_service_name, latest_revision
-from stackd.engine.schedule.stuck_tasks import find_stuck_task
+from stackd.engine.schedule.stuck_tasks import find_stuck_task, has_no_suitable_node
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.dirty import REVERTING, Dirty, Scope
@@ -164,7 +164,9 @@ def _overall_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[st
     def whole(pairs: list[tuple[Service, _Member]]) -> Iterator[_Result]:
         return (_service_result(view, one, None) for _, one in pairs)
 
-    if _ROLLING in marked(others) or any(view.ledger.underway.count(row.id) for row, _ in own if not row.is_triggered):
+    if any(view.ledger.underway.count(row.id) for row, _ in own if not row.is_triggered):
+        return _ROLLING
+    if _ROLLING in marked(_without_failures(view, others)):
         return _ROLLING
     if (result := _failure_first(whole(own))) is not _CONVERGED:
         return result
@@ -174,6 +176,15 @@ def _overall_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[st
     if result is _ROLLING or judged is None or not (rest := _unconverged_stacks(view, revision, but=judged)):
         return result
     return _progress_first(_service_result(view, one, None) for one in _members(view, revision, judged | rest))
+
+
+def _without_failures(view: View, pairs: list[tuple[Service, _Member]]) -> list[tuple[Service, _Member]]:
+    """Return the services that have no failed task, and no task for which no node is suitable. For the others, a marked slot
+    that is in progress says nothing, because another slot may have failed.
+    """
+    waiting = view.waiting_tasks() if pairs else []
+    stuck = {task.service_id for task in waiting if has_no_suitable_node(view.status_of(task.id))}
+    return [(row, one) for row, one in pairs if row.id not in stuck and not any(view.ledger.failures.nodes_of(row.spec))]
 
 
 def _stacks_to_judge(view: View, revision: Revision, marked: Set[str]) -> Set[str] | None:

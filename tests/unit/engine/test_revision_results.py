@@ -131,6 +131,18 @@ def test_deployment_of_a_job_that_no_node_matches_fails_and_converges_once_one_d
     assert states(cluster) == ["converged"]
 
 
+def test_commit_fails_at_once_if_an_unchanged_service_is_stuck_in_its_update():
+    cluster = ToyCluster()
+    nowhere = a_spec("v2", placement=on("node.labels.disk == ssd"))
+    for label, web, replicas in (("one", a_spec("v1"), 1), ("two", nowhere, 1), ("three", nowhere, 2)):
+        cluster.deploy(("web", web, settings()), ("worker", a_spec(), settings(replicas)), source="infra", label=label)
+        cluster.rounds(25)
+    assert states(cluster) == ["converged", "failed", "failed"]
+    cluster.deploy(("web", nowhere, settings()), ("worker", a_spec(), settings(1)), source="infra", label="four")
+    cluster.rounds(25)
+    assert states(cluster)[-1] == "failed"
+
+
 def test_superseded_commit_does_not_converge_once_its_definitions_have_expired():
     cluster = ToyCluster()
     cluster.deploy(("web", a_spec("v1"), settings()), ("worker", a_spec(), settings()), source="infra", label="one")
