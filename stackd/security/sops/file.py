@@ -122,7 +122,8 @@ class EncryptedFile:
         body, checksum = _encrypt_document(new, self._format, ValueCipher(key), self.metadata, now, known)
         section = self._document.section_text.replace(self.metadata.checksum, checksum)
         modified = re.compile(r"(lastmodified[\"']?\s*[:=]\s*[\"']?)" + re.escape(self.metadata.modified))
-        return self._format.attach(body, modified.sub(lambda found: found[1] + now, section, count=1)).encode()
+        section = modified.sub(lambda found: found[1] + now, section, count=1)
+        return _within_limit(self._format.attach(body, section), self.name)
 
     def reencrypt_for(self, key: bytes, recipients: Sequence[str], now: str) -> bytes:
         """Re-encrypt the SOPS file so that exactly the age public keys in `recipients` can decrypt it. The data `key` that
@@ -271,7 +272,19 @@ def _encrypt_new(
     body, checksum = _encrypt_document(document, file_format, ValueCipher(key), metadata, now, {})
     keys = [{"enc": age.encrypt(key, recipient), "recipient": recipient} for recipient in dict.fromkeys(recipients)]
     section = {"age": keys, "lastmodified": now, "mac": checksum, **rules.to_section(), "version": VERSION}
-    return file_format.attach(body, file_format.section(section)).encode()
+    return _within_limit(file_format.attach(body, file_format.section(section)), document.source.file)
+
+
+def _within_limit(text: str, name: str) -> bytes:
+    """Encode a newly encrypted file. Raises StackdError("secret.file.lossy") if stackd would refuse to read it."""
+    if _has_too_many_values(text):
+        message = "cannot encrypt the file: it has too many values"
+        raise StackdError("secret.file.lossy", message, position=Position(name), hint="split it into several files")
+    return text.encode()
+
+
+def _has_too_many_values(text: str) -> bool:
+    return sum(map(text.count, "\n,")) > MAX_SEPARATORS
 
 
 def _encrypt_document(
@@ -309,7 +322,7 @@ def _encrypt_document(
 def _read(data: bytes, name: str) -> tuple[SopsDocument, FileFormat]:
     """Parse an encrypted file, and return it with its format, which is detected from the name or else from the content."""
     source = SourceText(name, decoded(data, name))
-    if sum(map(source.text.count, "\n,")) > MAX_SEPARATORS:
+    if _has_too_many_values(source.text):
         raise StackdError("secret.file.damaged", "the encrypted file has too many values", position=Position(name))
     file_format = _format_from_name(name) or _format_from_content(source.text)
     file_format = JSON if file_format is YAML and _is_json(source.text) else file_format

@@ -327,3 +327,13 @@ def test_encryption_error_points_out_a_no_break_space_after_a_key() -> None:
     with pytest.raises(StackdError) as error:
         encrypted("a.yaml", "title:\u00a0x\n".encode())
     assert "no-break space" in (error.value.hint or "")
+
+
+def test_file_with_more_values_than_can_be_decrypted_is_not_encrypted(monkeypatch) -> None:
+    monkeypatch.setattr("stackd.security.sops.file.MAX_SEPARATORS", 100)
+    few, many = ("".join(f"K{number}=v\n" for number in range(count)).encode() for count in (5, 25))
+    file = EncryptedFile(encrypt(few, "db.env", [age.recipient_of(ME)], NOW), "db.env")
+    with pytest.raises(StackdError, match="cannot encrypt the file: it has too many values"):
+        encrypt(many, "db.env", [age.recipient_of(ME)], NOW)
+    with pytest.raises(StackdError, match="cannot encrypt the file: it has too many values"):
+        file.with_content(file.data_key([ME]), many, LATER)
