@@ -5,7 +5,7 @@
 name: hello
 
 x-stackd:
-  executor: auto   # with Docker, run the image; without, run the command on the node's own files
+  executor: auto   # with Docker, run the image; without, run the command on the host's filesystem
   pin_image: true  # other changes don't update an image, even if its tag has moved
 
 services:

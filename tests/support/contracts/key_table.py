@@ -181,7 +181,7 @@ def _program() -> tuple[Key, ...]:
             "ContainerSpec.image",
             "image",
             Inspect("Config.Image", "busybox:1"),
-            Note("not used by tasks that run on the [node's files](#files-of-the-node)"),
+            Note("not used by tasks that run on the [host's filesystem](#tasks-without-an-image)"),
         ),
         Key(
             "ContainerSpec.entrypoint",
