@@ -11,11 +11,12 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from stackd.api.agent.volumes import BACKUP_FEATURE
-from stackd.base.errors import NotFound, StackdError
+from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Clock, Instant, after
 from stackd.engine.slots.slots import node_matches
 from stackd.engine.state.model import Service
+from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, Availability, NodeState
 from stackd.engine.state.view import View
@@ -47,15 +48,26 @@ def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
     """
     seen: set[str] = set()
     for copy in sorted(view.volumes.values(), key=lambda one: one.key):
-        status = view.node_statuses.get(copy.node_id)
-        is_lost = status is None or (status.state is NodeState.DOWN and after(status.at, LOST_AFTER) <= now)
-        if not is_lost or copy.key in seen or not copy.holders:
+        if not _is_lost(view, copy, now) or copy.key in seen or not copy.holders:
             continue
         found = LostVolumeGroup(*volume_group(view, copy))
         seen.update(one.key for one in found.copies)
         wants = found.services and all(service.settings.when_lost is WhenLost.RESTORE for service in found.services)
         if wants and all(_is_restorable(view, one) for one in found.copies):
             yield found
+
+
+def _is_lost(view: View, copy: Volume, now: Instant) -> bool:
+    status = view.node_statuses.get(copy.node_id)
+    return status is None or (status.state is NodeState.DOWN and after(status.at, LOST_AFTER) <= now)
+
+
+def _restored_part(view: View, group: LostVolumeGroup, now: Instant) -> Volume | None:
+    """Return a volume of the group's replicas that is already on another node, as after an interrupted restore, or None."""
+    holders = {holder for copy in group.copies for holder in copy.holders}
+    rows = filter(None, (view.specs.get(service.spec) for service in group.services))
+    copies = (copy for row in rows for name in persistent_volumes(row.spec) for copy in view.copies_of(name))
+    return next((copy for copy in copies if holders.intersection(copy.holders) and not _is_lost(view, copy, now)), None)
 
 
 def _is_restorable(view: View, copy: Volume) -> bool:
@@ -66,13 +78,16 @@ def _is_restorable(view: View, copy: Volume) -> bool:
     return is_alone and all(holder.slot for holder in copy.holders) and copy.backup is not None and bool(copy.backup.at)
 
 
-def choose_restore_node(view: View, services: list[Service]) -> NodeId | None:
-    """Return the node with the fewest tasks that can run all the services and restore backups, or None."""
+def choose_restore_node(view: View, services: list[Service], only: NodeId | None = None) -> NodeId | None:
+    """Return the node with the fewest tasks that can run all the services and restore backups, or None. `only` rules out all
+    other nodes.
+    """
     specs = [row.spec for service in services if (row := view.specs.get(service.spec)) is not None]
     found = [
         (len(view.tasks_of_node(status.id)), status.id)
         for status in view.node_statuses.values()
         if status.state is NodeState.READY
+        and only in (None, status.id)
         and BACKUP_FEATURE in status.description.features
         and (node := view.nodes.get(status.id)) is not None
         and node.availability is Availability.ACTIVE
@@ -112,7 +127,11 @@ class AutoRestorer:
 
     async def _restore(self, one: LostVolumeGroup) -> None:
         view = self._writer.view
-        node_id = choose_restore_node(view, one.services)
+        restored = _restored_part(view, one, self._clock.now())  # a task needs all of its volumes on one node
+        node_id = choose_restore_node(view, one.services, restored.node_id if restored is not None else None)
+        if node_id is None and restored is not None:
+            message = f"{restored.name} is already on {restored.hostname}, which cannot restore backups or run the services now"
+            raise Refused("volume.unsuitable", message)
         if node_id is None:
             raise NotFound("backup.restic.missing", "restic is not installed on any node that can run the services")
         for copy in one.copies:

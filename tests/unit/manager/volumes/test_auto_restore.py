@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+from types import SimpleNamespace
+
+import pytest
 from msgspec.structs import replace
 
 from stackd.api.agent.volumes import BACKUP_FEATURE
+from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND, Instant
-from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume
 from stackd.engine.state.status import VolumeBackup
-from stackd.manager.volumes.auto_restore import choose_restore_node, find_lost_volumes
+from stackd.manager.volumes.auto_restore import AutoRestorer, choose_restore_node, find_lost_volumes
+from stackd.simulation.loop import run
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, WhenLost
 from tests.support.builders.engine import NO_WAIT, TaskSpec, ToyCluster, settings
 
@@ -49,3 +55,51 @@ def test_all_volumes_of_a_service_are_restored_together_after_the_node_is_lost()
 def test_lost_volume_is_not_restored_without_a_backup_or_opt_in() -> None:
     for cluster in (a_cluster(WhenLost.WAIT), a_cluster(backed_up=False)):
         assert list(find_lost_volumes(cluster.view, Instant(cluster.view.now + 60 * MINUTE))) == []
+
+
+class FlakyBackups:
+    """Fake backups in which the volumes in `errors` fail to restore. A restored volume is used from then on."""
+
+    def __init__(self, cluster, **errors):
+        self.cluster, self.errors, self.restored = cluster, errors, {}
+
+    def target(self, _name, known):
+        return SimpleNamespace(name=known.target)
+
+    async def snapshots(self, _target, _label, _node_id):
+        return ["a"]
+
+    async def restore(self, name, _snapshot, _target, node_id, principal):
+        if name in self.errors:
+            raise self.errors[name]
+        self.cluster.submit(ReleaseVolume(name=name, to=node_id, principal=principal))
+        self.restored[name] = node_id
+        yield ""
+
+    def run_as_new_leader(self):
+        async def lead():
+            clock = SimpleNamespace(now=lambda: self.cluster.view.now + 10 * MINUTE)
+            running = asyncio.create_task(AutoRestorer(self.cluster, self, clock).controller.run())
+            await asyncio.sleep(30)
+            running.cancel()
+
+        run(lead())
+
+
+@pytest.mark.parametrize("is_available", [True, False])
+def test_interrupted_automatic_restore_continues_only_on_the_node_that_has_the_restored_volumes(is_available) -> None:
+    cluster = a_cluster()
+    cluster.join(5)
+    cluster.describe_node(5, features=(BACKUP_FEATURE,))
+    backups = FlakyBackups(cluster, wal=StackdError("backup.repository.failed", "the repository is unreachable"))
+    backups.run_as_new_leader()
+    (node,) = backups.restored.values()
+    cluster.join(0)  # the first choice from now on
+    cluster.describe_node(0, features=(BACKUP_FEATURE,))
+    backups.errors.clear()
+    if not is_available:
+        cluster.drain(int(node.removeprefix("node")))
+    backups.run_as_new_leader()
+    assert backups.restored == ({"data": node, "wal": node} if is_available else {"data": node})
+    if is_available:
+        cluster.until(lambda: node in [task.node_id for task in cluster.running()])
