@@ -73,7 +73,11 @@ class PausedTasks:
             if fault.retry is not Retry.NEVER:
                 return
         self._to_resume.discard(task_id)
-        self._save(self._paused - {task_id})
+        self._paused -= {task_id}
+        try:
+            self._save(self._paused)
+        except OSError as error:  # the other tasks must still be resumed, and resuming this one again is harmless
+            log.warning("failed to save the list of paused tasks: error=%s", error)
 
     def _save(self, paused: frozenset[TaskId]) -> None:
         self._store.save_paused(tuple(sorted(paused)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from types import SimpleNamespace
 from typing import Any
 
@@ -66,6 +67,38 @@ def test_restarted_agent_resumes_tasks_that_a_backup_left_paused() -> None:
         task.engine_up = True
         await asyncio.sleep(1)
         assert (task.is_paused, states.load_paused()) == (False, ())
+        life.cancel()
+
+    run(story())
+
+
+class FillingDisk(MemoryTaskStates):
+    is_full = False
+
+    def save_paused(self, tasks) -> None:
+        if self.is_full and tasks:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        super().save_paused(tasks)
+
+
+@pytest.mark.parametrize("agent_restarts", [False, True])
+def test_all_paused_tasks_are_resumed_although_the_disk_has_filled_up(agent_restarts) -> None:
+    async def story() -> None:
+        states = FillingDisk()
+        runners = {name: SimpleNamespace(controller=Task(), assignment=SimpleNamespace(id=name)) for name in ("t1", "t2")}
+        if agent_restarts:
+            states.save_paused(tuple(runners))
+            for runner in runners.values():
+                await runner.controller.pause()
+            states.is_full = True
+        paused_tasks = PausedTasks(states, runners.get)
+        life = asyncio.create_task(paused_tasks.run())
+        if not agent_restarts:
+            async with paused_tasks.paused(list(runners.values())):
+                states.is_full = True
+        await asyncio.sleep(1)
+        assert ([one.controller.is_paused for one in runners.values()], states.load_paused()) == ([False, False], ())
+        assert not life.done()
         life.cancel()
 
     run(story())
