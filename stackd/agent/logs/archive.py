@@ -92,6 +92,8 @@ class LogArchive:
                 await asyncio.to_thread(self.prune, retention)
             except OSError as error:
                 log.warning("failed to delete old logs: error=%s", error)
+            except Exception:  # a bug in housekeeping must not stop the agent
+                log.exception("failed to delete old logs")
             await wait_event(self._due, min(max(retention.age_ns / 20, SECOND) if retention.age_ns else HOUR, HOUR) / SECOND)
 
     async def add(self, assignment: Assignment, controller: Controller) -> None:

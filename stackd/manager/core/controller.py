@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 
 from stackd.base.errors import StackdError
 from stackd.engine.state.model import Row
@@ -52,8 +53,10 @@ class Controller:
         self._delay_seconds = delay_seconds
         self._due = asyncio.Event()
         self._group: asyncio.TaskGroup
-        self._on_failure: Callable[[str], None]
-        self._faults: FaultLog
+        self._on_failure: Callable[[str], None] = lambda _name: None
+        self._faults = FaultLog(strict=True)
+        self._failed: set[Work] = set()
+        """The `isolated` parts of the latest pass that have failed."""
 
     async def run(self, on_failure: Callable[[str], None] = lambda _name: None, faults: FaultLog | None = None) -> None:
         """Run reconcile passes until cancelled. `on_failure` is called with the controller's name for each failed pass or
@@ -69,9 +72,13 @@ class Controller:
         async with asyncio.TaskGroup() as self._group:
             while True:
                 self._due.clear()
-                if await self._attempt(self.reconcile, f"run the {self.name} controller"):
+                earlier, self._failed = self._failed, set()
+                succeeded = await self._attempt(self.reconcile, f"run the {self.name} controller")
+                for unit in earlier - self._failed:
+                    self._faults.clear(unit)
+                if succeeded:
                     backoff.reset()
-                    await wait_event(self._due, self._interval_seconds)
+                    await wait_event(self._due, self._interval_seconds or (MAX_RETRY_SECONDS if self._failed else None))
                 else:
                     await asyncio.sleep(backoff.next_delay())
 
@@ -85,6 +92,22 @@ class Controller:
             table in self._tables for table, _ in changes.deletes
         ):
             self._due.set()
+
+    @contextmanager
+    def isolated(self, action: str, subject: str) -> Iterator[None]:
+        """Confine an unexpected exception in the block to the object `subject`, so that the reconcile pass goes on with the
+        other objects. `action` completes the sentence "failed to ...".
+
+        The exception is recorded until a pass ends without it. A StackdError propagates.
+        """
+        try:
+            yield
+        except Exception as error:
+            if isinstance(error, StackdError) or ((task := asyncio.current_task()) is not None and task.cancelling()):
+                raise
+            self._on_failure(self.name)
+            self._failed.add(unit := Work("controller", action, subject))
+            self._faults.record(unit, error)
 
     def start_job(self, key: str, job: Callable[[], Awaitable[None]]) -> None:
         """Run slow work in the background, unless a job with this key is running. Call this from `reconcile`.

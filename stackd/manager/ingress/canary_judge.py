@@ -37,7 +37,12 @@ class CanaryJudge:
             self._counts.retain(service.id for service, _, _ in running)
             if not running:
                 return
-            if verdicts := [verdict for one in running if (verdict := self._verdict(*one)) is not None]:
+            verdicts = []
+            for service, rollout, canary in running:
+                with self.controller.isolated(f"judge the canary of service {service.name}", service.name):
+                    if (verdict := self._verdict(service, rollout, canary)) is not None:
+                        verdicts.append(verdict)
+            if verdicts:
                 await self._writer.submit_all(verdicts)
             await wait_event(self._counts.changed, CHECK_SECONDS)
 

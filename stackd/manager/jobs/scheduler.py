@@ -30,7 +30,11 @@ class JobScheduler:
         self.controller = Controller("job-schedules", self._reconcile, (Service,))
 
     async def _reconcile(self) -> None:
-        times = [time for service in self._writer.view.triggered_jobs() if (time := _next_time(service)) is not None]
+        times = []
+        for service in self._writer.view.triggered_jobs():
+            with self.controller.isolated(f"evaluate the schedule of job {service.name}", service.name):
+                if (time := _next_time(service)) is not None:
+                    times.append(time)
         if self._timer is not None:
             self._timer.cancel()
         if not times:

@@ -10,6 +10,7 @@ from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.views import PlanView
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import SentNotification
+from stackd.manager.core.controller import Controller
 from stackd.manager.sources.plan_text import outline
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.notify.message import Notification
@@ -22,16 +23,19 @@ MAX_PLAN_LINES = 12
 News = tuple[Notification, SentNotification]
 
 
-async def with_plans(due: Sequence[News], planner: SourcePlanner | None) -> Sequence[News]:
+async def with_plans(due: Sequence[News], planner: SourcePlanner | None, controller: Controller) -> Sequence[News]:
     """Return the notifications, adding the deployment plan to those that ask for an approval. The plan shows only what a user
-    with the viewer role may see.
+    with the viewer role may see. After an internal error in a plan, which `controller` records, only the plan is left out.
     """
     if planner is None:
         return due
     sources = {news.subject for news, _ in due if news.kind == "approval"}
-    plans = {source: await _plan_of(planner, source) for source in sorted(sources)}
+    plans = {}
+    for source in sorted(sources):
+        with controller.isolated(f"plan the commit of source {source} that awaits approval", source):
+            plans[source] = await _plan_of(planner, source)
     return [
-        (replace(news, plan=_lines(plans[news.subject], news)) if news.kind == "approval" else news, record)
+        (replace(news, plan=_lines(plans.get(news.subject), news)) if news.kind == "approval" else news, record)
         for news, record in due
     ]
 

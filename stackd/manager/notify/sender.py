@@ -153,7 +153,8 @@ class NotificationSender:
             self.controller.wake()  # the severity of a service's problem rises with time, without any change of state
         for channel in self._channels():
             if self._clock.now() >= self._attempts[channel].not_before:
-                await self._notify_channel(channel, topics, unsettled)
+                with self.controller.isolated(f"send the notifications of {label_of(channel)}", label_of(channel)):
+                    await self._notify_channel(channel, topics, unsettled)
 
     def report_plan_error(self, source: str, error: StackdError | None) -> None:
         """Record or clear the error from posting deployment plans on a git source's pull requests. The next reconcile pass
@@ -217,7 +218,7 @@ class NotificationSender:
         target. Return the delivery errors by notification key.
         """
         wanted: defaultdict[str, list[tuple[Notification, str]]] = defaultdict(list)
-        for news, record in await with_plans(found.news, self._planner):
+        for news, record in await with_plans(found.news, self._planner, self.controller):
             for target in self._targets(channel, news, record):
                 if attempts.lacks(target, _key(record)):
                     wanted[target].append((_with_removal(self._view, news, record), _key(record)))

@@ -118,7 +118,8 @@ class AutoRestorer:
             if self._not_before.get(name, now) > now:
                 continue
             try:
-                await self._restore(one)
+                with self.controller.isolated(f"restore volume {name}", name):
+                    await self._restore(one)
             except StackdError as error:
                 self._not_before[name] = after(now, RETRY)
                 log.warning(

@@ -60,9 +60,10 @@ class VolumeBackupScheduler:
             status = view.node_statuses.get(backup.copy.node_id)
             is_there = status is not None and status.state is NodeState.READY
             if is_there and backup.copy.key not in self.controller.jobs and self._target_name(backup) not in self._pruning:
-                due = self._due_at(backup)
-                if due is not None and due <= now and pause_of(view, backup) is None:
-                    found.append(backup)
+                with self.controller.isolated(f"schedule the backup of volume {backup.copy.name}", backup.copy.name):
+                    due = self._due_at(backup)
+                    if due is not None and due <= now and pause_of(view, backup) is None:
+                        found.append(backup)
         running = len(self.controller.jobs) - len(self._pruning)  # a job that only removes old snapshots doesn't count
         return found[: max(0, MAX_CONCURRENT_BACKUPS - running)]
 

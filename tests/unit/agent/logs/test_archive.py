@@ -115,3 +115,23 @@ def test_log_archive_is_pruned_after_a_log_is_added_and_after_the_retention_sett
 
     asyncio.run(story())
     assert kept(archive) == {}
+
+
+def test_unexpected_error_in_pruning_does_not_stop_the_agent_or_later_pruning(archive, monkeypatch):
+    passes = []
+
+    def prune(retention):
+        passes.append(retention)
+        raise KeyError("injected")
+
+    async def story():
+        async with asyncio.timeout(30), asyncio.TaskGroup() as group:
+            running = group.create_task(archive.run())
+            for number in (1, 2):
+                archive.set_retention(LogRetention(age_ns=number * DAY))
+                while len(passes) < number:
+                    await asyncio.sleep(0.01)
+            running.cancel()
+
+    monkeypatch.setattr(archive, "prune", prune)
+    asyncio.run(story())
