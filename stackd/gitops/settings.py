@@ -248,8 +248,9 @@ def _rules(configured: Mapping[str, Any]) -> DeployRules:
 
 
 def _window(configured: Mapping[str, str]) -> DeployWindow:
-    start, end = (time.fromisoformat(configured[key]) for key in ("from", "to"))
-    return DeployWindow(parse_days(configured.get("days", "")), start, end, ZoneInfo(configured.get("time_zone", "UTC")))
+    days, start, end = (configured.get(key, "").strip() for key in ("days", "from", "to"))  # a pattern's `$` allows a newline
+    zone = ZoneInfo(configured.get("time_zone", "UTC"))
+    return DeployWindow(parse_days(days), time.fromisoformat(start), time.fromisoformat(end), zone)
 
 
 @cache

@@ -5,6 +5,15 @@ stream and input is sent in separate unary calls, so any manager can forward bot
 from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
+from stackd.base.errors import Refused
+
+TERMINAL_SIZE_MAX = 2**16 - 1
+
+
+def check_terminal_size(rows: int, columns: int) -> None:
+    """Raise Refused unless a terminal can have this size."""
+    if not (0 <= rows <= TERMINAL_SIZE_MAX and 0 <= columns <= TERMINAL_SIZE_MAX):
+        raise Refused("spec.value.range", f"a terminal has between 0 and {TERMINAL_SIZE_MAX} rows and columns")
 
 
 class ExecRequest(Message, frozen=True, kw_only=True):

@@ -57,6 +57,16 @@ _KINDS: dict[str, type[StackdError]] = {
 encode = msgspec.msgpack.Encoder().encode
 
 
+def encode_request(request: object) -> bytes:
+    """Encode a request that may hold a user's input. Raises StackdError if it has a value that no message can represent."""
+    try:
+        return encode(request)
+    except OverflowError:
+        raise StackdError("spec.value.range", "the request has a number that does not fit in 64 bits") from None
+    except UnicodeError:
+        raise StackdError("spec.value.form", "the request has text that is not valid UTF-8") from None
+
+
 @cache
 def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
     return msgspec.msgpack.Decoder(kind)

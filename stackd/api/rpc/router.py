@@ -131,12 +131,12 @@ class RpcRouter:
 
     async def call(self, method: Unary[Q, A], request: Q, caller: Caller) -> A:
         """Call a unary method and return its response. Raises the call's StackdError, or Unavailable."""
-        response: A = codec.decode(await self.answer(method, codec.encode(request), lambda: caller), method.response)
+        response: A = codec.decode(await self.answer(method, codec.encode_request(request), lambda: caller), method.response)
         return response
 
     async def stream(self, method: Streaming[Q, A], request: Q, caller: Caller) -> AsyncGenerator[A]:
         """Call a streaming RPC method and yield its responses. Raises the call's StackdError, or Unavailable."""
-        async with aclosing(self.answer_stream(method, codec.encode(request), lambda: caller)) as payloads:
+        async with aclosing(self.answer_stream(method, codec.encode_request(request), lambda: caller)) as payloads:
             async for payload in payloads:
                 yield codec.decode(payload, method.response)
 

@@ -128,9 +128,7 @@ class Client(FirstReleaseMethods):
         call = self._live_channel().unary_unary(method.path)
         seconds = self._timeout_seconds or method.timeout_seconds
         try:
-            payload = call(codec.encode(request), timeout=seconds)
-        except OverflowError:
-            raise StackdError("spec.value.range", "the request has a number that does not fit in 64 bits") from None
+            payload = call(codec.encode_request(request), timeout=seconds)
         except grpc.RpcError as exc:
             if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 raise Unavailable("api.timeout", f"the daemon did not respond within {seconds:g} s") from None
@@ -140,7 +138,7 @@ class Client(FirstReleaseMethods):
 
     def stream(self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]:
         """Call a streaming method and return an iterator over its responses, which raises the daemon's StackdError."""
-        call = self._live_channel().unary_stream(method.path)(codec.encode(request))
+        call = self._live_channel().unary_stream(method.path)(codec.encode_request(request))
         return ResponseStream(call, method.response, self._error)
 
     def _live_channel(self) -> Any:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import math
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -35,7 +36,10 @@ class DurationType(click.ParamType):  # type: ignore[type-arg]  # generic only s
             return Duration(0)
         if not _DURATION.fullmatch(text):
             self.fail(f"{text!r} is not a duration such as 30s, 1m30s or 500ms", param, ctx)
-        return Duration(round(sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text))))
+        nanoseconds = sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text))
+        if math.isinf(nanoseconds):
+            self.fail("the duration is too long", param, ctx)
+        return Duration(round(nanoseconds))
 
 
 DURATION = DurationType()

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.api.control.exec import EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest
+from stackd.api.control.exec import EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest, check_terminal_size
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import StackdError
@@ -127,6 +127,7 @@ class ExecInstances:
 
     async def resize(self, calls: RpcRouter, caller: Caller, exec_id: str, rows: int, columns: int) -> None:
         """Resize the terminal. Clients send the size right after the start request, so the command may not be running yet."""
+        check_terminal_size(rows, columns)
         instance = self._instances[exec_id]
         instance.size = rows, columns
         if instance.session:

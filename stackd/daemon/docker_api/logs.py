@@ -12,7 +12,7 @@ from urllib.parse import quote_plus
 from stackd.api.control.service import LogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.errors import StackdError
-from stackd.base.numbers import whole_number
+from stackd.base.numbers import INT64_MAX, whole_number
 from stackd.docker_api.request import DockerApiRequest
 from stackd.http.messages import HttpError
 
@@ -69,9 +69,8 @@ def logs_request(name: str, request: DockerApiRequest) -> LogsRequest:
     if tail != "all" and whole_number(tail) is None:
         raise HttpError(400, f'invalid tail "{tail}": must be a number or "all"')
     lines = -1 if tail == "all" else int(tail)
-    return LogsRequest(
-        name=name, follow=request.is_true("follow"), tail=lines, since_ns=request.timestamp("since"), blocks=True, by_id=True
-    )
+    since = min(request.timestamp("since"), INT64_MAX)
+    return LogsRequest(name=name, follow=request.is_true("follow"), tail=lines, since_ns=since, blocks=True, by_id=True)
 
 
 def parse_log_format(request: DockerApiRequest, inspected: Mapping[str, Any]) -> LogFormat:

@@ -8,7 +8,7 @@ from contextlib import aclosing
 
 from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE, CommandInput, CommandRequest
 from stackd.api.agent.task_request import read_request
-from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest
+from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest, check_terminal_size
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
@@ -44,6 +44,7 @@ class ExecHandlers:
     async def run(self, request: ExecRequest, caller: Caller) -> AsyncIterator[ExecPiece]:
         if not request.request and not (request.command and request.command[0]):
             raise Refused("exec.command", "no command was given")
+        check_terminal_size(request.rows, request.columns)
         action = read_request(request.request).audit_text if request.request else f"exec of {request.command[0]}"
         task = self._task(request.name)
         status = self._view.node_statuses.get(task.node_id)
@@ -99,6 +100,7 @@ class ExecHandlers:
         commands, running, principal = self._open.get(request.session, (None, None, None))
         if commands is None or running is None or principal != caller.principal:
             raise NotFound("exec.over", "the command has already exited")
+        check_terminal_size(request.rows, request.columns)
         await commands.send(
             running, CommandInput(data=request.data, end=request.end, rows=request.rows, columns=request.columns)
         )

@@ -13,11 +13,11 @@ from contextlib import aclosing
 
 from stackd.api.agent.messages import CommandRequest
 from stackd.api.agent.task_request import HEAD
-from stackd.api.control.exec import ExecPiece
+from stackd.api.control.exec import ExecPiece, check_terminal_size
 from stackd.api.control.runs import NOTICE, RUN_COMMAND, RunCommandRequest
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
-from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import Duration
 from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff, StopRun
 from stackd.engine.slots.slots import spec_of
@@ -38,8 +38,6 @@ log = logging.getLogger(__name__)
 NAME_LENGTH = 52
 """Length to which a service's name is cut in the name of a one-off job, so that this fits into a DNS label."""
 
-TERMINAL_SIZE_MAX = 2**16 - 1
-
 
 class OneOffHandlers:
     """RPC handler for one-off commands. Their input arrives through `execs`, like that of `stackd exec`."""
@@ -51,8 +49,7 @@ class OneOffHandlers:
 
     @handles(RUN_COMMAND)
     async def run(self, request: RunCommandRequest, caller: Caller) -> AsyncIterator[ExecPiece]:
-        if not (0 <= request.rows <= TERMINAL_SIZE_MAX and 0 <= request.columns <= TERMINAL_SIZE_MAX):
-            raise Refused("spec.value.range", f"a terminal has at most {TERMINAL_SIZE_MAX} rows and columns")
+        check_terminal_size(request.rows, request.columns)
         origin = find_service(self._writer.view, request.name)
         name = f"{origin.name[:NAME_LENGTH]}-run-{secrets.token_hex(3)}"
         needs_stop = not request.detached

@@ -132,3 +132,10 @@ def test_rules_in_stackd_yaml_for_an_unknown_stack_or_directory_cause_a_warning(
 def test_on_failure_setting_enables_rollback_of_a_failed_commit() -> None:
     assert read_settings(b"on_failure: revert").reverts
     assert not read_settings(b"on_failure: keep").reverts
+
+
+@pytest.mark.parametrize("key", ["days", "from", "to"])
+def test_value_of_a_deploy_window_may_be_a_block_scalar_that_ends_with_a_newline(key: str) -> None:
+    window = {"days": "mon-fri", "from": "09:00", "to": "17:00"}
+    plain, block = (json.dumps({"windows": [one]}).encode() for one in (window, window | {key: f"{window[key]}\n"}))
+    assert read_settings(block) == read_settings(plain)

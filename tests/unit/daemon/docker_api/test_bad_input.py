@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from stackd.daemon.docker_api.router import BODY_BYTES
+from tests.support.builders.live_manager import a_log_line
 from tests.support.fakes.docker_socket import SECONDS, SHOP, DockerHost, FakeDockerEngine, with_docker
 from tests.support.fakes.exec_node import FakeExecNode, exec_helper_pids
 from tests.support.hosts.shared_state import command_lines
@@ -159,3 +160,30 @@ def _is_below(now: tuple[int, int], before: tuple[int, int]) -> bool:
 def _is_running(number: str) -> bool:
     """Return True if a `sleep` process with this argument is running."""
     return f"sleep\0{number}\0".encode() in command_lines().values()
+
+
+@pytest.mark.parametrize("size", [[-1, 80], [24, 2**16], [2**64, 80]])
+def test_terminal_size_of_an_exec_has_a_range(size: list[int]) -> None:
+    async def scenario(host: DockerHost) -> None:
+        async def post(path: str, **body: object) -> tuple[int, bytes]:
+            data = json.dumps(body).encode()
+            return await host.request(f"POST /v1.41{path} HTTP/1.1\nContent-Length: {len(data)}", data)
+
+        async with a_task(host) as task:
+            made = json.loads((await post(f"/containers/{task}/exec", Cmd=["true"], Tty=True))[1])["Id"]
+            assert (await post(f"/exec/{made}/start", ConsoleSize=size))[0] == 400
+            assert (await post(f"/exec/{made}/resize?h={size[0]}&w={size[1]}"))[0] == 400
+
+    with_docker(scenario)
+
+
+def test_logs_since_a_time_in_the_far_future_are_empty(caplog: pytest.LogCaptureFixture) -> None:
+    async def scenario(host: DockerHost) -> None:
+        async with a_task(host):
+            host.manager.logs.lines[host.manager.tasks()[0].id] = [a_log_line(1, b"x")]
+            milliseconds = 1_800_000_000_000
+            answer = await host.request(f"GET /v1.41/services/shop_web/logs?stdout=1&since={milliseconds} HTTP/1.1")
+            assert answer == (200, b"0\r\n\r\n"), "a complete chunked body without data"
+
+    with_docker(scenario)
+    assert [record.getMessage() for record in caplog.records if record.levelname == "ERROR"] == []
