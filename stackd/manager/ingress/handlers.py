@@ -6,7 +6,9 @@ from __future__ import annotations
 
 import base64
 import re
+import ssl
 from collections.abc import Callable
+from urllib.parse import urlsplit
 
 import msgspec
 
@@ -25,6 +27,7 @@ from stackd.ingress.dns_hook import hook_problem
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.ingress.certificates import ROOT
 from stackd.manager.ingress.key_labels import ACCOUNT, EXTERNAL_ACCOUNT
+from stackd.util.http import tls_context
 
 
 def ingress_changes(request: IngressRequest | None) -> IngressChanges | None:
@@ -75,12 +78,14 @@ def _updated_account(request: ClusterRequest, known: Acme | None, sealer: Secret
             )
         return known
     directory = request.acme_directory or LETS_ENCRYPT
-    if not directory.startswith("https://"):
+    if not (_is_https_url(directory) or (known is not None and known.directory == directory)):
         raise Refused(
             "names.authority.bad", f"{directory} is not an https URL", hint="use the directory URL of the ACME server"
         )
     if "@" not in request.acme_email:
         raise Refused("names.authority.bad", f'invalid email address "{request.acme_email}"', hint="ops@example.com")
+    if request.acme_roots and (known is None or known.roots != request.acme_roots):
+        _check_roots(request.acme_roots)
     if known is not None and known.directory == directory:
         return msgspec.structs.replace(known, email=request.acme_email, roots=request.acme_roots or known.roots)
     key = sealer.seal_blob(new_key(), ACCOUNT)
@@ -94,6 +99,23 @@ def _updated_account(request: ClusterRequest, known: Acme | None, sealer: Secret
         eab_key_id="",
         sealed_eab_key=b"",
     )
+
+
+def _is_https_url(text: str) -> bool:
+    try:
+        parts = urlsplit(text)
+        return text.startswith("https://") and bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        return False
+
+
+def _check_roots(pem: bytes) -> None:
+    """Raise Refused unless the ACME client can load these root certificates."""
+    try:
+        tls_context(pem.decode("ascii"))
+    except (ssl.SSLError, ValueError):
+        hint = "pass `--acme-roots` a file that contains only certificates in PEM format"
+        raise Refused("names.authority.bad", "cannot read the root certificates of the ACME server", hint=hint) from None
 
 
 def _with_external_account(acme: Acme, request: ClusterRequest, sealer: SecretSealer) -> Acme:
