@@ -110,16 +110,16 @@ class PullRequestPlans:
         for known in (progress.inputs, progress.reports):
             for number in known.keys() - pulls.keys():
                 del known[number]
-        errors = []
+        errors: list[Exception] = []
         for pull in pulls.values():
             try:
                 await self._update_one(client, source, settings.pull_requests, pull, progress)
             except RateLimited:
                 raise
-            except StackdError as error:  # a locked pull request must not block the others
+            except Exception as error:  # a locked pull request, or a bug that one triggers, must not block the others
                 errors.append(error)
         if errors:
-            raise errors[0]
+            raise min(errors, key=lambda error: isinstance(error, StackdError))  # an internal error first
 
     async def _update_one(self, client: ForgeClient, source: Source, mode: str, pull: PullRequest, progress: _Progress) -> None:
         view = self._writer.view

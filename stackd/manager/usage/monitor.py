@@ -63,9 +63,13 @@ class UsageMonitor:
                         samples[task_of_sample.service_id].append(self._from_start_if_new(sample))
                 self._reports[node_id] = report
 
+        async def poll_isolated(node_id: NodeId) -> None:
+            with self.controller.isolated(f"collect the resource usage of node {node_id}", node_id):
+                await poll_node(node_id)
+
         async with asyncio.TaskGroup() as group:
             for node in list(view.nodes.values()):
-                group.create_task(poll_node(node.id))
+                group.create_task(poll_isolated(node.id))
                 await asyncio.sleep(0)  # a large cluster's tasks are counted a node at a time
         self._times.append(now := self._writer.now)
         while now - self._times[0] > HOUR:

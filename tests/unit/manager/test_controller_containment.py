@@ -30,6 +30,7 @@ from tests.support.builders.engine import settings
 from tests.support.builders.jobs import scheduled
 from tests.support.builders.live_manager import ANN, at_once, play
 from tests.unit.manager.notify.test_sender import lose_node, play_with_targets
+from tests.unit.manager.usage import test_monitor
 from tests.unit.manager.volumes import test_auto_restore, test_backup_scheduler
 
 
@@ -170,3 +171,11 @@ def test_error_during_the_cleanup_for_one_object_does_not_swallow_the_controller
 
     controller = Controller("one", reconcile)
     run(main())
+
+
+def test_usage_of_the_other_nodes_is_recorded(monkeypatch):
+    leader = test_monitor.Leader()
+    monkeypatch.setattr(leader.monitor.controller, "_faults", FaultLog())
+    break_for(monkeypatch, test_monitor.Node, "query_usage", lambda node: node.id == "node1")
+    leader.poll()
+    assert [point.memory_bytes for point in leader.points()] == [1000]

@@ -100,6 +100,22 @@ def test_failure_to_post_plans_on_pull_requests_is_shown_in_the_status_until_it_
         play(story)
 
 
+def test_internal_error_for_one_pull_request_does_not_block_the_others() -> None:
+    async def story(manager) -> None:
+        credentials = seal_credentials(Credentials(token=TOKEN), "main", manager.key)
+        source = await PlannedSource(manager).add(f"{forge.address}/acme/old.git", credentials=credentials)
+        await source.push({".stackd.yaml": "{pull_requests: {plan: status}, commit_status: {forge: github}}", "a.yaml": app()})
+        forge.open(1, "change", "1" * 40)
+        forge.open(2, "main", "2" * 40, fork=True)
+        plans = PullRequestPlans(manager.writer, manager.key, VirtualClock(), None, lambda *_: None, at_once)
+        with pytest.raises(AttributeError):  # there is no planner, which only the fork doesn't need
+            await plans.update(manager.view.sources["main"], manager.view.source_statuses["main"].outlets)
+        assert list(forge.statuses) == ["2" * 40]
+
+    with forge_server("github") as forge:
+        play(story)
+
+
 def client_of(forge) -> ForgeClient:
     return ForgeClient(repository_api(Forge(forge.kind), f"{forge.address}/acme/old", TOKEN))
 
