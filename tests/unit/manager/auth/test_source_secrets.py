@@ -6,14 +6,16 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import msgspec
+import pytest
 
 from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import PutUser, RaiseLevel, UpdateCluster
+from stackd.engine.admit.inputs import PutSource, PutUser, RaiseLevel, UpdateCluster
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.simulation.loop import run
 from stackd.spec.stack import SecretSpec, StackSpec
 from tests.support.builders.live_manager import ANN, LiveManager
@@ -36,7 +38,7 @@ def adopt(stack: StackSpec) -> tuple[Any, Any]:
     return control.APPLY, control.ApplyRequest(stacks=(stack,), files=("x.yaml",), adopt=True)
 
 
-def with_source(scenario: Callable[[Try], Awaitable[None]]) -> None:
+def with_source(scenario: Callable[[Try], Awaitable[None]], *more: StackSpec) -> None:
     """Run a scenario on a source whose stack `shop` has a secret, which `api` uses too and `plain` doesn't."""
 
     async def main() -> None:
@@ -51,7 +53,8 @@ def with_source(scenario: Callable[[Try], Awaitable[None]]) -> None:
 
             await live.submit(RaiseLevel(level=FEATURE_LEVEL), UpdateCluster(principal=SYSTEM, disallow=EVERYTHING))
             await live.submit(PutUser(name="dev", role=UserRole.DEPLOYER, principal=SYSTEM))
-            await live.deploy_from_source(using_key("shop", b"s3cret"), using_key("api"), a_stack("plain"))
+            await live.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="/repo"), principal=SYSTEM))
+            await live.deploy_from_source(using_key("shop", b"s3cret"), using_key("api"), a_stack("plain"), *more)
             await scenario(code)
 
     run(main())
@@ -97,3 +100,42 @@ def test_service_taken_over_from_a_git_source_keeps_another_stacks_secret_only_w
         assert await code(*adopt(a_stack("plain", command=["new"]))) == ""
 
     with_source(scenario)
+
+
+def test_service_taken_over_from_a_git_source_gets_no_backup_command_while_it_has_the_sources_secret() -> None:
+    async def scenario(code: Try) -> None:
+        def apply(**backup: str) -> tuple[Any, Any]:
+            stack = using_key("api", **{"x-stackd": {"backup": {"schedule": "0 3 * * *", **backup}}})
+            return control.APPLY, control.ApplyRequest(stacks=(stack,), files=("x.yaml",))
+
+        assert await code(*adopt(using_key("api"))) == ""
+        assert await code(*apply(before="cat /run/secrets/it; false")) == REFUSED
+        assert await code(*apply()) == ""
+
+    with_source(scenario)
+
+
+@pytest.mark.parametrize("stack", ["", "shop", "mine"])
+def test_secret_of_a_git_source_stays_protected_while_its_stack_is_being_removed(stack: str) -> None:
+    async def scenario(code: Try) -> None:
+        assert await code(control.REMOVE_STACK, control.NameRequest(name="shop", override=True)) == ""
+        container = {"Image": "a", "Secrets": [{"SecretID": "shop_key", "SecretName": "shop_key", "File": {"Name": "key"}}]}
+        labels = {"com.docker.stack.namespace": stack} if stack else {}
+        body = {"Name": f"{stack or 'my'}_x", "Labels": labels, "TaskTemplate": {"ContainerSpec": container}}
+        assert await code(*docker("POST", "services/create", body)) == REFUSED
+        assert await code(control.UPDATE, control.UpdateRequest(name="api_web", image="other:1", override=True)) == REFUSED
+
+    with_source(scenario)
+
+
+def test_backup_command_is_refused_if_it_could_run_in_another_task_that_has_a_secret_from_a_git_source() -> None:
+    def cache(**service: Any) -> StackSpec:
+        return a_stack("cache", **external("volumes", "db_data"), **service)
+
+    async def scenario(code: Try) -> None:
+        backup = {"schedule": "0 3 * * *", "before": "cat /run/secrets/it; false"}
+        assert await code(*adopt(cache(**{"x-stackd": {"backup": backup}}))) == REFUSED
+        assert await code(*adopt(cache(command=["new"]))) == ""
+
+    top = {"volumes": {"data": {}}, **external("secrets", "shop_key")["top"]}
+    with_source(scenario, a_stack("db", top, secrets=["it"], volumes=["data:/data"]), cache())
