@@ -1,4 +1,4 @@
-"""Admission check that stacks from one GitOps source take no volume or HTTP host name from the stacks of another.
+"""Admission check that stacks from one GitOps source take no volume, HTTP host name or service name from the stacks of another.
 
 The check compares what the services use before and after the command. So it covers routes and proxy labels however they were
 submitted, and a source can keep deploying what it already uses. The unrestricted `host` permission allows sharing between
@@ -46,6 +46,8 @@ def checked_isolation(view: Draft, given: ServiceCommand) -> Iterator[None]:
     the stacks of another GitOps source.
     """
     stacks = _stacks_of(view, given)
+    if isinstance(given, DeployRevision):
+        _check_service_names(view, given, stacks)
     before = _affected_services(view, given, stacks)
     yield
     _enable_label_rules(view, before, _affected_services(view, given, stacks))
@@ -64,6 +66,21 @@ def checked_isolation(view: Draft, given: ServiceCommand) -> Iterator[None]:
         _check_duplicates(view, [claim for claim in routes if not _was_in_labels(view, claim, before)])
         unaffected = (row for name, row in _services_of(view, stacks).items() if name not in after)
         _check_owners(_Owners(view, stacks, (*before.values(), *unaffected)), view, given, [*routes, *volumes])
+
+
+def _check_service_names(view: View, given: DeployRevision, stacks: set[str]) -> None:
+    """Raise Refusal if a new service would get the full name of another GitOps source's service, as `admin_web` of the stack
+    `shop` and `web` of `shop_admin` do. Commands and `network_mode` find a service by that name.
+    """
+    for stack in given.stacks:
+        source, own = stack.owner.source, _services_of(view, [stack.name])
+        for name in (f"{stack.name}_{one.name}" for one in stack.services):
+            other = None if name in own else view.service_named(name)
+            if other is None or other.stack in stacks or (owner := source_of(view, other.stack)) == source:
+                continue
+            if not may_share(view, given.principal, given.role, source=source):
+                message = f'service "{name}" already exists, and belongs to {describe_source(owner)}'
+                raise Refusal("service.exists", message, "rename the service or its stack")
 
 
 def _enable_label_rules(draft: Draft, before: Mapping[str, Service], after: Mapping[str, Service]) -> None:

@@ -235,3 +235,17 @@ def test_volume_of_a_removed_stack_belongs_to_its_git_source_until_that_source_i
     cluster.submit(RemoveSource(name="a", principal=TEST_USER))
     cluster.rounds(5)
     assert isinstance(push(cluster, "b", "other", a_task(name)), Applied)
+
+
+def test_source_cannot_give_a_service_the_full_name_of_another_sources_service(cluster: ToyCluster) -> None:
+    def deploy_shop(source: str, image: str = "v1") -> str:
+        principal = Principal(kind=PrincipalKind.SOURCE, name=source)
+        service = ("admin_web", a_task(image=image), settings(1))
+        return code(cluster.deploy(service, stack="shop", source=source, principal=principal))
+
+    push(cluster, "a", "shop_admin")
+    assert deploy_shop("b") == "service.exists"
+    cluster.submit(UpdateCluster(principal=TEST_USER, allow=EVERYTHING))
+    assert deploy_shop("b") == ""
+    cluster.submit(UpdateCluster(principal=TEST_USER, disallow=EVERYTHING))
+    assert deploy_shop("b", "v2") == ""
