@@ -55,6 +55,8 @@ class Caller(Record):
     """The stacks that the user is limited to, if any."""
     expires_at: Instant = Instant(0)
     """The end of the user certificate's validity, or 0 if this manager has not seen the certificate."""
+    root: str = ""
+    """The key ID of the root CA that signed the user certificate, or "" if this manager has not seen the certificate."""
 
     @property
     def sees_values(self) -> bool:

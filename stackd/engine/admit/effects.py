@@ -24,8 +24,13 @@ from stackd.engine.admit.inputs import (
     CreateService,
     DeployRevision,
     Input,
+    PutSource,
+    PutUser,
+    RemoveUser,
+    RotateRoot,
     SetImages,
     SetSpec,
+    UpdateCluster,
     UpdateFile,
 )
 from stackd.engine.admit.objects import find_object
@@ -45,13 +50,14 @@ from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
 
 _WITH_EFFECTS = (DeployRevision, SetSpec, CreateService, CreateFile, UpdateFile, CreateNetwork, SetImages)
+_ACCESS_CHANGES = (PutUser, RemoveUser, PutSource, UpdateCluster, RotateRoot)
 
 
 def with_checked_effects(draft: Draft, given: Input, apply: Callable[[], Applied]) -> Applied:
     """Apply a command, then raise Refusal if its sender lacks the rights for one of its effects."""
     principal: Principal = getattr(given, "principal", SYSTEM)
-    if isinstance(given, _WITH_EFFECTS) and principal.kind is PrincipalKind.CERTIFICATE and principal.name not in draft.users:
-        raise Refusal("api.access.denied", f"user {principal.name} was removed while the request was waiting")
+    if principal.kind is PrincipalKind.CERTIFICATE:
+        _check_not_revoked(draft, principal.name, given)
     limit, savepoint = limit_of(draft, principal), draft.savepoint()
     applied = _with_checked_host_access(draft, given, apply)
     if limit is not None:
@@ -59,6 +65,17 @@ def with_checked_effects(draft: Draft, given: Input, apply: Callable[[], Applied
     if principal != SYSTEM and has_limited_images(draft):
         check_image_users(draft, draft.changes_since(savepoint))
     return applied
+
+
+def _check_not_revoked(view: View, name: str, given: Input) -> None:
+    """Raise Refusal if a user has lost the right to a command since it was authorized. An admin's waiting request could
+    otherwise add the admin again.
+    """
+    user = view.users.get(name)
+    if user is None and isinstance(given, (*_WITH_EFFECTS, *_ACCESS_CHANGES)):
+        raise Refusal("api.access.denied", f"user {name} was removed while the request was waiting")
+    if user is not None and user.role is not UserRole.ADMIN and isinstance(given, _ACCESS_CHANGES):
+        raise Refusal("api.access.denied", f"user {name} lost the role admin while the request was waiting")
 
 
 def _with_checked_host_access(view: View, given: Input, apply: Callable[[], Applied]) -> Applied:
@@ -191,14 +208,14 @@ class _Effects:
 
     def images(self, names: Iterable[str]) -> None:
         """Check that a caller who pushes or removes images is allowed the host resources and privileges of all services that
-        run those images.
+        run or mount those images.
 
         An image that a service would roll back to counts too.
         """
         for name in dict.fromkeys(names):
             keys = _image_keys(name)
             specs = self._specs(whole=True)
-            users = (one for one in specs if keys & {*_image_keys(one.spec.container.image), one.spec.container.digest})
+            users = (one for one in specs if keys & _used_image_keys(one.spec))
             self._require(f'change the image "{name}"', users, with_node_files=False)
 
     def network(self, spec: NetworkSpec) -> None:
@@ -247,6 +264,13 @@ def _volumes(spec: TaskSpec, service: str, service_id: str, *, writable: bool = 
     """Return the names of a service's volumes. They may contain templates that only a node can expand."""
     named = (mount for mount in spec.container.mounts if mount.type is MountType.VOLUME and mount.source)
     return {expand_volume_name(mount.source, service, service_id) for mount in named if not (writable and mount.read_only)}
+
+
+def _used_image_keys(spec: TaskSpec) -> set[str]:
+    """Return the names and digests by which a node may look up the images that a task runs or mounts."""
+    container = spec.container
+    mounted = (mount.source for mount in container.mounts if mount.type is MountType.IMAGE)
+    return {container.digest}.union(*map(_image_keys, (container.image, *mounted)))
 
 
 def _image_keys(reference: str) -> set[str]:

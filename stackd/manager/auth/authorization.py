@@ -3,7 +3,8 @@
 A certificate identifies the caller and can only narrow its permissions. A node must be a cluster member, and both its stored
 role and its certificate's role must match the method. A user must have a user record, and both the record's role and the
 certificate's role must be sufficient. When a manager forwards a call, the original caller is checked. Removing a user or
-lowering a user's role ends all of that user's open streams immediately, and so does the expiry of the certificate.
+lowering a user's role ends all of that user's open streams immediately, and so do the expiry of the certificate and the
+replacement of its root.
 
 A user who is limited to some stacks may call only the methods that declare a scope (`api.rpc.scope`).
 """
@@ -23,9 +24,9 @@ from stackd.api.rpc.scope import Targets
 from stackd.api.transport.mtls import USER_STREAMS_LIMIT, Peer
 from stackd.base.errors import Refused, Unavailable
 from stackd.base.ids import NodeId
-from stackd.base.time import SECOND, Instant
+from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.engine.state.limited_access import LimitedAccess, limit_of
-from stackd.engine.state.model import Node, User
+from stackd.engine.state.model import CertificateAuthority, Node, User
 from stackd.engine.state.store import Changes
 from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
@@ -40,6 +41,11 @@ log = logging.getLogger(__name__)
 MAX_STREAMS_PER_USER = 64
 """Maximum number of open streams per user. Each `--follow` and each waiting command holds one."""
 
+OLD_ROOT_GRACE = MINUTE
+"""Time after a root rotation for which a certificate of the old root can still make unary calls on an open connection. A small
+cluster may finish the rotation before `stackd cluster ca rotate` has replaced its own context.
+"""
+
 
 class Authorizer:
     """Authorizes the RPCs of remote users and nodes. Call `notice` with each applied Raft log entry, so that open streams end
@@ -52,6 +58,8 @@ class Authorizer:
         self._streams: list[Principal] = []
         """The caller of each open RPC stream."""
         self._guarded: dict[asyncio.Timeout, tuple[Caller, AnyMethod]] = {}
+        self._is_rotating = False
+        self._old_root_until = 0
 
     def identify(self, peer: Peer, claimed: Caller | None = None) -> Caller:
         """Identify the caller from its certificate. `claimed` is the original caller of a call that a manager forwards.
@@ -64,7 +72,9 @@ class Authorizer:
             self._check_manager(peer)
             role, address = self._effective_role(claimed.principal, claimed.role), claimed.address or peer.address
             limit = self._current_limit(claimed.principal, was_limited=claimed.limit is not None)
-            return msgspec.structs.replace(claimed, role=role, address=address, carried=True, limit=limit, expires_at=0)
+            return msgspec.structs.replace(
+                claimed, role=role, address=address, carried=True, limit=limit, expires_at=0, root=""
+            )
         match identity:
             case NodeIdentity():
                 node = Principal(kind=PrincipalKind.NODE, name=identity.node_id)
@@ -80,6 +90,7 @@ class Authorizer:
                     generation=generation,
                     limit=self._current_limit(user, was_limited=identity.is_limited),
                     expires_at=peer.presented.not_after,
+                    root=peer.presented.issuer_key,
                 )
             case other:
                 assert_never(other)
@@ -168,9 +179,13 @@ class Authorizer:
 
     def notice(self, changes: Changes) -> None:
         """End the open streams whose caller lost permission in an applied Raft log entry."""
-        touched = any(isinstance(row, Node | User) for row in changes.puts)
+        touched = any(isinstance(row, Node | User | CertificateAuthority) for row in changes.puts)
         if not touched and not any(table in ("nodes", "users") for table, _ in changes.deletes):
             return
+        authority, was_rotating = self._view().authority, self._is_rotating
+        self._is_rotating = authority is not None and authority.rotation is not None
+        if was_rotating and not self._is_rotating:
+            self._old_root_until = self._now() + OLD_ROOT_GRACE
         for limit, (caller, method) in tuple(self._guarded.items()):
             if not limit.expired() and not self._has_kept_access(caller, method):
                 log.warning("permission revoked, closing stream: who=%s method=%s", caller.principal, method.name)
@@ -214,6 +229,7 @@ class Authorizer:
                 if caller.generation not in (0, generation_of(user)):
                     message = f"this certificate or session was revoked when user {principal.name} was removed"
                     raise _denied(message, "ask a cluster admin for a new certificate or session")
+                self._check_root(caller, method)
                 if method.nodes is not None:
                     raise _denied(f"only nodes may call {method.name}, and {principal.name} is not a node")
                 if not (role := self._effective_role(principal, caller.role)).allows(method.needs):
@@ -237,6 +253,15 @@ class Authorizer:
                 raise _denied(f"{principal} is an internal identity and cannot call the API")
             case other:
                 assert_never(other)
+
+    def _check_root(self, caller: Caller, method: AnyMethod) -> None:
+        """Raise Refused if a rotation has replaced the root of a user's certificate. TLS checks that only when it connects."""
+        authority = self._view().authority
+        if authority is None or authority.rotation is not None or caller.root in ("", authority.issuer):
+            return
+        if method.stream or self._now() >= self._old_root_until:
+            message = f"the certificate of {caller.principal.name} was revoked when the root certificate was rotated"
+            raise _denied(message, "ask a cluster admin for a new certificate")
 
     def _check_streams(self, principal: Principal) -> None:
         """Raise Refused if a user has too many streams, so that a script cannot use up the capacity that nodes need."""

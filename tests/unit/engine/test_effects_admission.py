@@ -156,6 +156,12 @@ def test_deployer_cannot_push_an_image_that_a_privileged_service_would_roll_back
     assert isinstance(push("agent:latest")(cluster, plain(), ANN), Rejected)
 
 
+def test_deployer_cannot_push_an_image_that_a_privileged_service_mounts(cluster: ToyCluster) -> None:
+    deploy(cluster, ROOT, plain(privileged=True, mounts=(Mount(type=MountType.IMAGE, source="tools", target="/bin"),)))
+    assert isinstance(push("tools:latest")(cluster, plain(), ANN), Rejected)
+    assert isinstance(push("tools:2")(cluster, plain(), ANN), Applied)
+
+
 def test_content_update_by_an_admin_with_a_deployer_certificate_is_refused(cluster: ToyCluster) -> None:
     deploy(cluster, ROOT, an_agent(privileged=True))
     command = UpdateFile(kind=ExternalKind.CONFIG, file=staged(cluster, b"new"), principal=ROOT, role=UserRole.DEPLOYER)

@@ -6,19 +6,23 @@ import asyncio
 from collections.abc import AsyncGenerator
 from typing import Any
 
+import msgspec
 import pytest
 
 from stackd.api.control.service import EVENTS, STATUS
 from stackd.api.transport.mtls import Peer
 from stackd.base.errors import Refused
 from stackd.base.time import DAY, MINUTE, SECOND, Instant
+from stackd.engine.admit.inputs import PutUser, Rejected, RemoveUser
 from stackd.engine.state.model import User
-from stackd.engine.state.values import Role, UserRole
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, Role, RootRotation, UserRole
+from stackd.manager.auth.authorization import OLD_ROOT_GRACE, Authorizer
 from stackd.security.authority import BACKDATED_NS
 from stackd.security.identity import CertificateInfo, UserIdentity
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.web.logs import follow_logs
 from stackd.web.updates import follow_updates
+from tests.support.builders.engine import ToyCluster
 from tests.support.builders.live_manager import a_log_line
 from tests.support.fakes.remote_users import RemoteUsers, with_users
 from tests.unit.manager.auth.test_authorization import State, node
@@ -28,9 +32,9 @@ NOW = Instant(1000 * DAY)
 REMOVED_OR_DEMOTED = pytest.mark.parametrize("role", [None, UserRole.DEPLOYER], ids=["removed", "demoted"])
 
 
-def bob(generation: int = 0, issued_at: int = NOW) -> Peer:
+def bob(generation: int = 0, issued_at: int = NOW, root: str = "k") -> Peer:
     identity, start = UserIdentity("bob", UserRole.ADMIN, "c1", generation), Instant(issued_at - BACKDATED_NS)
-    return Peer(CertificateInfo(identity, serial=1, not_before=start, not_after=NOW, issuer_key="k"), "10.0.0.1")
+    return Peer(CertificateInfo(identity, serial=1, not_before=start, not_after=NOW, issuer_key=root), "10.0.0.1")
 
 
 def record(generation: int) -> User:
@@ -78,6 +82,37 @@ def test_revocation_is_applied_while_an_earlier_one_is_still_closing_the_stream(
 
     with pytest.raises(Refused, match="revoked"):
         asyncio.run(stream())
+
+
+@REMOVED_OR_DEMOTED
+def test_admin_cannot_undo_a_revocation_with_a_request_that_was_already_waiting(role: UserRole | None) -> None:
+    cluster, sender = ToyCluster(), Principal(kind=PrincipalKind.CERTIFICATE, name="bob")
+    cluster.submit(PutUser(name="bob", role=UserRole.ADMIN, principal=SYSTEM))
+    cluster.submit(PutUser(name="bob", role=role, principal=SYSTEM) if role else RemoveUser(name="bob", principal=SYSTEM))
+    for name in ("bob", "bob2"):
+        reply = cluster.submit(PutUser(name=name, role=UserRole.ADMIN, principal=sender))
+        assert isinstance(reply, Rejected)
+        assert reply.code == "api.access.denied"
+
+
+def test_end_of_a_root_rotation_revokes_certificates_on_connections_that_are_still_open() -> None:
+    state, now = State(), Instant(NOW - DAY)
+    state.access = Authorizer(lambda: state.store.view, lambda: now)
+    authority = state.store.view.authority
+    rotation = RootRotation(root_pem=b"", sealed_key=b"", crossed_pem=b"", issuer="new", started_at=now)
+    state.write(record(7), msgspec.structs.replace(authority, rotation=rotation))
+
+    async def stream() -> None:
+        async with asyncio.timeout(5), state.access.scope(state.caller(bob(7), EVENTS), EVENTS):
+            state.write(msgspec.structs.replace(authority, issuer="new"))
+            await asyncio.Event().wait()
+
+    with pytest.raises(Refused, match="revoked"):
+        asyncio.run(stream())
+    assert state.allows(bob(7), STATUS)  # `stackd cluster ca rotate` may still be replacing its context
+    now = Instant(now + OLD_ROOT_GRACE)
+    assert not state.allows(bob(7), STATUS)
+    assert state.allows(bob(7, root="new"), EVENTS)
 
 
 @REMOVED_OR_DEMOTED
