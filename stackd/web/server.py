@@ -119,6 +119,8 @@ class DashboardApp:
         async with aclosing(follow_updates(session.cluster)) as messages:
             yield _RETRY + _event(msgspec.json.encode({"me": await _current_user(session)}))
             async for message in messages:
+                if self._signin.has_expired(session):
+                    return
                 yield _event(message)
 
     async def _logs(self, request: Request, home: str) -> Response:
@@ -129,6 +131,8 @@ class DashboardApp:
     async def _log_events(self, session: BrowserSession, services: list[str]) -> AsyncGenerator[bytes, None]:
         async with aclosing(follow_logs(session.cluster, services)) as blocks:
             async for block in blocks:
+                if self._signin.has_expired(session):
+                    return
                 yield _event(msgspec.json.encode(block))
 
     async def _usage(self, request: Request, home: str) -> Response:

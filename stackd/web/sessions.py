@@ -107,9 +107,12 @@ class SessionStore:
         cookies = (one.strip().partition("=") for one in head.headers.get("cookie", "").split(";"))
         given = next((value for name, _, value in cookies if name == self._cookie), "")
         key = _find_key(self._sessions, given)
-        if not _constant_time_equal(base_path, self.base_path) or not key or self._seconds() > self._sessions[key].until:
+        if not _constant_time_equal(base_path, self.base_path) or not key or self.has_expired(self._sessions[key]):
             raise HttpError(403, f"not signed in: {self._address.sign_in_hint}")
         return self._sessions[key]
+
+    def has_expired(self, session: BrowserSession) -> bool:
+        return self._seconds() > session.until
 
     def authenticate_change(self, head: RequestHead, base_path: str) -> BrowserSession:
         """Return the session of a state-changing request, after also checking its Origin and CSRF token. Raises HttpError."""

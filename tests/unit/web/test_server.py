@@ -10,14 +10,20 @@ import urllib.error
 import urllib.request
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
+
+import pytest
 
 from stackd.api.control.dashboard import WATCH_DASHBOARD, DashboardDelta
-from stackd.api.control.service import SYNC, WHO, SyncRequest
+from stackd.api.control.service import LOGS, SYNC, WHO, SyncRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.transport.client import Client
 from stackd.api.views import CallerView, StatusView
-from stackd.web.server import serve_dashboard
+from stackd.base.errors import Refused
+from stackd.http.server import serve_tcp
+from stackd.web.server import LOOPBACK, DashboardApp, serve_dashboard
+from stackd.web.sessions import DashboardAddress, SessionStore
 from tests.support.fakes.control_server import Daemon
 from tests.support.fakes.control_service import a_status
 
@@ -75,3 +81,33 @@ def test_dashboard_sign_in_link_gives_access_to_updates_and_actions(tmp_path: Pa
 
     with Daemon(path, FakeHandlers()):
         asyncio.run(browse())
+
+
+class HourlyCluster:
+    """Fake cluster client whose streams send one message an hour, for ten hours of its own clock."""
+
+    seconds = 0.0
+
+    async def call(self, method: Any, request: Any) -> CallerView:
+        return CallerView(name="ann", role="admin")
+
+    async def stream(self, method: Any, request: Any) -> AsyncIterator[Any]:
+        for _ in range(10):
+            self.seconds += 3600
+            yield ("news",) if method is LOGS else DashboardDelta(news=b'"news"')
+            await asyncio.sleep(0.001)
+        raise Refused("api.access.denied", "the test is over")
+
+
+@pytest.mark.parametrize("path", ["watch", "logs?services=web"])
+def test_dashboard_stream_ends_when_its_session_expires(path: str) -> None:
+    async def browse() -> list[str]:
+        cluster, address = HourlyCluster(), ""
+        sessions = SessionStore(DashboardAddress(origins=lambda: (address,), sign_in_hint=""), lambda: cluster.seconds)
+        async with serve_tcp(LOOPBACK, 0, DashboardApp(sessions)) as port:
+            address = f"http://{LOOPBACK}:{port}"
+            code = sessions.invite(cluster, stay_seconds=2.5 * 3600).partition("/#")[2]
+            _, (home,), cookie = await asyncio.to_thread(http_request, f"{address}/enter", code.encode(), Origin=address)
+            return (await asyncio.to_thread(http_request, f"{address}{home}{path}", Cookie=cookie))[1]
+
+    assert sum("news" in line for line in asyncio.run(browse())) <= 2
