@@ -29,6 +29,7 @@ class UseKind(enum.StrEnum):
     SECRET = "secret"
     NETWORK_OWNER = "network of the service"
     VOLUME = "volume"
+    BACKUP_COMMAND = "pre-backup command of the volume"
     STORAGE = "external storage"
     HOST = "host name"
     RULE = "proxy rule"
@@ -62,7 +63,11 @@ def uses_of(view: View, service: Service) -> Iterator[Use]:
         if row.spec.network_of:
             yield Use(UseKind.NETWORK_OWNER, view.full_service_name(service.stack, row.spec.network_of), "network_mode")
         yield from (Use(UseKind.MAC_ADDRESS, one.mac_address, "mac_address") for one in row.spec.networks if one.mac_address)
-    yield from (Use(UseKind.VOLUME, claim.name, f"volumes.{claim.target}") for claim in volume_claims(view, service))
+    backup = service.settings.backup
+    for claim in volume_claims(view, service):
+        yield Use(UseKind.VOLUME, claim.name, f"volumes.{claim.target}")
+        if backup is not None and backup.before:  # a node runs it in any task that mounts the volume
+            yield Use(UseKind.BACKUP_COMMAND, claim.name, "x-stackd.backup", backup.before)
     yield from _routing_uses(view, service)
 
 

@@ -28,6 +28,7 @@ _SHARE_HINT = (
 _HINTS = {
     UseKind.HOST: "use another host name, or ask an admin to add it to the user's `--hosts`",
     UseKind.NETWORK_OWNER: "name a service of the same stack",
+    UseKind.BACKUP_COMMAND: "another stack mounts the volume too, so ask an admin to deploy the stack once with this command",
     UseKind.STORAGE: "ask an admin to deploy the stack once with this volume",
     UseKind.MAC_ADDRESS: "remove the MAC address, or ask an admin to deploy the stack once with it",
     UseKind.RULE: "use x-stackd.route, or a rule that names its hosts with Host(`NAME`)",
@@ -127,6 +128,8 @@ class _ServiceCheck:
             case UseKind.VOLUME:
                 head = use.name.partition("{{")[0]
                 return access.owns_name(head) and not any(access.claims_of_others.on_volume(use.name))
+            case UseKind.BACKUP_COMMAND:
+                return not any(access.claims_of_others.on_volume(use.name))
             case UseKind.HOST if self._is_served_by_others(use.name):
                 earlier = (one for one in self._before if one.stack == service.stack)
                 return _paths(view, service, use.name) <= set().union(*(_paths(view, one, use.name) for one in earlier))

@@ -371,3 +371,19 @@ def test_command_of_a_restricted_user_who_was_just_removed_does_not_run_with_unr
         assert await scene.push("blog:1") == DENIED
 
     in_scene(scenario)
+
+
+def test_limited_user_cannot_set_a_backup_command_that_could_run_in_another_stacks_task() -> None:
+    def shop(volume: str, before: str = "", **service: Any) -> StackSpec:
+        backup = {"x-stackd": {"backup": {"schedule": "0 3 * * *", "before": before}}} if before else {}
+        return a_stack("shop", **external("volumes", volume), **backup, **service)
+
+    async def scenario(scene: Scene) -> None:
+        assert await scene.apply(shop("shop_data", "dump")) == ""
+        await scene.live.apply(shop("blog_data"))
+        assert await scene.apply(shop("blog_data", "dump")) == LIMITED
+        await scene.live.apply(shop("blog_data", "dump"))
+        assert await scene.apply(shop("blog_data", "dump", command=["new"])) == ""
+        assert await scene.apply(shop("blog_data", "other")) == LIMITED
+
+    in_scene(scenario)
