@@ -97,6 +97,8 @@ def record_restore(draft: Draft, given: RecordRestore) -> Applied:
             draft.delete(Volume, known.key)
     if not given.is_move:
         _protect_restore(draft, given)
+    if given.stage == "started":  # the end may never be recorded
+        draft.event("volume.restoring", given.name, f"restoring snapshot {given.backup.snapshot} on {hostname}")
     if given.stage != "done":
         return Applied(changed=True, version=draft.next_version)
     for name, backup in ((given.name, given.backup), (given.kept, None)):

@@ -17,7 +17,7 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node
 from stackd.engine.state.status import NodeStatus
-from stackd.engine.state.values import Availability, ManagerStatus, Role
+from stackd.engine.state.values import Availability, ManagerStatus, Principal, PrincipalKind, Role
 from stackd.engine.state.view import View
 
 
@@ -31,7 +31,8 @@ def admit_node(draft: Draft, given: AdmitNode) -> Applied:
             )
         return Applied(changed=False, version=known.version)
     draft.put(msgspec.structs.replace(given.node, created_at=draft.now, version=draft.next_version))
-    draft.event("node.joined", given.hostname or given.node.id, f"joined the cluster as {given.node.role}")
+    joiner = Principal(kind=PrincipalKind.NODE, name=given.node.id)
+    draft.event("node.joined", given.hostname or given.node.id, f"joined the cluster as {given.node.role}", principal=joiner)
     return Applied(changed=True, version=draft.next_version)
 
 

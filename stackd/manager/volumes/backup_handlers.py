@@ -13,6 +13,7 @@ from stackd.api.agent.volumes import BACKUP_FEATURE, OpenRepository
 from stackd.api.control import backups
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
+from stackd.api.rpc.scope import Targets
 from stackd.api.views import rfc3339
 from stackd.backup.repository import Repository, check_repository
 from stackd.backup.snapshots import MANUAL_TAG, Snapshot, short_id
@@ -20,11 +21,13 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.engine.admit.effects import check_volume_change
-from stackd.engine.admit.inputs import ResumeBackups, SetBackupTarget
+from stackd.engine.admit.inputs import RecordAction, ResumeBackups, SetBackupTarget
 from stackd.engine.admit.volumes import task_using
+from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
 from stackd.engine.state.view import View
+from stackd.manager.auth.scope_check import check_targets
 from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import find_node, node_name
 from stackd.manager.volumes.backup_policy import paused_schedules, settings_of
@@ -134,6 +137,11 @@ class BackupHandlers:
         before, stops = request.before, request.stops
         if settings is not None and not (before or stops) and task_using(self._view, copy) is not None:
             before, stops = settings.before, settings.stops
+        for program in request.before.split()[:1]:  # the arguments may contain secrets
+            text = f"running {program} before a manual backup"
+            await self._command(
+                RecordAction(kind="volume.command", subject=copy.name, message=text, principal=caller.principal)
+            )
         steps = self._backups.back_up(copy, target, caller.principal, before=before, stops=stops, manual=True)
         async with aclosing(steps):
             async for step in steps:
@@ -221,6 +229,9 @@ class BackupHandlers:
                 hint="run `stackd volume restore --to` to restore a backup on another node",
             )
         copies, services = volume_group(self._view, copy)
+        names = tuple(one.name for one in copies)
+        if caller.limit is not None:  # the request names only one of the volumes
+            check_targets(LimitedAccess(self._view, caller.limit), caller.principal.name, Targets(volumes=names))
         for one in copies:
             check_volume_change(self._view, caller.principal, caller.role, one.name, "move")
         check_move(self._view, copies, services, to)
@@ -230,7 +241,6 @@ class BackupHandlers:
         async with aclosing(steps):
             async for step in steps:
                 yield backups.MoveProgress(step=step)
-        names = tuple(one.name for one in copies)
         yield backups.MoveProgress(moved=backups.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
 
     def _dump_in(self, snapshot: Snapshot, copy: Volume | None) -> str | None:

@@ -11,7 +11,7 @@ from stackd.base.ids import NodeId, TaskId
 from stackd.engine.admit import inputs, run_inputs
 from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
-from stackd.engine.state.model import Source, SpecRow
+from stackd.engine.state.model import Node, Source, SpecRow
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import BackupTarget, FileKey, Owner, PushedImage, Role, SealedLogin, SourceKind, UserRole
 from stackd.spec.digest import spec_digest
@@ -152,3 +152,11 @@ def test_audit_event_for_a_changed_config_of_a_stack_names_the_user(change: Any,
     change(cluster)
     found = [(event.kind, event.principal) for event in audit_events_after(cluster.view, seq) if event.subject == SITE]
     assert found == [(kind, TEST_USER)]
+
+
+def test_joining_node_is_named_in_the_audit_log() -> None:
+    cluster = ToyCluster()
+    seq = cluster.view.event_seq
+    cluster.submit(inputs.AdmitNode(node=Node(id=NodeId("new"), created_at=START), hostname="box"))
+    found = [(event.kind, event.subject, str(event.principal)) for event in audit_events_after(cluster.view, seq)]
+    assert found == [("node.joined", "box", "node:new")]

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
 
 import msgspec
 import pytest
@@ -40,8 +43,10 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import Duration, Instant
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, RegisterNode, UpdateCluster
+from stackd.engine.state.audit import audit_events_after
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.store import Store
+from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.backups import VolumeBackups
@@ -288,5 +293,46 @@ def test_deployer_cannot_move_or_switch_the_volume_of_a_privileged_service() -> 
             await anext(manager.calls.stream(MOVE_VOLUME, MoveRequest(volume="shop_data", to="host1"), bob))
         with pytest.raises(Refused, match="cannot switch the copy"):
             await manager.calls.call(RELEASE_VOLUME, ReleaseVolumeRequest(name="shop_data", to="host1"), bob)
+
+    beside(story)
+
+
+def test_limited_user_cannot_move_a_volume_that_takes_another_stacks_volume_along() -> None:
+    def stack(name: str, *mounts: Mount) -> StackSpec:
+        task = TaskSpec(container=ContainerSpec(image="a:1", mounts=mounts))
+        return StackSpec(name=name, services=(ServiceSpec(name="web", task=task),))
+
+    async def story(manager: LiveManager, node: Node) -> None:
+        limit, shared = StackLimit(stacks=("shop",)), Mount(type=MountType.VOLUME, source="blog_data", target="/blog")
+        await manager.submit(PutUser(name="ci", role=UserRole.DEPLOYER, principal=SYSTEM, limit=limit))
+        await manager.apply(stack("shop", *MOUNTS, shared), stack("blog", shared))
+        await manager.settle()
+        west = msgspec.structs.replace(manager.view.node_statuses.get("node1").description, hostname="west")
+        await manager.submit(RegisterNode(id=NodeId("node2"), description=west, node=a_node(2)))
+        ci = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="ci"), role=UserRole.DEPLOYER, limit=limit)
+        with pytest.raises(Refused, match='ci may not access the volume "blog_data"'):
+            [one async for one in manager.calls.stream(MOVE_VOLUME, MoveRequest(volume="shop_data", to="west"), ci)]
+
+    beside(story)
+
+
+@pytest.mark.parametrize(
+    ("method", "asked", "message"),
+    [
+        (BACK_UP_VOLUME, BackupRequest(volume="shop_data", before="dump --password=x"), "running dump before a manual backup"),
+        (RESTORE_VOLUME, RestoreRequest(volume="shop_data"), "restoring snapshot bbbb on host1"),
+    ],
+)
+def test_backup_command_and_restore_are_audited_even_if_the_client_disconnects(method: Any, asked: Any, message: str) -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        def only_list(request: VolumeRequest) -> None:
+            if isinstance(request.work, ListSnapshots):
+                node.works.on_message(VolumeReport(number=request.number, is_over=True, snapshots=SNAPSHOTS))
+
+        node.works, seq = VolumeOperations(only_list), manager.view.event_seq
+        with suppress(TimeoutError):
+            await asyncio.wait_for(anext(manager.calls.stream(method, asked, ANN)), 1)
+        found = [(one.principal, one.subject, one.message) for one in audit_events_after(manager.view, seq)]
+        assert found == [(ANN.principal, "shop_data", message)]
 
     beside(story)
