@@ -14,7 +14,15 @@ import msgspec
 
 from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import SpecDigest
-from stackd.engine.admit.held_access import HOST_INTERFACE_DRIVERS, GrantedSpec, granted_specs, held_access, unresolved_spec
+from stackd.engine.admit.held_access import (
+    HOST_INTERFACE_DRIVERS,
+    GrantedSpec,
+    admission_only_access,
+    granted_specs,
+    held_access,
+    redeployable_specs,
+    unresolved_spec,
+)
 from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.image_limits import check_image_users, has_limited_images
 from stackd.engine.admit.inputs import (
@@ -39,15 +47,15 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.source_secrets import source_secret_refusal
 from stackd.engine.admit.stack_limits import check_stack_limit
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.host_policy import HostAccess
+from stackd.engine.state.host_policy import HostAccess, host_access_of
 from stackd.engine.state.limited_access import LimitedAccess, limit_of
-from stackd.engine.state.manifest import FileManifest
+from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Network, Service
 from stackd.engine.state.ownership import expand_volume_name, may_reach_volume
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.spec.shorthand import image_with_tag
-from stackd.spec.stack import ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
+from stackd.spec.stack import External, ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
 
 _WITH_EFFECTS = (DeployRevision, SetSpec, CreateService, CreateFile, UpdateFile, CreateNetwork, SetImages)
 _ACCESS_CHANGES = (PutUser, RemoveUser, PutSource, UpdateCluster, RotateRoot)
@@ -204,19 +212,27 @@ class _Effects:
         if isinstance(present, Network) or (present and (present.digest, present.template) == (file.digest, file.template)):
             return
         users = (one for one in self._specs() if one.service.stack not in but and file.name in names_in(one.spec, kind))
-        self._require(f'change the {kind} "{file.name}"', users, with_node_files=True)
+        action, external = f'change the {kind} "{file.name}"', External(kind=kind, name=file.name)
+        self._require(action, users, with_node_files=True)
+        if not self._source:  # a commit must stay deployable, whatever earlier ones have used
+            self._require_for_history(
+                action, lambda stack, spec: external in stack.externals and file.name in names_in(spec, kind)
+            )
 
     def images(self, names: Iterable[str]) -> None:
         """Check that a caller who pushes or removes images is allowed the host resources and privileges of all services that
         run or mount those images.
 
-        An image that a service would roll back to counts too.
+        An image that a service or a source would roll back to counts too.
         """
         for name in dict.fromkeys(names):
-            keys = _image_keys(name)
-            specs = self._specs(whole=True)
-            users = (one for one in specs if keys & _used_image_keys(one.spec))
-            self._require(f'change the image "{name}"', users, with_node_files=False)
+            self._image(name)
+
+    def _image(self, name: str) -> None:
+        action, keys = f'change the image "{name}"', _image_keys(name)
+        users = (one for one in self._specs(whole=True) if keys & _used_image_keys(one.spec))
+        self._require(action, users, with_node_files=False)
+        self._require_for_history(action, lambda _, spec: bool(keys & _used_image_keys(spec)))
 
     def network(self, spec: NetworkSpec) -> None:
         """Check that a caller who creates a macvlan or ipvlan network is allowed to use the host's network interfaces.
@@ -244,6 +260,20 @@ class _Effects:
         for one in specs:
             held = held_access(self._view, one, with_node_files=with_node_files)
             self._rights.require(f"cannot {action}: {one.service.name}", held, stack=self._stack, source=self._source)
+
+    def _require_for_history(self, action: str, is_affected: Callable[[StackManifest, TaskSpec], bool]) -> None:
+        """Check that the caller is allowed the host access of the affected services that only earlier commits define, or that
+        were removed or changed manually.
+        """
+        if self._rights.is_unrestricted() or self._rights.has_violations:
+            return
+        for stack, name, spec in redeployable_specs(self._view):
+            if is_affected(stack, spec):
+                held = list(host_access_of(spec))
+                if self._rights.is_unrestricted(stack.owner.source):
+                    held += admission_only_access(self._view, spec)
+                subject = f'cannot {action}: {name} in a retained commit of source "{stack.owner.source}"'
+                self._rights.require(subject, held, stack=self._stack)
 
 
 def _unscaled(settings: ServiceSettings) -> ServiceSettings:

@@ -16,6 +16,7 @@ from stackd.base.ids import BlobDigest, NodeId
 from stackd.engine.slots.slots import node_matches
 from stackd.engine.state.executor_choice import PER_NODE, chosen_executor, has_command
 from stackd.engine.state.host_policy import HOST, HostAccess, host_access_of, weakened_protection
+from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Service
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.view import View
@@ -46,6 +47,16 @@ def granted_specs(view: View, service: Service, *, previous: bool = False, tasks
     for digest in dict.fromkeys(digests):
         if (row := view.specs.get(digest)) is not None:
             yield GrantedSpec(service, row.spec, allowed.get(digest, service.allowed))
+
+
+def redeployable_specs(view: View) -> Iterator[tuple[StackManifest, str, TaskSpec]]:
+    """Yield the stack, the full name and the spec of each service in the retained commits of all sources. Any deployer can
+    bring such a service back with a sync or a rollback, and it then has the rights of its source.
+    """
+    for stack in (row.stack for row in view.manifests.values() if row.stack.owner.source in view.sources):
+        for one in stack.services:
+            if (row := view.specs.get(one.spec)) is not None:
+                yield stack, f"{stack.name}_{one.name}", row.spec
 
 
 def unresolved_spec(spec: TaskSpec) -> TaskSpec:

@@ -99,6 +99,10 @@ class HostAccessChecker:
         """
         return HOST in self._allowed(self._acting(source))
 
+    @property
+    def has_violations(self) -> bool:
+        return bool(self._violations)
+
     def check(self) -> None:
         """Raise Refusal with all policy violations that were recorded so far, if there are any."""
         if self._violations:

@@ -14,6 +14,7 @@ from stackd.engine.admit.inputs import (
     Applied,
     CreateFile,
     CreateNetwork,
+    PutSource,
     PutUser,
     Rejected,
     Reply,
@@ -24,13 +25,14 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.manifest import FileManifest
-from stackd.engine.state.model import Blob
-from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, UserRole
+from stackd.engine.state.model import Blob, Source
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, SourceKind, UserRole
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.digest import blob_digest
 from stackd.spec.stack import (
     BackupSettings,
     ContainerSpec,
+    External,
     ExternalKind,
     FileRef,
     Mount,
@@ -160,6 +162,22 @@ def test_deployer_cannot_push_an_image_that_a_privileged_service_mounts(cluster:
     deploy(cluster, ROOT, plain(privileged=True, mounts=(Mount(type=MountType.IMAGE, source="tools", target="/bin"),)))
     assert isinstance(push("tools:latest")(cluster, plain(), ANN), Rejected)
     assert isinstance(push("tools:2")(cluster, plain(), ANN), Applied)
+
+
+@pytest.mark.parametrize("name", ["pushed image", "config", "secret"])
+@pytest.mark.parametrize(("privileged", "expected"), [(True, Rejected), (False, Applied)])
+def test_deployer_cannot_change_what_a_privileged_service_of_an_earlier_commit_uses(cluster, name, privileged, expected):
+    source = Source(name="infra", kind=SourceKind.GIT, location="https://git.test/one", allowed=EVERYTHING)
+    cluster.submit(PutSource(source=source, principal=TEST_USER))
+    externals = tuple(External(kind=kind, name="script") for kind in (ExternalKind.CONFIG, ExternalKind.SECRET))
+    infra = {"source": "infra", "principal": Principal(kind=PrincipalKind.SOURCE, name="infra")}
+    cluster.deploy(("web", an_agent(privileged=privileged), settings()), objects={"externals": externals}, **infra)
+    cluster.deploy(("other", plain(), settings()), **infra)
+    cluster.settle()
+    assert [service.name for service in cluster.services()] == ["shop_other"]
+    reply = CHANGES[name](cluster, plain(), ANN)
+    assert isinstance(reply, expected)
+    assert not privileged or 'shop_web in a retained commit of source "infra" requests privileged mode' in reply.message
 
 
 def test_content_update_by_an_admin_with_a_deployer_certificate_is_refused(cluster: ToyCluster) -> None:
