@@ -163,6 +163,8 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
         for task in list(update_slot.slot.tasks):
             if not task.replaces or is_move_replacement(task):
                 continue
+            if task.desired is TaskState.REMOVE and task.id not in rollout.failed:
+                continue  # it was discarded, for example by a pause, and the replica keeps its old task
             has_completed = draft.status_of(task.id).state is TaskState.COMPLETE
             if has_completed or task.id in rollout.failed or _has_stayed_up(slots, update_slot.slot, task):
                 slots.change(task, replaces="", order=None)

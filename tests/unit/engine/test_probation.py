@@ -46,6 +46,18 @@ def test_old_task_stays_if_the_new_one_fails_late_in_the_monitor_period():
     assert (cluster.live(), cluster.view.rollouts.get(old.service_id).state) == ([old], RolloutState.PAUSED)
 
 
+def test_new_task_that_a_paused_update_removes_does_not_count_as_done():
+    wanted = start_first(2, parallelism=2)
+    cluster = running(wanted)
+    cluster.run(a_spec("v2"), wanted)
+    cluster.until(lambda: len(cluster.running()) == 4)
+    failing = next(task for task in cluster.running() if task.replaces)
+    cluster.report(failing, TaskState.FAILED, error="exit 1")
+    cluster.rounds(30)
+    rollout = cluster.view.rollouts.get(failing.service_id)
+    assert (cluster.images(), rollout.state, rollout.done) == (["v1", "v1"], RolloutState.PAUSED, 1)
+
+
 def test_replica_whose_old_and_new_tasks_overlap_counts_against_the_parallelism_but_not_the_progress_deadline():
     wanted = start_first(3, progress_deadline_ns=SECOND)
     cluster = running(wanted)
