@@ -19,7 +19,7 @@ import msgspec
 from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.engine.admit.failure_evidence import evidence_of
 from stackd.engine.admit.revisions import FAILURES, failed_service_name, latest_revision
-from stackd.engine.schedule.stuck_tasks import find_stuck_task, has_no_suitable_node
+from stackd.engine.schedule.stuck_tasks import StuckTask, has_no_suitable_node, stuck_tasks
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.dirty import REVERTING, Dirty, Scope
@@ -310,11 +310,25 @@ def _service_result(view: View, member: _Member, scope: Scope) -> _Result:
     health = service_health(view, service, scope)
     if health.health == FAILED:
         return _Result(RevisionState.FAILED, f"{service.name}: {health.message}")
-    is_job = service.iteration and not service.is_triggered  # a job isn't degraded by a task that has no node
-    stuck = find_stuck_task(view, service, scope) if (health.health == DEGRADED or is_job) and service.next is None else None
-    if stuck is not None and stuck.at >= service.updated_at:  # an older one is about to be replaced
-        return _Result(RevisionState.FAILED, stuck.reason)
+    if (health.health == DEGRADED or _is_deployed_job(service)) and service.next is None:
+        for stuck in stuck_tasks(view, service, scope):
+            if _fails_deployment(view, service, stuck):
+                return _Result(RevisionState.FAILED, stuck.reason)
     return _CONVERGED if health.converged else _ROLLING
+
+
+def _is_deployed_job(service: Service) -> bool:
+    """Return True if a service is a job that runs when it is deployed. A task that has no node doesn't make it degraded."""
+    return bool(service.iteration) and not service.is_triggered
+
+
+def _fails_deployment(view: View, service: Service, stuck: StuckTask) -> bool:
+    """Return True if a stuck task makes its service's deployment fail. That depends only on the task's own replica slot, so
+    checking the changed slots finds the same as checking all.
+    """
+    if stuck.at < service.updated_at:
+        return False  # it is about to be replaced
+    return _is_deployed_job(service) or service_health(view, service, {stuck.slot}).health == DEGRADED
 
 
 def _superseded_reason(view: View, revision: Revision, replaced: list[Service | None]) -> str:

@@ -6,13 +6,14 @@ waiting early.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.schedule.filters import FILTERS
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
-from stackd.engine.state.dirty import Scope
+from stackd.engine.state.dirty import Scope, SlotKey
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
@@ -35,32 +36,37 @@ A retry can succeed if a registry recovers or another node has the image.
 
 
 class StuckTask(NamedTuple):
-    """The reason why a task is stuck, and the time since when."""
+    """The reason why a task is stuck, the time since when, and its replica slot."""
 
     reason: str
     at: Instant
+    slot: SlotKey
 
 
-def find_stuck_task(view: View, service: Service, scope: Scope = None) -> StuckTask | None:
-    """Return why the service's first stuck replica cannot start, or None if waiting may still help.
+def find_stuck_task(view: View, service: Service) -> StuckTask | None:
+    """Return why the service's first stuck replica cannot start, or None if waiting may still help."""
+    return next(stuck_tasks(view, service), None)
+
+
+def stuck_tasks(view: View, service: Service, scope: Scope = None) -> Iterator[StuckTask]:
+    """Yield the reasons why replicas of a service cannot start.
 
     A slot is stuck if no node is suitable, if its last two tasks were rejected, or if one was and the restart delay is long.
     With `scope`, only those slots are checked.
     """
     if service.removing or service.spec not in view.specs:
-        return None
+        return
     wanted = DesiredSpec(view, service)
     for slot in slots_of(view, service, scope).values():
         for task in slot.live:
             status = view.status_of(task.id)
             if has_no_suitable_node(status):
-                return StuckTask(f"{task_name(service, task)}: {status.error}", status.at)
+                yield StuckTask(f"{task_name(service, task)}: {status.error}", status.at, slot.key)
         refused = _consecutive_rejections(view, wanted, service.iteration, slot)
         if refused and (len(refused) > 1 or wanted.spec.restart.delay_ns > RETRY_WAIT_MAX):
             last = refused[0]
             name = task_name(service, next(task for task in slot.tasks if task.id == last.id))
-            return StuckTask(f"{name} {last.state.word}: {last.error or last.message}", last.at)
-    return None
+            yield StuckTask(f"{name} {last.state.word}: {last.error or last.message}", last.at, slot.key)
 
 
 def has_no_suitable_node(status: TaskStatus) -> bool:

@@ -6,11 +6,11 @@ import msgspec
 import pytest
 
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ScaleService
+from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ReportTasks, ScaleService, UpdateNode
 from stackd.engine.admit.revisions import has_converged, last_good_revision, latest_revision
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import RevisionState
-from stackd.spec.stack import FailureAction, UpdateConfig
+from stackd.engine.state.values import Availability, RevisionState
+from stackd.spec.stack import FailureAction, RestartPolicy, ServiceMode, UpdateConfig
 from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_spec, after
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 from tests.unit.engine.test_moved_sources import INFRA
@@ -141,6 +141,17 @@ def test_commit_fails_at_once_if_an_unchanged_service_is_stuck_in_its_update():
     cluster.deploy(("web", nowhere, settings()), ("worker", a_spec(), settings(1)), source="infra", label="four")
     cluster.rounds(25)
     assert states(cluster)[-1] == "failed"
+
+
+def test_task_that_was_rejected_on_a_node_that_is_now_drained_does_not_fail_the_deployment():
+    cluster = ToyCluster(nodes=2)
+    cluster.run(a_spec(restart=RestartPolicy(delay_ns=60 * SECOND)), settings(mode=ServiceMode.GLOBAL))
+    rejected, failing = cluster.live()
+    status = msgspec.structs.replace(cluster.view.status_of(rejected.id), state=TaskState.REJECTED, error="no such image")
+    drain = UpdateNode(id=rejected.node_id, availability=Availability.DRAIN, principal=TEST_USER)
+    cluster.submit(ReportTasks(node_id=rejected.node_id, statuses=(status,)), drain)
+    cluster.report(failing, TaskState.FAILED, error="exit 1", exit_code=1)
+    assert (cluster.health().health, states(cluster)) == ("degraded", ["rolling"])
 
 
 def test_superseded_commit_does_not_converge_once_its_definitions_have_expired():
