@@ -14,7 +14,9 @@ from stackd.base.ids import BlobDigest, ManifestDigest, SpecDigest
 from stackd.engine.state.dirty import CONTENT
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import Manifest, StackManifest
+from stackd.engine.state.model import Revision
 from stackd.engine.state.promotion import revisions_in_promotion
+from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
 REVISIONS_KEPT_WHOLE = 50
@@ -55,6 +57,7 @@ def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest
         if number >= REVISIONS_KEPT_WHOLE or left < 0 or left_on_disk < 0:
             left = -1  # drop all older revisions too, so that the history has no gaps
             draft.put(msgspec.structs.replace(revision, manifests=()))
+            _judge_again(draft, revision)
             expired |= more_specs
             continue
         kept.update(row.digest for row in new)
@@ -65,6 +68,15 @@ def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest
         if row.digest not in kept and entry_has_space(draft):
             draft.delete(Manifest, row.digest)
     return expired
+
+
+def _judge_again(draft: Draft, revision: Revision) -> None:
+    """Have the next step check the result of a deployment that is in progress or has failed. Without its definitions, a service
+    that a later deployment has touched counts as replaced, which may end it.
+    """
+    if revision.state not in (RevisionState.CONVERGED, RevisionState.SUPERSEDED):
+        for stack in revision.stacks:
+            draft.unfilled.update((service.id, None) for service in draft.services_of_stack(stack)[:1])
 
 
 def entry_has_space(draft: Draft) -> bool:

@@ -312,7 +312,11 @@ class ToyCluster:
 
     # Deploying.
 
-    def deploy(
+    def deploy(self, *services: tuple[str, TaskSpec, ServiceSettings], **fields: Any) -> Reply:
+        """Stage and deploy one stack of (name, spec, settings) tuples. `fields` are those of `deployment`."""
+        return self.submit(self.deployment(*services, **fields))
+
+    def deployment(
         self,
         *services: tuple[str, TaskSpec, ServiceSettings],
         stack: str = "shop",
@@ -320,8 +324,8 @@ class ToyCluster:
         principal: Principal = TEST_USER,
         objects: dict[str, Any] | None = None,
         **fields: Any,
-    ) -> Reply:
-        """Stage and deploy one stack of (name, spec, settings) tuples.
+    ) -> DeployRevision:
+        """Stage one stack of (name, spec, settings) tuples, and return the command that deploys it.
 
         `objects` holds further manifest fields: networks, configs, secrets and externals.
         """
@@ -335,7 +339,7 @@ class ToyCluster:
             **(objects or {}),
         )
         label = fields.pop("label", f"commit-{self.entries}")
-        return self.submit(DeployRevision(label=label, source=source, stacks=(manifest,), principal=principal, **fields))
+        return DeployRevision(label=label, source=source, stacks=(manifest,), principal=principal, **fields)
 
     def run(self, spec: TaskSpec | None = None, wanted: ServiceSettings | None = None, **fields: Any) -> None:
         """Deploy the service `shop_web`."""

@@ -154,6 +154,16 @@ def test_task_that_was_rejected_on_a_node_that_is_now_drained_does_not_fail_the_
     assert (cluster.health().health, states(cluster)) == ("degraded", ["rolling"])
 
 
+def test_deployment_in_progress_is_judged_again_when_its_definitions_expire(monkeypatch):
+    monkeypatch.setattr("stackd.engine.slots.manifest_retention.REVISIONS_KEPT_WHOLE", 2)
+    cluster = ToyCluster()
+    cluster.run(a_spec("v1"), label="one")
+    cluster.now += SECOND
+    deployments = [cluster.deployment(("web", a_spec(image), settings()), label=image) for image in ("v2", "v1")]
+    cluster.submit(*deployments)
+    assert results(cluster)[0][:2] == ("one", "superseded")
+
+
 def test_superseded_commit_does_not_converge_once_its_definitions_have_expired():
     cluster = ToyCluster()
     cluster.deploy(("web", a_spec("v1"), settings()), ("worker", a_spec(), settings()), source="infra", label="one")
