@@ -19,3 +19,7 @@ def test_manager_survives_odd_values_at_its_entry_points(seed: int) -> None:
 def test_parser_raises_only_its_documented_error_for_damaged_input(target: Callable[[Random], None]) -> None:
     for seed in range(150):
         target(Random(seed))
+
+
+def test_sops_metadata_with_an_index_of_thousands_of_digits_is_no_internal_error() -> None:
+    parsers.sops(Random(24559))

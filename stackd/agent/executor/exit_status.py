@@ -7,11 +7,12 @@ import signal
 
 from stackd.agent.executor.base import ExitStatus
 from stackd.base.errors import TaskFault
+from stackd.base.numbers import whole_number
 from stackd.base.time import Instant
 
 KILLED_CODE = 128 + signal.SIGKILL
 
-_REAL_TIME = re.compile(r"(RTMIN|RTMAX)([+-]\d+)")
+_REAL_TIME = re.compile(r"(RTMIN|RTMAX)([+-]\d{1,2})")
 
 
 def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> ExitStatus:
@@ -35,7 +36,7 @@ def stop_signal(name: str) -> int:
     if real_time := _REAL_TIME.fullmatch(short):
         number = signal.Signals[f"SIG{real_time[1]}"] + int(real_time[2])
     else:
-        number = int(short) if short.isdecimal() else signal.Signals.__members__.get(f"SIG{short}", 0)
+        number = whole_number(short) or signal.Signals.__members__.get(f"SIG{short}", 0)
     if not 0 < number <= signal.SIGRTMAX:
         raise TaskFault("agent.process.signal", f"invalid signal: {name}")
     return int(number)

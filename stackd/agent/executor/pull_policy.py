@@ -34,7 +34,7 @@ _SECONDS = {"w": 604_800, "d": 86_400, "h": 3_600, "m": 60, "s": 1}
 _PERIODS = {"": math.inf, "missing": math.inf, "if_not_present": math.inf, "never": math.inf}
 _PERIODS |= {"always": 0, "daily": 86_400, "weekly": 604_800}
 _PART = re.compile(r"(\d+)([wdhms])")
-_EVERY = re.compile(r"every_((?:\d+[wdhms])+)")
+_EVERY = re.compile(r"every_((?:\d{1,9}[wdhms])+)")
 
 
 def pin_image_digest(spec: TaskSpec) -> TaskSpec:

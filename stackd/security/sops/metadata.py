@@ -27,7 +27,7 @@ With at most two unbounded quantifiers, none on a group, matching a name of this
 _QUANTIFIER = re.compile(r"(?<!\\)(?:[*+]|\{\d*,\d*\})")
 _NESTED = re.compile(r"\)(?:[*+]|\{)")
 
-_AGE = re.compile(r"(?:key_groups__list_0__map_)?age__list_(\d+)__map_(recipient|enc)")
+_AGE = re.compile(r"(?:key_groups__list_0__map_)?age__list_(\d{1,9})__map_(recipient|enc)")
 _GROUP = re.compile(r"key_groups__list_([1-9]\d*)__map_.*")
 _OTHER_KEYS = {
     "pgp": "PGP",

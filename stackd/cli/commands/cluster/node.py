@@ -15,6 +15,7 @@ from stackd.api.node import LOCAL_NODE
 from stackd.api.rpc.method import Empty
 from stackd.api.views import NodeView
 from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.base.numbers import whole_number
 from stackd.base.time import Duration
 from stackd.cli.commands.objects.arguments import parse_key_values
 from stackd.cli.core.groups import Group
@@ -167,7 +168,7 @@ def update(
 
 def _check_entry(value: str) -> None:
     """Raise BadParameter unless `--entry`, which makes a node an HTTP ingress, is "on", "off" or a pair of ports."""
-    ports = [int(part) for part in value.split(":") if part.isdecimal()]
+    ports = [int(part) for part in value.split(":") if whole_number(part) is not None]
     if value not in ("on", "off") and (value.count(":") != 1 or len(ports) != 2 or not all(0 < port < 65536 for port in ports)):
         raise click.BadParameter(f'"{value}" must be on, off or two ports such as 8080:8443', param_hint="--entry")
 

@@ -19,6 +19,7 @@ from stackd.api.control.service import (
     ServiceDetail,
 )
 from stackd.api.views import ServiceView
+from stackd.base.numbers import whole_number
 from stackd.base.time import Duration
 from stackd.cli.commands.services.create_update import create, update
 from stackd.cli.commands.services.logs import logs
@@ -125,7 +126,7 @@ def scale(invocation: Invocation, targets: tuple[str, ...], override: bool, deta
 
 def _scale_target(text: str) -> tuple[str, int]:
     name, separator, number = text.partition("=")
-    if not (name and separator and number.isdecimal()):
+    if not (name and separator and whole_number(number) is not None):
         raise click.UsageError(f"{text!r} is not of the form NAME=REPLICAS, such as hello_web=3")
     return name, int(number)
 

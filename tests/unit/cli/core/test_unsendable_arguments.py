@@ -19,6 +19,8 @@ HUGE = "9" * 20
         (["logs", "caf\udce9"], "not valid UTF-8"),
         (["service", "inspect", "caf\udce9"], "not valid UTF-8"),
         (["logs", "web", "--since", f"{HUGE * 20}d"], "is too long"),
+        (["service", "scale", f"web={HUGE * 250}"], "is not of the form NAME=REPLICAS"),
+        (["node", "update", "one", "--entry", f"80:{HUGE * 250}"], "must be on, off or two ports"),
     ],
 )
 def test_argument_that_cannot_be_sent_is_reported_as_an_error(arguments, message, tmp_path, capsys) -> None:

@@ -69,6 +69,7 @@ def test_top_and_stats_report_the_processes_and_resource_usage_of_a_task() -> No
         pytest.param("GET top?ps_args=--nonsense", 400, "ps: ", marks=pytest.mark.needs("ps")),
         pytest.param("GET top?ps_args=-eo+args", 400, "no PID column", marks=pytest.mark.needs("ps")),
         ("POST kill?signal=SIGNOTHING", 400, "invalid signal"),
+        pytest.param(f"POST kill?signal={'9' * 5000}", 400, "invalid signal", id="long-signal"),
         ("POST resize?h=1&w=1", 501, "not supported for process tasks"),
         ("POST wait", 200, '"StatusCode":4'),
     ],
