@@ -69,7 +69,7 @@ def test_traefik_discovers_services_by_label_and_tracks_their_changes(docker_nod
     file = node.home / "stack.yml"
     place = {"traefik": shutil.which("traefik"), "socket": node.data / "docker.sock"}
     file.write_text(STACK.format(image=IMAGE, port=port, **place))
-    docker(f"stack deploy --detach --resolve-image never -c {file} shop")
+    docker(f"stack deploy --resolve-image never -c {file} shop")
     wait_for_backends("shop.test", 1)
     assert fetch("other.test") == ""
 

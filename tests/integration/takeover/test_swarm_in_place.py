@@ -64,7 +64,7 @@ def test_swarm_stack_moves_to_stackd_and_back_with_its_data(engine: PrivateDocke
     original = tmp_path / "shop.yaml"
     original.write_text(STACK.format(image=IMAGE))
     engine.docker("secret", "create", "shop_pw", "-", data=b"geheim\n\xff")
-    engine.docker("stack", "deploy", "--detach", "--resolve-image=never", "-c", str(original), "shop")
+    engine.docker("stack", "deploy", "--resolve-image=never", "-c", str(original), "shop")
     wait_until(lambda: running(engine, "shop_db") and running(engine, "shop_agent"), 60, "Swarm runs the stack")
     read = ("import", "swarm", "--docker-host", engine.url, "--read-secrets", "--to", tmp_path / "stacks")
     assert node.cli(*read).code == 0

@@ -41,7 +41,7 @@ class Swarm:
 
     def deploy(self, file: Path) -> None:
         """Deploy a stack file with the Docker CLI, with only PATH and HOME set."""
-        command = ["docker", "-H", self.url, "stack", "deploy", "--detach", "--resolve-image=never", "-c", file.name, STACK]
+        command = ["docker", "-H", self.url, "stack", "deploy", "--resolve-image=never", "-c", file.name, STACK]
         environment = {"PATH": os.environ["PATH"], "HOME": str(file.parent)}
         done = subprocess.run(
             command, cwd=file.parent, env=environment, capture_output=True, text=True, check=False, timeout=60

@@ -69,7 +69,7 @@ class SwarmHosts:
     def deploy(self, name: str, file: Path) -> None:
         """Deploy a stack to Swarm, and wait until it runs."""
         manager = self.engines[0]
-        manager.docker("stack", "deploy", "--detach", "--resolve-image=never", "-c", str(file), name)
+        manager.docker("stack", "deploy", "--resolve-image=never", "-c", str(file), name)
         wait_until(lambda: self._runs(name), 120, f"Swarm runs {name}")
 
     def _runs(self, name: str) -> bool:
