@@ -66,14 +66,15 @@ def test_docker_stack_deploy_is_idempotent_and_stack_rm_removes_everything(tmp_p
     (tmp_path / "page").write_text("hello")
 
     async def scenario(host: DockerHost) -> None:
-        deploy = f"stack deploy --detach=true --resolve-image=never -c {tmp_path}/stack.yml shop"
+        deploy = f"stack deploy --resolve-image=never -c {tmp_path}/stack.yml shop"
         await done(host, deploy)
         before = host.manager.service()
         assert [(one["Name"], one["Services"]) for one in await host.docker_json("stack", "ls")] == [("shop", "1")]
         await done(host, deploy)
         assert host.manager.service() == before
         await host.manager.until(lambda: host.manager.running_tasks() == 2, seconds=20)
-        await done(host, "stack rm --detach=false shop")
+        can_wait = "--detach" in (await host.docker("stack", "rm", "--help")).out  # since Docker 26
+        await done(host, "stack rm --detach=false shop" if can_wait else "stack rm shop")
         view = host.manager.view
         await host.manager.until(lambda: not [*view.networks, *view.configs, *view.secrets], seconds=20)
 
