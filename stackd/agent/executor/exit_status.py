@@ -36,7 +36,7 @@ def stop_signal(name: str) -> int:
     if real_time := _REAL_TIME.fullmatch(short):
         number = signal.Signals[f"SIG{real_time[1]}"] + int(real_time[2])
     else:
-        number = whole_number(short) or signal.Signals.__members__.get(f"SIG{short}", 0)
+        number = whole_number(short) or int(signal.Signals.__members__.get(f"SIG{short}", 0))
     if not 0 < number <= signal.SIGRTMAX:
         raise TaskFault("agent.process.signal", f"invalid signal: {name}")
     return int(number)
