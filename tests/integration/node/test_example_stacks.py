@@ -6,17 +6,20 @@ import shutil
 import urllib.error
 import urllib.request
 from base64 import b64encode
+from collections import Counter
 from pathlib import Path
 
 from tests.support.hosts.node import RunningNode, free_port, http
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "stacks"
-SERVICES = ("agent_probe", "broken_web", "hello_web", "notes_migrate", "notes_web", "web_server")
-"""Example services that must converge. work_worker is excluded: its tasks crash at random, so it may never converge."""
+SERVICES = ("agent_probe", "broken_web", "hello_web", "notes_migrate", "notes_web", "web_server", "work_worker")
+WORKER_LIFETIME = "random.randint(5, 40)"
+"""The workers crash at random, and a deployment can't converge while they do. So each test sets their lifetime."""
 
 
 def _install_examples(node: RunningNode, changes: dict[str, str]) -> None:
     """Copy the examples into the node's source with text replacements, because their usual ports may be in use."""
+    changes = changes | {WORKER_LIFETIME: "3600"}
     for example in sorted(set(EXAMPLES.iterdir()) - {EXAMPLES / "shop"}):  # test_shop_example.py builds its images
         text = (example / "stack.yaml").read_text()
         for before, after in changes.items():
@@ -38,13 +41,12 @@ def test_all_examples_deploy_and_the_broken_update_is_rolled_back_without_a_retr
     hello, web = free_port(), free_port()
     longer_timeout = {"timeout: 3s": "timeout: 30s"}  # a longer health check timeout, because this machine may be busy
     _install_examples(node, {'"8080:8080"': f'"{hello}:8080"', '"8081:80"': f'"{web}:80"'} | longer_timeout)
-    node.until(lambda services: services["work_worker"].running == 4, "the workers run")
     node.converged(*SERVICES)
     node.eventually(lambda: http(hello) == "Hello from stackd\n", "hello answers")
     assert _fetch(web, "me:open sesame") == (200, "Hello, you know the password")
     assert _fetch(web, "me:a guess")[0] == 401
     before = node.tasks("broken_web")
-    others = [node.tasks(name) for name in ("agent_probe", "hello_web", "web_server")]
+    others = [node.tasks(name) for name in ("agent_probe", "hello_web", "web_server", "work_worker")]
 
     with node.watching() as seen:
         _rename(node, "good", "bad")
@@ -69,14 +71,25 @@ def test_all_examples_deploy_and_the_broken_update_is_rolled_back_without_a_retr
     _rename(node, "bad", "good")
     node.eventually(lambda: node.status().sources[0].state == "converged", "the fixed revision has converged")
     assert [task.id for task in node.tasks("broken_web")] == [task.id for task in after]
-    assert [node.tasks(name) for name in ("agent_probe", "hello_web", "web_server")] == others
+    assert [node.tasks(name) for name in ("agent_probe", "hello_web", "web_server", "work_worker")] == others
+
+
+def test_worker_example_restarts_each_replica_that_crashes(plain_node: RunningNode) -> None:
+    plain_node.write("stack.yaml", (EXAMPLES / "worker" / "stack.yaml").read_text().replace(WORKER_LIFETIME, "2"))
+
+    def crashed_twice() -> bool:
+        crashes = Counter(task.slot for task in plain_node.history("work_worker") if task.exit_code == 1)
+        return all(crashes[slot] >= 2 for slot in (1, 2, 3, 4))
+
+    plain_node.until(lambda services: "work_worker" in services, "the service exists")
+    plain_node.eventually(crashed_twice, "each replica was restarted and has crashed again")
+    assert "working on job 1" in plain_node.cli("service", "logs", "work_worker").out
 
 
 def test_rootless_node_runs_the_examples_and_reports_the_one_that_needs_root(plain_node: RunningNode) -> None:
     hello = free_port()
     _install_examples(plain_node, {"8080": str(hello)})
     rest = [name for name in SERVICES if name != "web_server"]
-    plain_node.until(lambda services: services["work_worker"].running == 4, "the workers run")
     services = plain_node.until(
         lambda services: all(services[name].converged for name in rest), "all but web_server have converged"
     )
