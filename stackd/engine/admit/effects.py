@@ -17,10 +17,10 @@ from stackd.base.ids import SpecDigest
 from stackd.engine.admit.held_access import (
     HOST_INTERFACE_DRIVERS,
     GrantedSpec,
-    admission_only_access,
     granted_specs,
     held_access,
     redeployable_specs,
+    redeployed_access,
     unresolved_spec,
 )
 from stackd.engine.admit.host_policy import HostAccessChecker
@@ -185,7 +185,9 @@ class _Effects:
             # A node runs the hook in any task that mounts the volume, which may be an old one or another service's.
             own = granted_specs(self._view, present, tasks=True) if present is not None and is_new else ()
             others = self._mounting(reached, but=present)
-            self._require("set the command to run before backups", (*own, *others), with_node_files=True)
+            action = "set the command to run before backups"
+            self._require(action, (*own, *others), with_node_files=True)
+            self._require_for_earlier_mounts(action, reached, with_node_files=True)
 
     def _network_owner(self, key: str, user: str) -> None:
         """Check that the caller is allowed the host privileges of the service whose network namespace the service `user` joins.
@@ -200,7 +202,9 @@ class _Effects:
         mount those volumes.
         """
         for name in sorted(names):
-            self._require(f'{verb} the volume "{name}"', self._mounting({name}, but), with_node_files=False)
+            action = f'{verb} the volume "{name}"'
+            self._require(action, self._mounting({name}, but), with_node_files=False)
+            self._require_for_earlier_mounts(action, {name}, with_node_files=False)
 
     def file(self, kind: ExternalKind, file: FileManifest, but: Collection[str] = ()) -> None:
         """Check that a caller who changes a config or secret is allowed the host resources and privileges of all services that
@@ -214,10 +218,11 @@ class _Effects:
         users = (one for one in self._specs() if one.service.stack not in but and file.name in names_in(one.spec, kind))
         action, external = f'change the {kind} "{file.name}"', External(kind=kind, name=file.name)
         self._require(action, users, with_node_files=True)
-        if not self._source:  # a commit must stay deployable, whatever earlier ones have used
-            self._require_for_history(
-                action, lambda stack, spec: external in stack.externals and file.name in names_in(spec, kind)
-            )
+        self._require_for_history(
+            action,
+            lambda stack, _, spec: external in stack.externals and file.name in names_in(spec, kind),
+            with_node_files=True,
+        )
 
     def images(self, names: Iterable[str]) -> None:
         """Check that a caller who pushes or removes images is allowed the host resources and privileges of all services that
@@ -232,7 +237,9 @@ class _Effects:
         action, keys = f'change the image "{name}"', _image_keys(name)
         users = (one for one in self._specs(whole=True) if keys & _used_image_keys(one.spec))
         self._require(action, users, with_node_files=False)
-        self._require_for_history(action, lambda _, spec: bool(keys & _used_image_keys(spec)))
+        self._require_for_history(
+            action, lambda _stack, _name, spec: bool(keys & _used_image_keys(spec)), with_node_files=False
+        )
 
     def network(self, spec: NetworkSpec) -> None:
         """Check that a caller who creates a macvlan or ipvlan network is allowed to use the host's network interfaces.
@@ -252,8 +259,7 @@ class _Effects:
 
     def _mounting(self, volumes: set[str], but: Service | None) -> Iterator[GrantedSpec]:
         for one in self._specs(whole=True) if volumes else ():
-            used = _volumes(one.spec, one.service.name, one.service.id)
-            if one.service != but and any(may_reach_volume(name, other) for name in volumes for other in used):
+            if one.service != but and _mounts_any(volumes, one.spec, one.service.name, one.service.id):
                 yield one
 
     def _require(self, action: str, specs: Iterable[GrantedSpec], *, with_node_files: bool) -> None:
@@ -261,17 +267,27 @@ class _Effects:
             held = held_access(self._view, one, with_node_files=with_node_files)
             self._rights.require(f"cannot {action}: {one.service.name}", held, stack=self._stack, source=self._source)
 
-    def _require_for_history(self, action: str, is_affected: Callable[[StackManifest, TaskSpec], bool]) -> None:
+    def _require_for_earlier_mounts(self, action: str, volumes: set[str], *, with_node_files: bool) -> None:
+        if volumes:
+            self._require_for_history(
+                action, lambda _, name, spec: _mounts_any(volumes, spec, name, ""), with_node_files=with_node_files
+            )
+
+    def _require_for_history(
+        self, action: str, is_affected: Callable[[StackManifest, str, TaskSpec], bool], *, with_node_files: bool
+    ) -> None:
         """Check that the caller is allowed the host access of the affected services that only earlier commits define, or that
         were removed or changed manually.
+
+        Sources are exempt, because a commit must stay deployable whatever earlier ones have used.
         """
-        if self._rights.is_unrestricted() or self._rights.has_violations:
+        if self._source or self._rights.is_unrestricted() or self._rights.has_violations:
             return
         for stack, name, spec in redeployable_specs(self._view):
-            if is_affected(stack, spec):
+            if is_affected(stack, name, spec):
                 held = list(host_access_of(spec))
                 if self._rights.is_unrestricted(stack.owner.source):
-                    held += admission_only_access(self._view, spec)
+                    held += redeployed_access(self._view, name, spec, with_node_files=with_node_files)
                 subject = f'cannot {action}: {name} in a retained commit of source "{stack.owner.source}"'
                 self._rights.require(subject, held, stack=self._stack)
 
@@ -294,6 +310,11 @@ def _volumes(spec: TaskSpec, service: str, service_id: str, *, writable: bool = 
     """Return the names of a service's volumes. They may contain templates that only a node can expand."""
     named = (mount for mount in spec.container.mounts if mount.type is MountType.VOLUME and mount.source)
     return {expand_volume_name(mount.source, service, service_id) for mount in named if not (writable and mount.read_only)}
+
+
+def _mounts_any(volumes: set[str], spec: TaskSpec, service: str, service_id: str) -> bool:
+    used = _volumes(spec, service, service_id)
+    return any(may_reach_volume(name, other) for name in volumes for other in used)
 
 
 def _used_image_keys(spec: TaskSpec) -> set[str]:

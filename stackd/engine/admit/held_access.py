@@ -20,10 +20,12 @@ from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Service
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.view import View
-from stackd.spec.stack import PROCESS, TaskSpec
+from stackd.spec.stack import CONTAINER, DOCKER, PROCESS, TaskSpec
 
 HOST_INTERFACE_DRIVERS = frozenset({"macvlan", "ipvlan"})
 """Network drivers that put a task directly on one of the host's interfaces."""
+
+_NODE_FILES = HostAccess("can read the files of nodes without Docker", "command")
 
 
 class GrantedSpec(NamedTuple):
@@ -83,7 +85,19 @@ def held_access(view: View, granted: GrantedSpec, *, with_node_files: bool) -> I
         if with_node_files and any(
             may_run_on_node_files(view, granted.service, granted.spec, node.id) for node in view.nodes.values()
         ):
-            yield HostAccess("can read the files of nodes without Docker", "command")
+            yield _NODE_FILES
+
+
+def redeployed_access(view: View, name: str, spec: TaskSpec, *, with_node_files: bool) -> Iterator[HostAccess]:
+    """Yield what `held_access` would add to a spec's own host access once an unrestricted source has deployed it as the service
+    `name`.
+    """
+    yield from admission_only_access(view, spec)
+    if with_node_files:
+        service = view.service_named(name)
+        executor = spec.executor or (service.default_executor if service is not None else PER_NODE)
+        if executor not in (CONTAINER, DOCKER) and any(_may_run_command(view, spec, node.id) for node in view.nodes.values()):
+            yield _NODE_FILES
 
 
 def admission_only_access(view: View, spec: TaskSpec) -> Iterator[HostAccess]:
@@ -99,9 +113,13 @@ def admission_only_access(view: View, spec: TaskSpec) -> Iterator[HostAccess]:
 
 def may_run_on_node_files(view: View, service: Service, spec: TaskSpec, node: NodeId) -> bool:
     """Return True if the node could run the task's command directly on the host's file system instead of inside the image."""
+    return chosen_executor(service, spec) in (PER_NODE, PROCESS) and _may_run_command(view, spec, node)
+
+
+def _may_run_command(view: View, spec: TaskSpec, node: NodeId) -> bool:
+    """Return True if a spec has a command, and may be placed on a node that has no Docker."""
     return (
-        chosen_executor(service, spec) in (PER_NODE, PROCESS)
-        and has_command(spec)
+        has_command(spec)
         and (status := view.node_statuses.get(node)) is not None
         and PROCESS in status.description.executors
         and node_matches(view, spec, node)

@@ -164,20 +164,40 @@ def test_deployer_cannot_push_an_image_that_a_privileged_service_mounts(cluster:
     assert isinstance(push("tools:2")(cluster, plain(), ANN), Applied)
 
 
-@pytest.mark.parametrize("name", ["pushed image", "config", "secret"])
-@pytest.mark.parametrize(("privileged", "expected"), [(True, Rejected), (False, Applied)])
-def test_deployer_cannot_change_what_a_privileged_service_of_an_earlier_commit_uses(cluster, name, privileged, expected):
+def deploy_in_an_earlier_commit(cluster: ToyCluster, spec: TaskSpec) -> None:
     source = Source(name="infra", kind=SourceKind.GIT, location="https://git.test/one", allowed=EVERYTHING)
     cluster.submit(PutSource(source=source, principal=TEST_USER))
     externals = tuple(External(kind=kind, name="script") for kind in (ExternalKind.CONFIG, ExternalKind.SECRET))
     infra = {"source": "infra", "principal": Principal(kind=PrincipalKind.SOURCE, name="infra")}
-    cluster.deploy(("web", an_agent(privileged=privileged), settings()), objects={"externals": externals}, **infra)
+    cluster.deploy(("web", spec, settings()), objects={"externals": externals}, **infra)
     cluster.deploy(("other", plain(), settings()), **infra)
     cluster.settle()
     assert [service.name for service in cluster.services()] == ["shop_other"]
+
+
+@pytest.mark.parametrize("name", ["pushed image", "config", "secret", "volume", "hook on a shared volume"])
+@pytest.mark.parametrize(("privileged", "expected"), [(True, Rejected), (False, Applied)])
+def test_deployer_cannot_change_what_a_privileged_service_of_an_earlier_commit_uses(cluster, name, privileged, expected):
+    deploy_in_an_earlier_commit(cluster, an_agent(privileged=privileged))
     reply = CHANGES[name](cluster, plain(), ANN)
     assert isinstance(reply, expected)
     assert not privileged or 'shop_web in a retained commit of source "infra" requests privileged mode' in reply.message
+
+
+def test_deployer_cannot_restore_the_volume_of_a_privileged_service_of_an_earlier_commit(cluster):
+    deploy_in_an_earlier_commit(cluster, an_agent(privileged=True))
+    check_volume_change(cluster.view, ANN, UserRole.DEPLOYER, "copy")
+    with pytest.raises(Refused, match='cannot restore the volume "data": shop_web in a retained commit'):
+        check_volume_change(cluster.view, ANN, UserRole.DEPLOYER, "data")
+
+
+@pytest.mark.parametrize(("executor", "expected"), [("", Rejected), ("auto", Rejected), ("container", Applied)])
+def test_deployer_cannot_change_the_config_of_an_earlier_commits_service_that_would_run_on_the_host(
+    cluster, executor, expected
+):
+    deploy_in_an_earlier_commit(cluster, msgspec.structs.replace(an_agent(command=("sh", "/script")), executor=executor))
+    cluster.describe_node(1, executors=("process",))
+    assert isinstance(CHANGES["config"](cluster, plain(), ANN), expected)
 
 
 def test_content_update_by_an_admin_with_a_deployer_certificate_is_refused(cluster: ToyCluster) -> None:
