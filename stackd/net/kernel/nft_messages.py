@@ -14,7 +14,7 @@ from stackd.net.kernel.codec import NESTED, raw_attribute, raw_message
 NEW_TABLE, NEW_CHAIN, NEW_RULE, DELETE_RULE, NEW_SET, NEW_ELEMENTS = 0, 3, 6, 8, 9, 12
 CREATE, APPEND = 0x400, 0x800
 
-_SUBSYSTEM = 10
+_SUBSYSTEM, _GET_TABLE = 10, 1
 _BATCH_BEGIN, _BATCH_END = 0x10, 0x11
 _REQUEST, _ACKNOWLEDGED = 0x1, 0x4
 _BATCH_HEAD, _INET_HEAD = struct.pack("!BBH", 0, 0, _SUBSYSTEM), struct.pack("!BBH", 1, 0, 0)
@@ -41,6 +41,11 @@ def transaction(messages: Iterable[NftMessage]) -> bytes:
             raw_message(_BATCH_END, _REQUEST, _BATCH_HEAD),
         )
     )
+
+
+def table_request(table: str) -> bytes:
+    """Encode the netlink request for one nftables table of the `inet` family."""
+    return raw_message(_SUBSYSTEM << 8 | _GET_TABLE, _REQUEST, _INET_HEAD + text(1, table))
 
 
 def new_rule(table: str, chain: str, *expressions: bytes) -> NftMessage:

@@ -21,11 +21,12 @@ from stackd.net.kernel import namespaces
 from stackd.net.kernel.codec import HEADER_BYTES, REQUEST, encode, split_attributes, split_messages
 from stackd.net.kernel.low_fds import LowDescriptors
 from stackd.net.kernel.netlink import NETLINK_NETFILTER, NetlinkSocket
+from stackd.net.kernel.nft_messages import table_request
 from stackd.net.kernel.programs import find_program
 
 _LIBRARY = "libnftables.so.1"
 
-_NFT_MSG_NEWGEN, _NFTA_GEN_ID = 0xA0F, 1
+_NFT_MSG_NEWTABLE, _NFT_MSG_NEWGEN, _NFTA_GEN_ID = 0xA00, 0xA0F, 1
 _SOL_NETLINK, _NETLINK_CAP_ACK = 270, 10
 _OUTPUT_JSON, _OUTPUT_TERSE = 1 << 4, 1 << 11
 _NEVER = -1
@@ -134,6 +135,12 @@ class RulesetWatcher(NetlinkSocket):
         if kind != _NFT_MSG_NEWGEN:
             raise OSError(errno.EPROTO, "cannot read the nftables ruleset generation")
         return int.from_bytes(split_attributes(message, HEADER_BYTES + 4)[_NFTA_GEN_ID])
+
+    def has_table(self, table: str) -> bool:
+        """Return True if a table such as "inet stackd" exists. Its family must be `inet`."""
+        self._socket.send(table_request(table.removeprefix("inet ")))
+        kind, _ = next(split_messages(self._socket.recv(4096)))
+        return kind == _NFT_MSG_NEWTABLE
 
     def load(self, batch: bytes) -> None:
         """Apply a batch of nftables netlink messages atomically. Raises OSError.

@@ -14,14 +14,12 @@ TABLE = "inet stackd-hold"
 
 
 def render_table(held: Set[str]) -> str:
-    """Return the nft commands that replace the table which queues a task's packets to the virtual IPs `held`.
+    """Return the nft commands that create the table which queues a task's packets to the virtual IPs `held`.
 
     Packets wait until the task's load balancer rules are current. The table queues nothing until the rule of
     `encode_queue_rule` is added.
     """
     return f"""\
-add table {TABLE}
-delete table {TABLE}
 table {TABLE} {{
     set held4 {{ type ipv4_addr; }}
     set held6 {{ type ipv6_addr; }}

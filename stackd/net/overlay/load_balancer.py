@@ -35,12 +35,10 @@ def service_backends(service: NetworkService) -> VipBackends:
 
 
 def render_table(vips: VipBackends, gateway_interface: str, gate: str = "") -> str:
-    """Return the nft commands that replace a task's whole load balancer table with rules for the virtual IPs `vips`. `gate` is
-    an optional chain that blocks traffic from other tasks on the node-local bridge.
+    """Return the nft commands that create a task's load balancer table, with rules for the virtual IPs `vips`. `gate` is an
+    optional chain that blocks traffic from other tasks on the node-local bridge.
     """
     return f"""\
-add table {TABLE}
-delete table {TABLE}
 table {TABLE} {{
 {gate}\
 {_render_vips(vips, gateway_interface) if vips else ""}\

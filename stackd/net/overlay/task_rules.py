@@ -92,10 +92,15 @@ class TaskRules:
         """
         for table in (load_balancer.TABLE, hold.TABLE, sockets.TABLE):
             with suppress(NftFailed):
-                self._run(f"add table {table}\ndelete table {table}\n")
+                self._run(_deletion(table))
 
     def _replace(self, wanted: Ruleset) -> None:
-        table = load_balancer.render_table(wanted.backends, GATEWAY_INTERFACE, wanted.isolation_chain)
+        """Replace the task's tables in one transaction.
+
+        Only those that exist are deleted: after any deletion, the kernel may delay the next transaction by 10 ms or more.
+        """
+        table = "".join(_deletion(one) for one in (load_balancer.TABLE, hold.TABLE) if self._watcher.has_table(one))
+        table += load_balancer.render_table(wanted.backends, GATEWAY_INTERFACE, wanted.isolation_chain)
         if wanted.held is None:
             self._run(table)
         else:
@@ -144,6 +149,11 @@ class TaskRules:
             return nft.run(text)
         finally:
             nft.close()
+
+
+def _deletion(table: str) -> str:
+    """Return the nft commands that delete a table, and also succeed if it doesn't exist."""
+    return f"add table {table}\ndelete table {table}\n"
 
 
 def _parts(rules: Ruleset) -> tuple[bool, bool, bool]:

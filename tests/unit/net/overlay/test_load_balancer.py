@@ -80,10 +80,7 @@ def test_load_balancer_uses_raw_netlink_only_for_backend_changes_of_existing_vir
 
 def test_firewall_chain_between_tasks_is_part_of_the_load_balancers_nftables_table() -> None:
     isolation_chain = "    chain gate {\n        drop\n    }\n"
-    assert (
-        render_table({}, "eth0", isolation_chain)
-        == f"add table inet stackd\ndelete table inet stackd\ntable inet stackd {{\n{isolation_chain}}}\n"
-    )
+    assert render_table({}, "eth0", isolation_chain) == f"table inet stackd {{\n{isolation_chain}}}\n"
     assert isolation_chain in render_table({"10.0.0.100": ()}, "eth0", isolation_chain)
     assert (
         render_isolation_update(isolation_chain) == f"flush chain inet stackd gate\ntable inet stackd {{\n{isolation_chain}}}\n"
