@@ -2,7 +2,7 @@
 
 attach_p50_ms      time to give an empty network namespace its interface, address and virtual IP rules
 attach_per_s       the same operation, as sequential attachments per second
-fan_out_100_ms     time until 100 namespaces route to the current tasks of a changed service
+fan_out_100_ms     time until 100 namespaces that use a service route to its current tasks
 cold_program_s     time to program 1,000 services of 10 tasks each into one namespace
 vip_throughput_ratio, vip_connections_ratio
                    bytes and connections per second through a virtual IP, relative to a direct connection
@@ -14,19 +14,22 @@ from __future__ import annotations
 
 import argparse
 import json
+import socket
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from ipaddress import IPv4Network
 from pathlib import Path
 
+from benchmarks.suites.agents import seconds_until
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
+from stackd.net.kernel.namespaces import inside
 from stackd.net.overlay import reconciler
 from stackd.net.overlay.isolation import IsolationFilter
 from stackd.net.overlay.load_balancer import VipBackends
@@ -80,6 +83,18 @@ def attach(networks: OverlayReconciler, namespaces: Sequence[str]) -> list[float
     return took
 
 
+def use_virtual_ip() -> None:
+    """Send a packet to the service's virtual IP, so that this network namespace gets each change of the service at once."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender, suppress(OSError):  # it has no backends yet
+        sender.sendto(b"", (address(5_000), 9))
+
+
+def has_held_packets() -> bool:
+    """Return True if a packet of this network namespace is waiting for the daemon."""
+    queues = Path("/proc/thread-self/net/netfilter/nfnetlink_queue")
+    return queues.exists() and any(line.split()[2] != "0" for line in queues.read_text().splitlines())
+
+
 def measure_virtual_ip(server: str, client: str) -> tuple[list[float], list[float]]:
     """Return connect times and throughputs, each for a direct connection to the first task and through its service's virtual
     IP.
@@ -106,6 +121,9 @@ def measure() -> dict[str, float]:
         stack.callback(lambda: [networks.detach(TaskId(f"t{number}")) for number in range(TASKS)])
         networks.submit(network_update([a_service(0, range(5))]))
         attached = attach(networks, namespaces)
+        for file in namespaces:
+            inside(file, use_virtual_ip)
+        seconds_until(lambda: not any(inside(file, has_held_packets) for file in namespaces), "all tasks use the virtual IP")
         changes: list[float] = []
         for number in range(5):
             began = time.perf_counter()

@@ -146,7 +146,7 @@ def measure_frame_rate(node: ClusterNode, screenshot: str) -> None:
     ):
         assert ui.stdout is not None
         link = next(word for word in ui.stdout.readline().split() if word.startswith("http://"))
-        browser.open(link, "All stacks are healthy")
+        browser.open(link, f"stack{STACKS - 1}")
         with continuous_scaling(node):
             time.sleep(2)
             now = float(str(browser.run(FRAMES % (1000 * SECONDS))))
