@@ -142,6 +142,7 @@ def test_cpu_rt_runtime_accepts_a_duration_or_a_number_of_microseconds(written):
         ("blkio_config: {weight: 5}", "spec.value.range"),
         ("blkio_config: {device_read_bps: [{path: /dev/sda}]}", "spec.device.bad"),
         ("pull_policy: every_day", "spec.value.choice"),
+        pytest.param(f"pull_policy: every_{'9' * 5000}h", "spec.value.choice", id="pull_policy with 5,000 digits"),
     ],
 )
 def test_invalid_runtime_option_is_an_error(settings, code):
