@@ -191,9 +191,9 @@ def _slots_taken_down(old: View, new: View, service: Service) -> int:
 
 
 def _was_replaced(old: View, new: View, task: Task) -> bool:
-    """Return True if a state transition stopped a running task that was not being evicted from its node."""
+    """Return True if a state transition stopped a running task that was no canary, and was not being evicted from its node."""
     before = old.tasks.get(task.id)
-    if before is None or not is_live(before) or task.desired is not TaskState.SHUTDOWN:
+    if before is None or task.is_canary or not is_live(before) or task.desired is not TaskState.SHUTDOWN:
         return False
     return not task_eviction_reason(new, task) and new.status_of(task.id).state is TaskState.RUNNING
 

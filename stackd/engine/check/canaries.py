@@ -26,12 +26,20 @@ def check_canary(old: View, new: View, service: Service) -> Iterator[str]:
     is_rolled_back = rollout.state is RolloutState.ROLLBACK_STARTED and rollout.cause.startswith("its canary")
     if earlier is None or earlier.previous is None or not (is_unfinished or is_rolled_back):
         return
+    if rollout.generation != before.generation and _has_passed(old, new, service):
+        return  # the next update began in the same transition
     for task in new.tasks_of_service(service.id):
         was = old.tasks.get(task.id)
         if task.spec == before.target and not task.is_canary and (was is None or was.is_canary):
             yield f"task {task.id} of {service.name} has the spec of a canary that has not passed"
         if was is not None and is_live(was) and task.spec == earlier.previous.spec and _was_replaced(new, task):
             yield f"task {task.id} of {service.name} was stopped for a canary that has not passed"
+
+
+def _has_passed(old: View, new: View, service: Service) -> bool:
+    """Return True if a transition has an event that lets the update of a service go on past its canary."""
+    kinds = {event.kind for event in new.events.values() if event.subject == service.name and event.key not in old.events}
+    return not kinds.isdisjoint(("canary.passed", "canary.unjudged", "canary.promoted"))
 
 
 def _was_replaced(view: View, task: Task) -> bool:
