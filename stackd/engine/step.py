@@ -48,7 +48,7 @@ from stackd.engine.slots.stability import schedule_stability_check
 from stackd.engine.slots.update_order import is_update_blocked, still_waits
 from stackd.engine.slots.updater import suspend_update, update, update_rollout_message
 from stackd.engine.slots.volumes import reconcile_volumes
-from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty, Scope, slot_key
+from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty, slot_key
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.faults import FAULT, describe_fault
 from stackd.engine.state.model import Service
@@ -164,7 +164,7 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
         service = draft.services.get(service_id) or service  # a failed canary may have rolled it back
         dirty.mark([service_id])
     if not service.is_shutting_down and unfinished_canary(draft, service) is not None:
-        _reconcile_beside_canary(draft, service, dirty.services[service_id])
+        _reconcile_beside_canary(draft, dirty, service)
         if unfinished_canary(draft, service) is not None:
             return
     if service.is_triggered or service.runs is not None:
@@ -186,27 +186,34 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     if present.is_triggered:
         _advance_run(slots, dirty)
         return
-    if not has_started(draft, present):
-        if waits_for_dependencies(draft, present) or is_update_blocked(draft, present):
-            dirty.waiting.add(service_id)
-            return
+    if _may_have_tasks(slots, dirty, present):
+        _orchestrate(slots)
+        update(slots)
+
+
+def _may_have_tasks(slots: SlotSet, dirty: Dirty, service: Service) -> bool:
+    """Return False if a service has no tasks and must wait for its dependencies, and mark it as waiting then."""
+    if not has_started(slots.draft, service):
+        if waits_for_dependencies(slots.draft, service) or is_update_blocked(slots.draft, service):
+            dirty.waiting.add(service.id)
+            return False
         slots.widen()  # the service gets its first tasks, so all slots are needed
-    _orchestrate(slots)
-    update(slots)
+    return True
 
 
-def _reconcile_beside_canary(draft: Draft, service: Service, scope: Scope) -> None:
+def _reconcile_beside_canary(draft: Draft, dirty: Dirty, service: Service) -> None:
     """Reconcile a service during a canary: its regular replicas keep the previous spec, and its canary tasks run the new
     one.
     """
-    slots = SlotSet(draft, stable_version(service), scope, hides_canaries=True)
+    slots = SlotSet(draft, stable_version(service), dirty.services[service.id], hides_canaries=True)
     reconcile_volumes(slots)
     for slot in draft.budgeted(service.id, slots):
         advance_slot(slots, slot)
     orphan_lost(slots)
-    _orchestrate(slots)
+    if may_create := _may_have_tasks(slots, dirty, service):
+        _orchestrate(slots)
     suspend_update(slots)
-    fill_canary(draft, service)
+    fill_canary(draft, service, may_create=may_create)
 
 
 def _advance_run(slots: SlotSet, dirty: Dirty) -> None:

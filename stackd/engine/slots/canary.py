@@ -85,9 +85,9 @@ def check_canary(draft: Draft, service: Service) -> bool:
     return False
 
 
-def fill_canary(draft: Draft, service: Service) -> None:
+def fill_canary(draft: Draft, service: Service, *, may_create: bool) -> None:
     """Create the missing canary tasks, and start the observation period once all of them are running. Call this after the
-    orchestrator, which decides which slots exist.
+    orchestrator, which decides which slots exist. `may_create` is False while the service waits for its dependencies.
     """
     canary, rollout, settings = unfinished_canary(draft, service), draft.rollouts.get(service.id), service.settings.canary
     if canary is None or not canary.has_tasks or rollout is None or settings is None:
@@ -96,7 +96,7 @@ def fill_canary(draft: Draft, service: Service) -> None:
         finish_canary(draft, service, record_verdict(draft, service, rollout, CanaryVerdict.UNJUDGED, "no replicas"))
         return
     tasks = canary_tasks(draft, service)
-    if len(tasks) < settings.tasks:
+    if may_create and len(tasks) < settings.tasks:
         slots = SlotSet(draft, service, None)
         for slot in _free_slots(slots)[: settings.tasks - len(tasks)]:
             tasks.append(

@@ -187,6 +187,15 @@ def test_scaling_in_the_same_batch_as_an_update_does_not_skip_the_canary():
     assert sorted(cluster.images()) == ["v1"] * 4 + ["v2"]
 
 
+def test_version_whose_canary_passes_in_the_same_batch_as_the_next_update_becomes_the_stable_one():
+    cluster = observing()
+    cluster.rounds(2, SECOND)
+    passed = JudgeCanary(service_id=cluster.service().id, generation=rollout(cluster).generation, verdict=PASSED, result="")
+    cluster.submit(passed, set_spec(cluster, a_spec("v3"), wanted()))
+    assert cluster.service().previous.spec == spec_digest(a_spec("v2"))
+    assert [task.spec for task in canaries(cluster)] == [spec_digest(a_spec("v3"))]
+
+
 def test_removing_the_canary_setting_lets_the_update_proceed():
     cluster = observing()
     cluster.run(a_spec("v2"), settings(3))
@@ -213,6 +222,23 @@ def test_update_that_waited_for_a_dependency_begins_with_its_canary():
     cluster.deploy(("db", a_spec("db2"), settings()), ("web", a_spec("v2"), config))
     cluster.rounds(30)
     assert sorted(cluster.images()) == ["v1", "v1", "v1", "v2"]
+
+
+def test_service_that_is_scaled_up_from_zero_after_a_failed_canary_waits_for_its_dependencies():
+    def deploy(db, web, replicas):
+        config = wanted(FailureAction.PAUSE, replicas=replicas, depends_on=(Dependency(service="db"),))
+        cluster.deploy(("db", a_spec("db"), settings(db)), ("web", a_spec(web), config))
+
+    cluster = ToyCluster(3)
+    for step in ((1, "v1", 2), (1, BAD, 2), (0, BAD, 0)):
+        deploy(*step)
+        cluster.rounds(30)
+    deploy(1, BAD, 2)
+    assert [task.service_id for task in cluster.view.tasks.values() if task.desired <= TaskState.RUNNING] == [
+        cluster.view.service_named("shop_db").id
+    ]
+    cluster.rounds(30)
+    assert cluster.images() == ["v1", "v1"]
 
 
 def test_canary_task_on_a_lost_node_is_replaced_without_failing_the_canary():
