@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.time import SECOND, Instant
+from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import Counts
@@ -41,7 +42,8 @@ class CanaryTraffic:
     """The request and error counts collected during one canary.
 
     `total` and `recent` begin with the canary's first response. Otherwise an outage of a shared dependency would look worse
-    for a canary that was slow to start. `missed` counts the responses of the old tasks until then.
+    for a canary that was slow to start. `missed` counts the responses of the old tasks until then, while the canary
+    was running.
     """
 
     def __init__(self, generation: int = 0) -> None:
@@ -50,9 +52,9 @@ class CanaryTraffic:
         self.missed = 0
         self._reports: deque[tuple[Instant, Comparison]] = deque()
 
-    def add(self, now: Instant, report: Comparison) -> None:
+    def add(self, now: Instant, report: Comparison, *, is_starting: bool = False) -> None:
         if not self.total.new.requests and not report.new.requests:
-            self.missed += report.old.requests
+            self.missed += 0 if is_starting else report.old.requests
             return
         self.total, self.recent = self.total.plus(report), self.recent.plus(report)
         self._reports.append((now, report))
@@ -78,6 +80,7 @@ class CanaryCounts:
         and for earlier canaries, are ignored.
         """
         reports: dict[ServiceId, Comparison] = {}
+        starting: set[ServiceId] = set()
         for task_id, counts in responses:
             task = view.tasks.get(task_id)
             rollout = view.rollouts.get(task.service_id) if task is not None else None
@@ -88,8 +91,10 @@ class CanaryCounts:
                 report = Comparison(new=tally) if task.is_canary else Comparison(old=tally)
                 reports[task.service_id] = report.plus(reports.get(task.service_id, Comparison()))
                 self._traffic[task.service_id] = self.of(rollout)
+                if rollout.canary.phase is CanaryPhase.STARTING:
+                    starting.add(task.service_id)
         for service_id, report in reports.items():
-            self._traffic[service_id].add(now, report)
+            self._traffic[service_id].add(now, report, is_starting=service_id in starting)
             self.changed.set()
 
     def retain(self, services: Iterable[ServiceId]) -> None:
