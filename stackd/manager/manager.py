@@ -130,7 +130,7 @@ class Manager:
             acme_orders.renewal_controller,
             VolumeBackupScheduler(writer, backups, clock).controller,
             JobScheduler(writer).controller,
-            AutoRestorer(writer, backups, clock).controller,
+            AutoRestorer(writer, backups).controller,
             ClusterBackupScheduler(writer, states, backups, clock).controller,
             ImageRetention(writer, self._retain_images).controller,
             *((self.usage.controller,) if polls_usage else ()),

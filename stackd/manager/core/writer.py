@@ -122,8 +122,17 @@ class Writer:
 
     @property
     def now(self) -> Instant:
-        """Return the current time for reports. Unlike `view.now`, it advances while the cluster is idle."""
+        """Return the current time for reports. Unlike `view.now`, it advances while the cluster is idle.
+
+        It follows jumps of the wall clock, so use `deadline_time` to decide that a period has ended.
+        """
         return max(self.view.now, self._clock.now())
+
+    def deadline_time(self) -> Instant:
+        """Return the time to compare stored deadlines with: the cluster time on the leader, and that of the last log entry on
+        other managers.
+        """
+        return self.cluster_time() if self._leading else self.view.now
 
     @property
     def waiting(self) -> int:

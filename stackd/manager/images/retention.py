@@ -93,5 +93,5 @@ class ImageRetention:
     async def reconcile(self) -> None:
         await asyncio.sleep(DEBOUNCE_SECONDS)
         self._announce(retained_images(self._writer.view))
-        if expired := expired_images(self._writer.view, self._writer.now):
+        if expired := expired_images(self._writer.view, self._writer.deadline_time()):
             await self._writer.execute(SetImages(removed=expired, principal=SYSTEM))

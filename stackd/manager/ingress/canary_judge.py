@@ -48,7 +48,7 @@ class CanaryJudge:
 
     def _verdict(self, service: Service, rollout: Rollout, canary: Canary) -> JudgeCanary | None:
         view = self._writer.view
-        is_due = canary.phase is not CanaryPhase.STARTING and self._writer.now >= canary.until
+        is_due = canary.phase is not CanaryPhase.STARTING and self._writer.deadline_time() >= canary.until
         old_tasks = view.ledger.running.count(service.id) - len(canary_tasks(view, service))
         found = judge(self._counts.of(rollout), old_tasks=old_tasks, is_due=is_due)
         if found is None or (canary.phase is CanaryPhase.WAITING and found[0] is not CanaryVerdict.FAILED):

@@ -157,8 +157,8 @@ class SourcePlanner:
         finally:
             abandoned.set()
         deferred = list(_deferrals(source, snapshot.label, drafted))
-        if source.after and promotion_of(writer.view, source, writer.now).commit != snapshot.label:
-            waiting = promotion_view(writer.view, source, writer.now)
+        if source.after and promotion_of(writer.view, source, now := writer.deadline_time()).commit != snapshot.label:
+            waiting = promotion_view(writer.view, source, now)
             is_next = waiting is not None and waiting.commit == snapshot.label
             deferred.insert(0, f"the commit {waiting.message if waiting and is_next else f'waits for {source.after}'}")
         return replace(plan, deferred=tuple(deferred) if plan.changes else ())

@@ -68,7 +68,7 @@ class PromotedCommits:
 
     def _promoted(self) -> str:
         source = self._writer.view.sources.get(self._name)
-        return promotion_of(self._writer.view, source, self._writer.now).commit if source is not None else ""
+        return promotion_of(self._writer.view, source, self._writer.deadline_time()).commit if source is not None else ""
 
 
 def commit_to_plan(writer: Writer, source: Source, requested: str) -> str:
@@ -77,7 +77,7 @@ def commit_to_plan(writer: Writer, source: Source, requested: str) -> str:
     """
     if not source.after:
         return ""
-    commit, _, pending = promotion_of(writer.view, source, writer.now)
+    commit, _, pending = promotion_of(writer.view, source, writer.deadline_time())
     return pending.label if pending is not None and not (requested and requested == commit) else commit
 
 
@@ -89,7 +89,7 @@ def promoted_digests(writer: Writer, name: str, commit: str) -> FixedDigest:
     upstream = view.sources.get(source.after) if source is not None else None
     if source is None or upstream is None:
         return no_fixed_digest
-    _, tested, pending = promotion_of(view, source, writer.now)
+    _, tested, pending = promotion_of(view, source, writer.deadline_time())
     ran = next((row for row in (tested, pending) if row is not None and row.label == commit), None)
     own = latest_revision(view, name)
     by_service = _digests(view, ran, upstream.suffix)

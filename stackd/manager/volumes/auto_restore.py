@@ -13,7 +13,7 @@ from typing import NamedTuple
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
-from stackd.base.time import MINUTE, SECOND, Clock, Instant, after
+from stackd.base.time import MINUTE, SECOND, Instant, after
 from stackd.engine.slots.slots import node_matches
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes
@@ -99,10 +99,9 @@ def choose_restore_node(view: View, services: list[Service], only: NodeId | None
 class AutoRestorer:
     """Restores the volumes of a node that stays down onto another node, from their last backup, for services that opt in."""
 
-    def __init__(self, writer: Writer, backups: VolumeBackups, clock: Clock) -> None:
+    def __init__(self, writer: Writer, backups: VolumeBackups) -> None:
         self._writer = writer
         self._backups = backups
-        self._clock = clock
         self._not_before: dict[str, Instant] = {}
         self.controller = Controller(
             "auto-restore", self._reconcile, (), POLL_INTERVAL_SECONDS, delay_seconds=POLL_INTERVAL_SECONDS
@@ -112,7 +111,7 @@ class AutoRestorer:
         """Restore the volumes of lost nodes from backup on other nodes. One at a time is enough, because a node usually has
         only one database.
         """
-        now = self._clock.now()
+        now = self._writer.deadline_time()
         for one in list(find_lost_volumes(self._writer.view, now)):
             name = one.copies[0].name
             if self._not_before.get(name, now) > now:
@@ -128,7 +127,7 @@ class AutoRestorer:
 
     async def _restore(self, one: LostVolumeGroup) -> None:
         view = self._writer.view
-        restored = _restored_part(view, one, self._clock.now())  # a task needs all of its volumes on one node
+        restored = _restored_part(view, one, self._writer.deadline_time())  # a task needs all of its volumes on one node
         node_id = choose_restore_node(view, one.services, restored.node_id if restored is not None else None)
         if node_id is None and restored is not None:
             message = f"{restored.name} is already on {restored.hostname}, which cannot restore backups or run the services now"

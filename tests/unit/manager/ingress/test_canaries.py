@@ -2,26 +2,33 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 
 import pytest
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Instant
 from stackd.cli.wait.progress import PlainProgress
 from stackd.engine.admit.canary_inputs import JudgeCanary
+from stackd.engine.admit.inputs import RaiseLevel
 from stackd.engine.slots.health import service_condition
 from stackd.engine.state.canary import CanaryVerdict
 from stackd.ingress.traffic import TrafficMeter, TrafficReport
 from stackd.manager.core.canary_counts import CanaryTraffic, Comparison, Tally
 from stackd.manager.core.ingress_activity import IngressActivity
+from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.ingress.canary_verdict import judge
 from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.problems import service_problem
 from stackd.manager.views.services import service_view
 from stackd.manager.views.why import why_view
+from stackd.simulation.canaries import with_canary
+from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import Route
 from tests.support.builders.engine import ToyCluster, a_spec, settings
+from tests.support.builders.live_manager import play
 from tests.support.builders.network import FRONT, a_spec_on
 from tests.support.builders.routes import RoutedCluster
 
@@ -78,6 +85,39 @@ def test_canaries_with_a_higher_error_rate_are_stopped_within_two_minutes_and_eq
 
 def test_canary_that_starts_slowly_is_not_failed_for_an_outage_that_also_affects_the_old_tasks():
     assert judge(traffic((0, 0, 600, 0), (5, 5, 15, 15)), old_tasks=3, is_due=False) is None
+
+
+def test_requests_that_arrive_before_a_canary_runs_do_not_count_as_unanswered():
+    cluster, config, counts = ToyCluster(), settings(2, canary=CanarySettings(time_ns=SECOND)), IngressActivity().canaries
+    cluster.run(a_spec("v1"), config)
+    cluster.settle()
+    (old, _) = cluster.running()
+    cluster.run(a_spec("v2"), config)
+    counts.record(cluster.now, [(old.id, (600, 0, 0, 0))], cluster.view)
+    cluster.rounds(20)
+    rollout = cluster.view.rollouts.get(old.service_id)
+    assert judge(counts.of(rollout), old_tasks=2, is_due=True) == (UNJUDGED, "0 requests")
+    counts.record(cluster.now, [(old.id, (600, 0, 0, 0))], cluster.view)
+    assert judge(counts.of(rollout), old_tasks=2, is_due=True)[0] is FAILED
+
+
+def test_jump_of_the_leaders_clock_does_not_end_the_time_of_a_canary():
+    async def story(manager):
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await manager.apply(a_stack("shop", a_service(replicas=2)))
+        await manager.settle()
+        await manager.apply(a_stack("shop", with_canary(a_service(image="img:v2", replicas=2), time_seconds=60)))
+        await asyncio.sleep(5)
+        old = next(task for task in manager.view.tasks.values() if not task.is_canary)
+        manager.writer.ingress_activity.record(TrafficReport(compared=((old.id, (600, 0, 0, 0)),)), (), manager.view)
+        manager.writer._clock.drift = 3600 * SECOND
+        judging = asyncio.create_task(CanaryJudge(manager.writer).controller.run())
+        for wait_seconds, verdict in ((20, None), (40, FAILED)):
+            await asyncio.sleep(wait_seconds)
+            assert manager.view.rollouts.get(old.service_id).canary.verdict is verdict
+        judging.cancel()
+
+    play(story)
 
 
 def test_an_hour_without_errors_does_not_hide_a_canarys_recent_failures():

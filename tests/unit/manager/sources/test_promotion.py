@@ -103,6 +103,16 @@ def test_commit_is_promoted_to_production_after_the_waiting_time_and_status_show
     with_pipeline(story)
 
 
+def test_jump_of_the_leaders_clock_does_not_end_the_waiting_time():
+    async def story(pipeline):
+        await pipeline.push("app:2")
+        pipeline.manager.writer._clock.drift = 600 * MINUTE
+        assert await pipeline.image_after(15) == "app:1"
+        assert await pipeline.image_after(16) == "app:2"
+
+    with_pipeline(story)
+
+
 def test_production_runs_the_digest_that_staging_ran_also_after_a_manual_change():
     async def story(pipeline):
         pipeline.manager.registry["app:2"] = TESTED

@@ -78,8 +78,8 @@ class FlakyBackups:
 
     def run_as_new_leader(self):
         async def lead():
-            clock = SimpleNamespace(now=lambda: self.cluster.view.now + 10 * MINUTE)
-            running = asyncio.create_task(AutoRestorer(self.cluster, self, clock).controller.run())
+            self.cluster.deadline_time = lambda: self.cluster.view.now + 10 * MINUTE
+            running = asyncio.create_task(AutoRestorer(self.cluster, self).controller.run())
             await asyncio.sleep(30)
             running.cancel()
 
