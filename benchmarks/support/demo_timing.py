@@ -57,7 +57,7 @@ def median(shell: Shell, options: str = "") -> float:
 def seconds_to_first_response(shell: Shell, options: str) -> float:
     demo = f"make demo ARGS='--once --port {free_port()} {options}'"
     clock = "date +%s%N"
-    output = shell(f"{clock}; {demo} | while read -r line; do case $line in *' answers: '*) {clock};; esac; done")
+    output = shell(f"{clock}; {demo} | while read -r line; do case $line in *' responds: '*) {clock};; esac; done")
     try:
         start, answered = map(int, output.split())
     except ValueError:
