@@ -34,7 +34,6 @@ from stackd.manager.dispatcher.liveness import Liveness
 from stackd.manager.dispatcher.node_config import manager_addresses, node_config
 from stackd.manager.dispatcher.session import ROUTING_FEATURES, AgentSession, HeartbeatFailure, Now, node_warning
 from stackd.manager.ingress.routes import RouteTable
-from stackd.manager.networks.acks import ConnectedAcks
 from stackd.manager.networks.draining import ConnectionDrainer
 from stackd.manager.networks.endpoints import is_down
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
@@ -86,7 +85,7 @@ class Dispatcher:
         self._mesh_ports = MeshPorts(view, faults)
         self._probe_ring = ProbeRing(view)
         self._routes = RouteTable(view, open_blob, faults, activity)
-        self.drainer = ConnectionDrainer(view, self._acks, self._has_ingress_node, self._release_task)
+        self.drainer = ConnectionDrainer(view, self._has_ingress_node, self._release_task)
         self._node_of = {task.id: task.node_id for task in view.tasks.values() if task.node_id}
         self._node_of |= {guest.id: guest.node_id for guest in view.guests.values()}
         self._serving: set[asyncio.Event] = set()
@@ -189,9 +188,10 @@ class Dispatcher:
         self.drainer.hold((row for row in changes.puts if isinstance(row, Task)), changes.index)
         self._update_node_configs(changes)
 
-    def _acks(self) -> ConnectedAcks:
-        acks = ((node_id, session.acks) for node_id, session in self._sessions.items())
-        return {node_id: ack for node_id, ack in acks if ack is not None}
+    def _track_acks(self, node_id: NodeId) -> None:
+        """Tell connection draining about the acknowledgements of a node's current session, if it has one."""
+        session = self._sessions.get(node_id)
+        self.drainer.track(node_id, session.acks if session else None)
 
     def _has_ingress_node(self) -> bool:
         return any(session.ingress.is_ingress_node for session in self._sessions.values())
@@ -289,10 +289,12 @@ class Dispatcher:
             self._now,
             lambda: self.drainer.acknowledged(hello.node_id),
             lambda: is_down(self._view.node_statuses.get(hello.node_id)),
+            lambda: self._track_acks(hello.node_id),
         )
         if former := self._sessions.get(hello.node_id):
             former.end("the session was replaced by a newer session of the same node")
         self._sessions[hello.node_id] = session
+        self._track_acks(hello.node_id)
         self.drainer.connected(hello.node_id)
         self._liveness.opened(hello.node_id)
         failure: StackdError | None = None
@@ -336,6 +338,7 @@ class Dispatcher:
         if self._sessions.get(session.node_id) is not session:
             return
         del self._sessions[session.node_id]
+        self._track_acks(session.node_id)
         if session.acks is not None:
             self.drainer.disconnected(session.node_id)
         if self._stopping:

@@ -144,12 +144,15 @@ class AgentSession:
         now: Now | None = None,
         confirmed: Callable[[], None] = lambda: None,
         is_down: Callable[[], bool] = lambda: False,
+        acks_changed: Callable[[], None] = lambda: None,
     ) -> None:
         """Create a session with one agent. `confirmed` is called whenever the agent acknowledges a network or routing
-        update. `is_down` says whether the node is marked as down.
+        update. `is_down` says whether the node is marked as down. `acks_changed` is called whenever `acks` falls behind or is
+        replaced.
         """
         self._confirmed = confirmed
         self._is_down = is_down
+        self._acks_changed = acks_changed
         self._faults = faults
         self._failed_feeds: set[Feed[Any]] = set()
         self.node_id = hello.node_id
@@ -213,6 +216,7 @@ class AgentSession:
         if feed.mark(changed):
             if self.acks is not None:
                 self.acks.note(index)
+                self._acks_changed()
             self._due.set()
 
     def set_config(self, config: NodeConfig) -> None:
@@ -278,6 +282,7 @@ class AgentSession:
             self.networks.is_enabled, self.routing_mesh.is_enabled = enabled
             self._needs_snapshot = True
             self.acks = NodeAcks() if ROUTING_FEATURES & words else None
+            self._acks_changed()
             self._due.set()
 
     def _snapshots(self) -> Iterator[FromManager]:

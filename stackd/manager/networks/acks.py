@@ -13,7 +13,8 @@ not waited for. A node that has timed out is waited for again only after it has 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
+from itertools import islice
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.model import Task
@@ -60,20 +61,28 @@ class NodeAcks:
         return math.inf if self._confirmed >= self._noted else self._confirmed
 
 
-ConnectedAcks = Mapping[NodeId, NodeAcks]
-"""For each connected node that routes traffic to other nodes, how far it has acknowledged network updates."""
-
-
 class AckTracker:
     """Computes the Raft log index up to which all nodes have applied network updates, so that a task stops only once no node
     routes to it. Disconnected nodes are waited for; nodes that timed out are not.
     """
 
     def __init__(self) -> None:
+        self._connected: dict[NodeId, NodeAcks] = {}
+        """The progress of each connected node that routes traffic to other nodes."""
+        self._unconfirmed: dict[NodeId, NodeAcks] = {}
+        """The connected nodes that may be behind. `settled` checks only these, so that it doesn't cost more with more nodes."""
         self._disconnected: set[NodeId] = set()
         self._late: set[NodeId] = set()
         self._slowest: NodeId | None = None
         """A connected node that was furthest behind at the last call of `settled`."""
+
+    def track(self, node_id: NodeId, acks: NodeAcks | None) -> None:
+        """Set a node's progress, or None if it isn't connected or doesn't route. Call this again after each `acks.note`."""
+        if acks is None:
+            self._connected.pop(node_id, None)
+            self._unconfirmed.pop(node_id, None)
+        else:
+            self._connected[node_id] = self._unconfirmed[node_id] = acks
 
     def disconnected(self, node_id: NodeId) -> None:
         """Record that a node's agent is disconnected. The node is still waited for, because its kernel keeps routing
@@ -90,18 +99,19 @@ class AckTracker:
         self._disconnected.discard(node_id)
         self._late.discard(node_id)
 
-    def has_several_nodes(self, acks: ConnectedAcks) -> bool:
+    def has_several_nodes(self) -> bool:
         """Return True if more than one node routes traffic to tasks. With a single node, a task's shutdown need not be delayed,
         because that node receives the routing change before the order to stop.
         """
-        return len(self._disconnected | acks.keys()) > 1
+        return len(self._disconnected.union(islice(self._connected, 2))) > 1
 
-    def settled(self, acks: ConnectedAcks) -> float:
+    def settled(self) -> float:
         """Return the highest Raft log index whose network updates all nodes have acknowledged, ignoring nodes that have timed
         out. Return -1 while any other node is disconnected.
         """
-        behind = {node: index for node, one in acks.items() if (index := one.settled) != math.inf}
-        self._late -= {node for node in self._late if node in acks and node not in behind}
+        behind = {node: index for node, one in self._unconfirmed.items() if (index := one.settled) != math.inf}
+        self._unconfirmed = {node: self._unconfirmed[node] for node in behind}
+        self._late -= {node for node in self._late if node in self._connected and node not in behind}
         self._slowest = None
         if self._disconnected - self._late:
             return -1
@@ -116,11 +126,11 @@ class AckTracker:
         """
         return self._slowest in (None, node_id) or node_id in self._late
 
-    def give_up(self, acks: ConnectedAcks, index: int) -> set[NodeId]:
+    def give_up(self, index: int) -> set[NodeId]:
         """Stop waiting for nodes that have not acknowledged the network updates of the Raft log entry `index`, until they catch
         up. Return the newly timed-out nodes.
         """
-        late = self._disconnected | {node for node, one in acks.items() if one.settled < index}
+        late = self._disconnected | {node for node, one in self._unconfirmed.items() if one.settled < index}
         newly_late = late - self._late
         self._late |= late
         return newly_late

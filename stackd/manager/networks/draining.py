@@ -14,7 +14,7 @@ from stackd.base.latency import LatencyWindow
 from stackd.engine.state.model import Task
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.manager.networks.acks import AckTracker, ConnectedAcks, is_stopping, served_by_others
+from stackd.manager.networks.acks import AckTracker, NodeAcks, is_stopping, served_by_others
 
 log = logging.getLogger(__name__)
 
@@ -29,22 +29,13 @@ class ConnectionDrainer:
     instance serves one term as Raft leader.
     """
 
-    def __init__(
-        self,
-        view: View,
-        acks: Callable[[], ConnectedAcks],
-        has_ingress_node: Callable[[], bool],
-        release: Callable[[TaskId], None],
-    ) -> None:
-        """Create the connection drainer. `acks` returns how far the connected nodes have applied routing updates. `release` is
-        called for each task that may now stop.
-        """
+    def __init__(self, view: View, has_ingress_node: Callable[[], bool], release: Callable[[TaskId], None]) -> None:
+        """Create the connection drainer. `release` is called for each task that may now stop."""
         self.is_stopping = False
         """True once the dispatcher is shutting down, when missing acknowledgements from nodes are expected and are not
         logged.
         """
         self._view = view
-        self._acks = acks
         self._has_ingress_node = has_ingress_node
         self._release = release
         self._tracker = AckTracker()
@@ -58,7 +49,7 @@ class ConnectionDrainer:
 
     def settled(self) -> float:
         """Return the highest Raft log index whose routing updates all nodes have acknowledged."""
-        return self._tracker.settled(self._acks())
+        return self._tracker.settled()
 
     def resume(self, disconnected: Iterable[NodeId]) -> None:
         """Take over connection draining from the previous leader, whose last routing updates nodes may have missed: delay the
@@ -67,6 +58,10 @@ class ConnectionDrainer:
         for node_id in disconnected:
             self.disconnected(node_id)
         self.hold(self._view.tasks.values(), 0)
+
+    def track(self, node_id: NodeId, acks: NodeAcks | None) -> None:
+        """Record that a node has a routing update to acknowledge, or, with None, that it no longer receives any."""
+        self._tracker.track(node_id, acks)
 
     def connected(self, node_id: NodeId) -> None:
         """Record that a node's agent has connected, so that its acknowledgements of routing updates count again."""
@@ -89,7 +84,7 @@ class ConnectionDrainer:
     def hold(self, tasks: Iterable[Task], index: int) -> None:
         """Delay the shutdown of the tasks that the Raft log entry `index` stops, until no node sends them new connections."""
         stopping = [task for task in tasks if is_stopping(self._view, task)]
-        if not stopping or not (self._has_ingress_node() or self._tracker.has_several_nodes(self._acks())):
+        if not stopping or not (self._tracker.has_several_nodes() or self._has_ingress_node()):
             return
         held = [task for task in served_by_others(self._view, stopping) if task not in self._held]
         if not held or self.settled() >= index:
@@ -103,7 +98,7 @@ class ConnectionDrainer:
 
         Nothing is measured while a node is disconnected, because that would measure its absence.
         """
-        if self._acks() and 0 <= self.settled() < index:
+        if 0 <= self.settled() < index:
             self._sent_at[index] = asyncio.get_running_loop().time()
 
     def seconds(self, share: float) -> float:
@@ -127,7 +122,7 @@ class ConnectionDrainer:
 
     def _on_timeout(self, tasks: Iterable[TaskId], index: int) -> None:
         if any(task in self._held for task in tasks):
-            late = self._tracker.give_up(self._acks(), index)
+            late = self._tracker.give_up(index)
             if late and not self.is_stopping:
                 log.warning("connection draining timed out, stopping tasks anyway: nodes=%s", ",".join(sorted(late)))
             self.release_drained()

@@ -31,6 +31,13 @@ def a_node(*, noted: int = 0, confirmed: bool = True) -> NodeAcks:
     return node
 
 
+def tracker_of(nodes: dict[NodeId, NodeAcks]) -> AckTracker:
+    tracker = AckTracker()
+    for node_id, acks in nodes.items():
+        tracker.track(node_id, acks)
+    return tracker
+
+
 def test_node_counts_as_up_to_date_once_it_acknowledges_its_latest_network_update() -> None:
     node = NodeAcks()
     assert node.settled == -1
@@ -47,48 +54,53 @@ def test_node_counts_as_up_to_date_once_it_acknowledges_its_latest_network_updat
 
 
 def test_connection_draining_waits_for_a_disconnected_node_until_it_catches_up() -> None:
-    tracker, first = AckTracker(), a_node()
-    assert tracker.settled({ONE: first, TWO: a_node()}) == math.inf
+    tracker = tracker_of({ONE: a_node(), TWO: a_node()})
+    assert tracker.settled() == math.inf
+    tracker.track(TWO, None)
     tracker.disconnected(TWO)
-    assert tracker.settled({ONE: first}) == -1
-    second = NodeAcks()
+    assert tracker.settled() == -1
+    tracker.track(TWO, second := NodeAcks())
     tracker.connected(TWO)
-    assert tracker.settled({ONE: first, TWO: second}) == -1
+    assert tracker.settled() == -1
     second.confirm(second.send())
-    assert tracker.settled({ONE: first, TWO: second}) == math.inf
+    assert tracker.settled() == math.inf
 
 
 def test_connection_draining_does_not_wait_for_a_down_node() -> None:
-    tracker = AckTracker()
+    tracker = tracker_of({ONE: a_node()})
     tracker.disconnected(TWO)
     tracker.drop(TWO)
-    assert tracker.settled({ONE: a_node()}) == math.inf
+    assert tracker.settled() == math.inf
 
 
 def test_connection_draining_ignores_a_timed_out_node_until_it_catches_up() -> None:
-    tracker, first, second = AckTracker(), a_node(noted=7), a_node(noted=7, confirmed=False)
-    present = {ONE: first, TWO: second}
-    assert tracker.settled(present) == 0
-    assert tracker.give_up(present, 7) == {TWO}
-    assert tracker.settled(present) == math.inf
+    second = a_node(noted=7, confirmed=False)
+    tracker = tracker_of({ONE: a_node(noted=7), TWO: second})
+    assert tracker.settled() == 0
+    assert tracker.give_up(7) == {TWO}
+    assert tracker.settled() == math.inf
     second.note(8)
-    assert tracker.settled(present) == math.inf
-    assert tracker.give_up(present, 8) == set()
+    tracker.track(TWO, second)
+    assert tracker.settled() == math.inf
+    assert tracker.give_up(8) == set()
     second.confirm(second.send())  # caught up, so it is awaited again
-    assert tracker.settled(present) == math.inf
+    assert tracker.settled() == math.inf
     second.note(9)
-    assert tracker.settled(present) == 8
+    tracker.track(TWO, second)
+    assert tracker.settled() == 8
 
 
 def test_connection_draining_waits_for_a_timed_out_node_again_after_it_restarts_and_catches_up() -> None:
-    tracker, first = AckTracker(), a_node()
+    tracker = tracker_of({ONE: a_node()})
     tracker.disconnected(TWO)
-    assert tracker.give_up({ONE: first}, 3) == {TWO}
-    assert tracker.settled({ONE: first}) == math.inf
+    assert tracker.give_up(3) == {TWO}
+    assert tracker.settled() == math.inf
+    tracker.track(TWO, a_node())
     tracker.connected(TWO)
-    assert tracker.settled({ONE: first, TWO: a_node()}) == math.inf
+    assert tracker.settled() == math.inf
+    tracker.track(TWO, None)
     tracker.disconnected(TWO)
-    assert tracker.settled({ONE: first}) == -1
+    assert tracker.settled() == -1
 
 
 @pytest.mark.parametrize(
@@ -113,13 +125,14 @@ def test_stopping_task_is_drained_only_if_another_task_can_take_its_clients(
 
 @pytest.mark.parametrize("seed", range(5))
 def test_skipping_acknowledgements_that_cannot_end_a_drain_gives_the_same_result_with_fewer_scans(seed: int) -> None:
-    rng, tracker = random.Random(seed), AckTracker()
+    rng = random.Random(seed)
     nodes = {NodeId(f"n{number}"): a_node(noted=5, confirmed=False) for number in range(200)}
-    settled, passes = tracker.settled(nodes), 0
+    tracker = tracker_of(nodes)
+    settled, passes = tracker.settled(), 0
     for node_id in rng.sample(sorted(nodes), len(nodes)):
         nodes[node_id].confirm(2)
         if tracker.may_advance(node_id):
-            settled, passes = tracker.settled(nodes), passes + 1
-        assert settled == AckTracker().settled(nodes)
+            settled, passes = tracker.settled(), passes + 1
+        assert settled == tracker_of(nodes).settled()
     assert settled == math.inf
     assert passes < 20
