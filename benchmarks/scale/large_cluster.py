@@ -88,7 +88,8 @@ def _stack(number: int, services: int) -> StackSpec:
     return load(as_yaml(document)).spec
 
 
-async def _measure(size: int, *, is_shared: bool) -> Cost:
+async def measure_size(size: int, *, is_shared: bool) -> Cost:
+    """Return the mean cost of a replacement in a new cluster of `size` nodes."""
     async with LiveManager().running(node=False) as manager, asyncio.TaskGroup() as group:
         manager.node_works = False
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
@@ -104,14 +105,14 @@ async def _measure(size: int, *, is_shared: bool) -> Cost:
         stacks = [_stack(0, services)] if is_shared else [_stack(number, 1) for number in range(services)]
         assert isinstance(reply := await manager.deploy_from_source(*stacks), Applied), reply
         await asyncio.sleep(60)
-        cost = await _replace_tasks(nodes)
+        cost = await replace_tasks(nodes)
         assert sum(len(node.running) for node in nodes) == services * REPLICAS, "not every task was replaced"
         for task in background:
             task.cancel()
     return cost
 
 
-async def _replace_tasks(nodes: list[AnsweringNode]) -> Cost:
+async def replace_tasks(nodes: list[AnsweringNode]) -> Cost:
     """Let tasks fail one after the other, and return the mean cost of a replacement."""
     cpu, received = time.process_time(), sum(node.received for node in nodes)
     for number in range(REPLACEMENTS):
@@ -125,7 +126,7 @@ async def _replace_tasks(nodes: list[AnsweringNode]) -> Cost:
 def measure(scale: float) -> None:
     few, many = (max(2, round(size * scale)) for size in (FEW, MANY))
     for is_shared in (False, True):
-        small, large = (run(_measure(size, is_shared=is_shared)) for size in (few, many))
+        small, large = (run(measure_size(size, is_shared=is_shared)) for size in (few, many))
         name = f"replace_{many}_over_{few}_nodes{'_shared' if is_shared else ''}"
         ratio(f"{name}_cpu", large.cpu_ms, small.cpu_ms, unit_of_both="ms")
         ratio(f"{name}_bytes", large.sent_bytes, small.sent_bytes)

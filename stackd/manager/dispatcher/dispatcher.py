@@ -39,6 +39,7 @@ from stackd.manager.networks.endpoints import is_down
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.manager.networks.probe_peers import ProbeRing
 from stackd.manager.networks.routing_mesh import MeshPorts
+from stackd.manager.networks.subscriptions import NetworkSubscriptions
 
 log = logging.getLogger(__name__)
 
@@ -82,6 +83,7 @@ class Dispatcher:
         self._liveness = Liveness(submit, self._grace_seconds)
         self._sessions: dict[NodeId, AgentSession] = {}
         self._directory = NetworkDirectory(view, faults)
+        self._subscriptions = NetworkSubscriptions()
         self._mesh_ports = MeshPorts(view, faults)
         self._probe_ring = ProbeRing(view)
         self._routes = RouteTable(view, open_blob, faults, activity)
@@ -175,7 +177,8 @@ class Dispatcher:
                 if session := self._sessions.get(NodeId(key)):
                     session.end(_REMOVED)
         if changed := self._directory.notice(changes):
-            for session in self._sessions.values():
+            for recipient in self._subscriptions.recipients(changed, self._sessions):
+                session = self._sessions[recipient]
                 session.mark(session.networks, changed, changes.index)
         if ports := self._mesh_ports.notice(changes):
             for session in self._sessions.values():
@@ -187,6 +190,11 @@ class Dispatcher:
             self.drainer.note(changes.index)
         self.drainer.hold((row for row in changes.puts if isinstance(row, Task)), changes.index)
         self._update_node_configs(changes)
+
+    def _track_networks(self, node_id: NodeId) -> None:
+        """Subscribe a node to the networks that its current session uses, if it has one."""
+        session = self._sessions.get(node_id)
+        self._subscriptions.replace(node_id, session.networks.updates.networks if session else frozenset())
 
     def _track_acks(self, node_id: NodeId) -> None:
         """Tell connection draining about the acknowledgements of a node's current session, if it has one."""
@@ -274,7 +282,7 @@ class Dispatcher:
         as disconnected.
         """
         assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self.drainer, self._faults)
-        networks = NodeNetworkUpdates(self._view, hello.node_id, self._directory)
+        networks = NodeNetworkUpdates(self._view, hello.node_id, self._directory, lambda: self._track_networks(hello.node_id))
         session = AgentSession(
             hello,
             stream,
@@ -338,6 +346,7 @@ class Dispatcher:
         if self._sessions.get(session.node_id) is not session:
             return
         del self._sessions[session.node_id]
+        self._track_networks(session.node_id)
         self._track_acks(session.node_id)
         if session.acks is not None:
             self.drainer.disconnected(session.node_id)

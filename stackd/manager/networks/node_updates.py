@@ -7,7 +7,7 @@ kernel, those are only its own tasks.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 
 import msgspec
 
@@ -177,7 +177,13 @@ class NodeNetworkUpdates:
     the messages that bring it up to date.
     """
 
-    def __init__(self, view: View, node_id: NodeId, directory: NetworkDirectory) -> None:
+    def __init__(
+        self, view: View, node_id: NodeId, directory: NetworkDirectory, networks_changed: Callable[[], None] = lambda: None
+    ) -> None:
+        """Create the tracker for one session. `networks_changed` is called before a message is computed, when `networks` may
+        have changed.
+        """
+        self._networks_changed = networks_changed
         self._view = view
         self._node_id = node_id
         self._directory = directory
@@ -188,6 +194,11 @@ class NodeNetworkUpdates:
         self._sent: set[NetworkId] = set()
         self._changed: set[Change] = set()
 
+    @property
+    def networks(self) -> Set[NetworkId]:
+        """Return the networks that the node uses. `mark` ignores changes of other networks."""
+        return self._own.networks
+
     def complete(self) -> NodeNetworks:
         """Return the first network message of an agent's session, with the full state of all networks that the node's tasks
         use.
@@ -195,6 +206,7 @@ class NodeNetworkUpdates:
         for one in endpoint_owners_on(self._view, self._node_id):
             self._update_task(one.id)
         self._update_task(proxy_task_id(self._node_id))
+        self._networks_changed()
         self._changed.clear()
         self._sent = set(self._own.networks)
         return self._message(complete=True, networks=[self._whole(id) for id in sorted(self._sent)])
@@ -222,6 +234,7 @@ class NodeNetworkUpdates:
         """
         for task_id in touched:
             self._update_task(task_id)
+        self._networks_changed()
         changed, self._changed = self._changed, set()
         dropped = tuple(sorted(self._sent - self._own.networks))
         by_network: dict[NetworkId, set[MemberKey]] = {}
