@@ -61,6 +61,8 @@ def finish_revisions(draft: Draft, dirty: Dirty) -> None:
         if _is_final(draft, revision) or _still_fails(draft, revision):
             continue
         result = _result(draft, revision, dirty, stacks)
+        if result.state is not RevisionState.ROLLED_BACK:
+            result = _earlier_rollback(draft, revision) or result
         if _replaces_state(revision.state, result.state):
             _finish(draft, revision, result)
             dirty.garbage = dirty.garbage or not _is_all_new(draft, revision)
@@ -118,6 +120,20 @@ def _still_fails(view: View, revision: Revision) -> bool:
     if service is None or _is_undone(view, service, revision):
         return False
     return service_health(view, service).health == FAILED
+
+
+def _earlier_rollback(view: View, revision: Revision) -> _Result | None:
+    """Return the first failure among the services that a failed revision changed, if one of them has completed a rollback.
+
+    That rollback may have ended while another service's failure decided the result, so its service isn't marked any more.
+    """
+    rollouts = map(view.rollouts.get, revision.services if revision.state is RevisionState.FAILED else ())
+    if not any(rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED for rollout in rollouts):
+        return None
+    members = (one for one in _members(view, revision) if not one.is_replaced)
+    own = (one for one in members if one.service is not None and one.service.revision == revision.id)
+    result = _failure_first(_service_result(view, one, None) for one in own)
+    return result if result.state in FAILURES else None
 
 
 def _replaces_state(recorded: RevisionState, found: RevisionState) -> bool:

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ReportTasks, ScaleService, UpdateNode
+from stackd.engine.admit.inputs import ForceUpdate, PauseService, RemoveService, ReportTasks, ScaleService, UpdateNode
 from stackd.engine.admit.revisions import has_converged, last_good_revision, latest_revision
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, RevisionState
@@ -187,6 +187,18 @@ def test_failed_commit_converges_when_a_forced_update_repairs_it():
     cluster.submit(ForceUpdate(name="shop_migrate", principal=TEST_USER))
     cluster.settle()
     assert states(cluster) == ["converged", "converged"]
+
+
+def test_failed_commit_names_a_rolled_back_service_as_soon_as_the_service_that_failed_first_resumes():
+    cluster = ToyCluster()
+    careful = settings(update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.ROLLBACK))
+    for label, image in (("one", "v1"), ("two", BAD)):
+        cluster.deploy(("web", a_spec(image), settings(3)), ("worker", a_spec(image), careful), source="infra", label=label)
+        cluster.rounds(40)
+    assert states(cluster) == ["converged", "failed"]
+    cluster.submit(PauseService(name="shop_web", principal=TEST_USER, resume=True))
+    assert states(cluster) == ["converged", "rolled_back"]
+    assert latest_revision(cluster.view, "infra").message.startswith("shop_worker: rollback completed")
 
 
 def test_commit_during_an_update_that_is_rolled_back_is_rolled_back_too():
