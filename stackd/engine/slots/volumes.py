@@ -209,8 +209,22 @@ def _reconcile_ended(draft: Draft, service: Service, task: Task, volume: str, *,
         return
     if has_data:
         draft.put(msgspec.structs.replace(copy, since=draft.now))
-    else:
+    elif not _is_about_to_use(draft, holder, copy):
         release_copy(draft, copy, holder)
+
+
+def _is_about_to_use(view: View, holder: Holder, copy: Volume) -> bool:
+    """Return True if an unfinished task of the replica `holder` mounts the copy. That task may belong to another service
+    record: a one-off command, or a service that was deployed again while its predecessor was still being removed.
+    """
+    return any(
+        not is_terminal(view.status_of(task.id).state)
+        and (service := view.services.get(task.service_id)) is not None
+        and _holder(service, task) == holder
+        and (row := view.specs.get(task.spec)) is not None
+        and copy.name in persistent_volumes(row.spec)
+        for task in view.tasks_of_node(copy.node_id)
+    )
 
 
 def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:

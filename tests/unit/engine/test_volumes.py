@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, Wake
+from stackd.engine.admit.inputs import RaiseLevel, RemoveService, RemoveStack, Wake
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeCondition, VolumeLocation
@@ -235,6 +235,20 @@ def test_redeployed_stack_returns_to_the_node_with_its_volume() -> None:
     cluster.run(a_database("v2"), settings(1))
     cluster.settle()
     assert running_on(cluster) == volume_node
+
+
+def test_removed_task_that_never_started_leaves_the_volume_to_the_redeployed_service() -> None:
+    cluster = ToyCluster(nodes=1)
+    cluster.run(a_database(), settings(2))
+    (removed,) = (task for task in cluster.live() if task.slot == 1)
+    cluster.crash(number_of(removed.node_id))
+    cluster.submit(RemoveService(name="shop_web", principal=SYSTEM))
+    cluster.run(a_database("v2"), settings(1))
+    cluster.recover(number_of(removed.node_id))
+    assert [cluster.state(task) for task in cluster.live()] == [TaskState.ASSIGNED]
+    cluster.report(removed, TaskState.SHUTDOWN)
+    (copy,) = cluster.view.copies_of("shop_data")
+    assert [(one.service, one.slot) for one in copy.holders] == [("shop_web", 1), ("shop_web", 2)]
 
 
 def test_global_service_has_a_volume_copy_on_each_node() -> None:
