@@ -107,5 +107,6 @@ def _is_on_lost_node(view: View, task: Task) -> bool:
 
 
 def _tasks_of(view: View, service: str, slot: int) -> frozenset[str]:
-    row = view.service_named(service)
-    return frozenset(task.id for task in view.tasks_of_service(row.id) if task.slot == slot) if row is not None else frozenset()
+    """Return the tasks of a replica, including those of earlier services of that name that are still being removed."""
+    rows = (row for row in view.services.values() if row.name == service)
+    return frozenset(task.id for row in rows for task in view.tasks_of_service(row.id) if task.slot == slot)
