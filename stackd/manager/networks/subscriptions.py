@@ -1,4 +1,4 @@
-"""Which nodes receive the updates of each network, so that a change costs nothing for the other nodes. Pure."""
+"""Index of the nodes that receive each network's updates, so that a change costs nothing for the other nodes. Pure."""
 
 from __future__ import annotations
 
