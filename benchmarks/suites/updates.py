@@ -88,6 +88,8 @@ def update_under_load(node: RunningNode, kind: UpdateScenario, requests: int) ->
         node.eventually(
             lambda: all(_counts(path)["answered"] > 20 for path in count_files.values()), "both clients get responses"
         )
+        # The client task may start before the servers listen, so only failures from here on count.
+        failed_before = {name: len(_counts(path)["failed"]) for name, path in count_files.items()}
         while not updates or min(_counts(path)["answered"] for path in count_files.values()) < requests / 2:
             updates += 1
             _apply(node, file, STACK.format(release=updates, **settings))
@@ -97,7 +99,7 @@ def update_under_load(node: RunningNode, kind: UpdateScenario, requests: int) ->
         updates,
         sum(one["answered"] for one in found.values()),
         sum(one["connections"] for one in found.values()),
-        tuple(f"{name}: {error}" for name, one in found.items() for error in one["failed"]),
+        tuple(f"{name}: {error}" for name, one in found.items() for error in one["failed"][failed_before[name] :]),
     )
 
 
