@@ -228,7 +228,7 @@ def test_leader_with_a_corrupt_snapshot_keeps_running_and_does_not_send_it() -> 
     nodes, leader, lagging, _ = cluster_with_lagging_follower()
     name = next(name for name in leader.disk.names() if name.startswith("snapshot-"))
     whole = leader.disk.read(name)
-    leader.disk.overwrite(name, whole[:2000] + b"\0" + whole[2001:])
+    leader.disk.overwrite(name, whole[:2000] + bytes([whole[2000] ^ 1]) + whole[2001:])
     nodes.isolate()
     nodes.run(1.0)
     assert leader.node.failure is None
