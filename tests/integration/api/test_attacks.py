@@ -55,7 +55,18 @@ def expired(manager: Attacked, host: Host) -> TlsMaterial:
 
 
 async def session_refusal(manager: Attacked, material: TlsMaterial, node: NodeId) -> str:
-    """Open an agent session as `node` with this certificate, and return the rejection reason, or ""."""
+    """Open an agent session as `node` with this certificate, and return the rejection reason, or "".
+
+    If the manager ends the call while `Hello` is being written, grpcio replaces the manager's status with an internal error.
+    The session is then opened again, as an agent would do.
+    """
+    for _ in range(10):
+        if "Internal error from Core" not in (reason := await _open_session_once(manager, material, node)):
+            break
+    return reason
+
+
+async def _open_session_once(manager: Attacked, material: TlsMaterial, node: NodeId) -> str:
     async with secure_channel(manager.address, material) as channel:
         try:
             stream = await open_session(channel)
