@@ -16,3 +16,6 @@ FETCHES_FILES = "side-files"
 
 LEVEL_6_SPECS = "specs-level-6"
 """Feature flag of nodes that know the task spec fields of feature level 6. An older node would silently drop them."""
+
+LEVEL_7_SPECS = "specs-level-7"
+"""Feature flag of nodes that know the fields of feature level 7 in task specs, assignments and routes."""
