@@ -28,11 +28,11 @@ from stackd.engine.admit.previews import delete_discarded_volumes, expire_previe
 from stackd.engine.admit.promotion import track_health
 from stackd.engine.admit.references import collect_objects
 from stackd.engine.admit.revert import revert_failed
-from stackd.engine.admit.revision_results import finish_revisions
-from stackd.engine.admit.revisions import trim_revisions
 from stackd.engine.admit.update_order import apply_pending_version
 from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
+from stackd.engine.outcome.revision_results import finish_revisions
+from stackd.engine.outcome.revisions import trim_revisions
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import assign
 from stackd.engine.schedule.stuck_tasks import has_no_suitable_node

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from stackd.engine.admit.revisions import last_good_revision
+from stackd.engine.outcome.revisions import last_good_revision
 from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Revision, Service, Task
 from stackd.engine.state.store import Changes

@@ -163,7 +163,7 @@ BUGS = (
     Bug("a forward clock jump ends a fence", "stackd.manager.core.writer:is_fencing", _returns_false),
     Bug("an agent restart renews the lease", "stackd.agent.tasks.lease:Lease.__init__", _renews_lease),
     Bug("late reports move a task's state backwards", "stackd.engine.admit.nodes:is_valid_transition", _returns_true),
-    Bug("a revision is marked converged immediately", "stackd.engine.admit.revision_results:service_health", _as_if_healthy),
+    Bug("a revision is marked converged immediately", "stackd.engine.outcome.revision_results:service_health", _as_if_healthy),
     Bug(
         "a failed proposal drops status reports",
         "stackd.manager.core.inbox:Inbox.put_back",
@@ -194,7 +194,7 @@ BUGS = (
     Bug("an outdated spec counts as current", "stackd.engine.slots.slots:DesiredSpec.is_up_to_date", _returns_true),
     Bug(
         "a rolled-back revision counts as converged",
-        "stackd.engine.admit.revision_results:_is_undone",
+        "stackd.engine.outcome.revision_results:_is_undone",
         _returns_false,
         found_by=("tests/simulation/test_commits.py",),
     ),

@@ -27,12 +27,12 @@ from stackd.engine.admit.ports import check_ports
 from stackd.engine.admit.previews import check_preview_hosts, check_previews, preview_after
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack
-from stackd.engine.admit.revisions import has_converged, keep_manifests, latest_revision
 from stackd.engine.admit.services import change_service, drop_service, existing_spec
 from stackd.engine.admit.sources import approver_of, check_source_may_deploy, hold_source, reverts_on_failure
 from stackd.engine.admit.stack_objects import StackObjects, check_externals, check_networks, with_contents
 from stackd.engine.admit.update_order import may_wait
 from stackd.engine.admit.volumes import record_volume_locations
+from stackd.engine.outcome.revisions import has_converged, keep_manifests, latest_revision
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.dirty import CONTENT, JOB_MODES, Dirty

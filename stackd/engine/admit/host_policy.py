@@ -17,7 +17,7 @@ import msgspec
 from stackd.engine.admit.held_access import admission_only_access, granted_specs
 from stackd.engine.admit.inputs import Violation
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.revisions import last_good_revision
+from stackd.engine.outcome.revisions import last_good_revision
 from stackd.engine.state.executor_choice import PER_NODE, chosen_executor
 from stackd.engine.state.host_policy import (
     EVERYTHING,

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from stackd.base.time import DAY, Instant
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.revision_results import has_converged_now, is_redefined
-from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.outcome.revision_results import has_converged_now, is_redefined
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft

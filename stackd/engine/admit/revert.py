@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from stackd.engine.admit.deploy import deploy_revision
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.revision_results import failing_services
-from stackd.engine.admit.revisions import FAILURES, last_good_revision, latest_revision
+from stackd.engine.outcome.revision_results import failing_services
+from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision
 from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft

@@ -28,7 +28,7 @@ from stackd.engine.admit.promotion import (
     is_tracked,
 )
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotion_of

@@ -24,7 +24,7 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.admit.revisions import can_restore, has_converged, inherited_failure, last_good_revision, latest_revision
+from stackd.engine.outcome.revisions import can_restore, has_converged, inherited_failure, last_good_revision, latest_revision
 from stackd.engine.state.definitions import as_defined, has_definition
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest

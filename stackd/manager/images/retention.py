@@ -13,7 +13,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import SpecDigest
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import SetImages
-from stackd.engine.admit.revisions import last_good_revision
+from stackd.engine.outcome.revisions import last_good_revision
 from stackd.engine.state.model import Cluster, Revision, Service
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import SYSTEM

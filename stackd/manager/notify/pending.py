@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from stackd.base.time import Instant
-from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Source
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import RevisionState, SentNotification, SourceKind, WaitReason

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from stackd.api.views import ProblemView
-from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import ConditionKind
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.values import NodeState, RevisionState, WaitReason

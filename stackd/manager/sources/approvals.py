@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from stackd.base.time import Instant
-from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import Approval, Wait, WaitReason

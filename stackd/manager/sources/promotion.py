@@ -9,7 +9,7 @@ import asyncio
 from typing import Protocol
 
 from stackd.base.time import SECOND, Duration
-from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.promotion import promotion_of
 from stackd.engine.state.view import View

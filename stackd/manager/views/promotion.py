@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.api.environments import PromotionView
 from stackd.api.views import rfc3339
 from stackd.base.time import MINUTE, SECOND, Instant, after
-from stackd.engine.admit.revisions import FAILURES
+from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.promotion import promotion_of
 from stackd.engine.state.values import RevisionState

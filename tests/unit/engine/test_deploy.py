@@ -20,7 +20,7 @@ from stackd.engine.admit.inputs import (
     SetSpec,
     StageContent,
 )
-from stackd.engine.admit.revisions import REVISIONS_KEPT
+from stackd.engine.outcome.revisions import REVISIONS_KEPT
 from stackd.engine.slots import manifest_retention
 from stackd.engine.slots.reaper import DEFAULT_HISTORY
 from stackd.engine.state.manifest import ServiceManifest, StackManifest

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from stackd.engine import step
-from stackd.engine.admit import revision_results
 from stackd.engine.admit.inputs import FullPass, ReportTasks, ScaleService
 from stackd.engine.allocate import allocator
+from stackd.engine.outcome import revision_results
 from stackd.engine.schedule import scheduler
 from stackd.engine.slots import dependencies, global_service, jobs, lifecycle, reaper, replicated
 from stackd.engine.slots.slot_set import SlotSet

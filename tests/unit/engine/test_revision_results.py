@@ -7,7 +7,7 @@ import pytest
 
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ForceUpdate, PauseService, RemoveService, ReportTasks, ScaleService, UpdateNode
-from stackd.engine.admit.revisions import has_converged, last_good_revision, latest_revision
+from stackd.engine.outcome.revisions import has_converged, last_good_revision, latest_revision
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, RevisionState
 from stackd.spec.stack import FailureAction, RestartPolicy, ServiceMode, UpdateConfig

@@ -8,7 +8,7 @@ import pytest
 from stackd.api.control.revisions import DIFF, ROLLBACK_REVISION, DiffRequest, RollbackRevisionRequest
 from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import PutSource
-from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from tests.support.builders.live_manager import ANN, play

@@ -21,7 +21,7 @@ from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import ReportTasks, ScaleService, SuspendSource
-from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.manifest_retention import REVISIONS_KEPT_WHOLE
 from stackd.engine.state.task_state import TaskState
 from stackd.simulation.loop import run

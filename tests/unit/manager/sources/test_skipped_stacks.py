@@ -7,7 +7,7 @@ import pytest
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.cli.checkout import DigestOnlyStore
 from stackd.engine.admit.inputs import CreateNetwork
-from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.values import SYSTEM
 from stackd.gitops.reader import StackReader
 from stackd.gitops.worktree import worktree

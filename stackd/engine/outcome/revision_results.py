@@ -17,8 +17,8 @@ from typing import NamedTuple
 import msgspec
 
 from stackd.base.ids import ManifestDigest, RevisionId
-from stackd.engine.admit.failure_evidence import evidence_of
-from stackd.engine.admit.revisions import FAILURES, failed_service_name, latest_revision
+from stackd.engine.outcome.failure_evidence import evidence_of
+from stackd.engine.outcome.revisions import FAILURES, failed_service_name, latest_revision
 from stackd.engine.schedule.stuck_tasks import StuckTask, has_no_suitable_node, stuck_tasks
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health
 from stackd.engine.state.definitions import has_definition

@@ -1,0 +1,1 @@
+"""Outcomes: how each deployment ended, and the history of revisions."""
