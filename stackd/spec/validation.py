@@ -1,8 +1,8 @@
 """Validates service and network specs, in the same way whether they come from a stack file, the CLI, gRPC or the Docker API.
 
 Each function yields the invalid values that it finds, without side effects or exceptions. The cluster rejects such a value
-unless the deployed object already has it (`engine/admit/validation.py`). The ranges include everything that the stack file
-parser accepts.
+unless the deployed object already has it (`engine/admit/policy/validation.py`). The ranges include everything that the stack
+file parser accepts.
 """
 
 from __future__ import annotations

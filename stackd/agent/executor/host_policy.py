@@ -1,8 +1,8 @@
 """Checks on the node that a task uses only the host paths and privileges that it is allowed. Only the node can expand templates
 and resolve symlinks.
 
-The manager has already rejected the violations that it could see (`engine.admit.host_policy`). The task's assignment carries
-the same allowlist.
+The manager has already rejected the violations that it could see (`engine.admit.policy.host_policy`). The task's assignment
+carries the same allowlist.
 """
 
 from __future__ import annotations

@@ -54,7 +54,7 @@ FILTERED = Scope(filtered=True)
 """For a method that lists things of all stacks."""
 
 CHECKED_ON_ADMISSION = Scope()
-"""For a method whose only effect is a command that `engine.admit.stack_limits` checks."""
+"""For a method whose only effect is a command that `engine.admit.policy.stack_limits` checks."""
 
 CHECKED_BY_HANDLER = Scope()
 """For a method whose handler applies `Caller.limit`, because only it can tell which stack a request concerns."""

@@ -28,7 +28,6 @@ from stackd.engine.admit.content_updates import update_file
 from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.deploy import deploy_revision, stage_content
 from stackd.engine.admit.docker_spelling import record_spelling
-from stackd.engine.admit.effects import with_checked_effects
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
     AddFileKey,
@@ -94,7 +93,6 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
     Wake,
 )
-from stackd.engine.admit.isolation import checked_isolation
 from stackd.engine.admit.manual_commands import create_service, record_task_action
 from stackd.engine.admit.membership import admit_node, leave_cluster, report_managers, update_node
 from stackd.engine.admit.network_keys import renew_network_keys
@@ -102,6 +100,9 @@ from stackd.engine.admit.nodes import register_node, remove_node, report_node, r
 from stackd.engine.admit.notifications import report_cluster_notifications
 from stackd.engine.admit.objects import create_file, create_network, relabel_file, remove_object
 from stackd.engine.admit.one_offs import release_one_off, start_one_off, stop_attached
+from stackd.engine.admit.policy.effects import with_checked_effects
+from stackd.engine.admit.policy.isolation import checked_isolation
+from stackd.engine.admit.policy.validation import validate
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.registries import set_images, set_login
 from stackd.engine.admit.removal import remove_service, remove_stack
@@ -119,7 +120,6 @@ from stackd.engine.admit.sources import (
 )
 from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
 from stackd.engine.admit.users import put_user, remove_user
-from stackd.engine.admit.validation import validate
 from stackd.engine.admit.volumes import release_volume, remove_volume, report_volumes
 from stackd.engine.slots.canary import restart_observations
 from stackd.engine.slots.rollout import reset_progress_deadlines

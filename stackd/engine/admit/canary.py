@@ -11,11 +11,9 @@ from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
-from stackd.engine.state.node_features import LEVEL_6_SPECS
-from stackd.engine.state.routes import ingress_ports
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import NodeState, Principal
+from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
 
 
@@ -67,15 +65,3 @@ def _is_intact(view: View, service: Service) -> bool:
         rollout is not None and task.rollout == rollout.generation and view.status_of(task.id).state is TaskState.RUNNING
         for task in tasks
     )
-
-
-def check_entry_nodes(view: View, name: str) -> None:
-    """Raise Refusal if the service `name` asks for a canary, but an entry (ingress) node runs a stackd version that is too old
-    to count the canary's requests.
-    """
-    for node in view.ingress_nodes():
-        status = view.node_statuses.get(node.id)
-        is_serving = ingress_ports(node) is not None and status is not None and status.state is NodeState.READY
-        if status is not None and is_serving and LEVEL_6_SPECS not in status.description.features:
-            message = f"the canary of {name} needs a newer version of stackd on the entry node {status.description.hostname}"
-            raise Refusal("cluster.upgrading", message, "upgrade that node; `stackd node ls -o wide` shows the versions")

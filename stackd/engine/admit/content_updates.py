@@ -12,7 +12,8 @@ import msgspec
 
 from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.engine.admit.inputs import Applied, UpdateFile
-from stackd.engine.admit.objects import check_file, find_object
+from stackd.engine.admit.objects import check_file
+from stackd.engine.admit.references import find_object
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.services import change_service, existing_spec
 from stackd.engine.state.dirty import JOB_MODES, Dirty

@@ -16,14 +16,14 @@ from stackd.base.ids import ManifestDigest, RevisionId, ServiceId, SpecDigest
 from stackd.base.time import after
 from stackd.engine.admit.changes import ChangeCollector
 from stackd.engine.admit.content_updates import update_content_users
-from stackd.engine.admit.dependency_checks import check_dependencies
-from stackd.engine.admit.docker_socket import with_docker_socket
-from stackd.engine.admit.environments import check_environment
 from stackd.engine.admit.handover import begin_handovers
-from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
-from stackd.engine.admit.isolation import checked_isolation
-from stackd.engine.admit.ports import check_ports
+from stackd.engine.admit.policy.dependency_checks import check_dependencies
+from stackd.engine.admit.policy.docker_socket import with_docker_socket
+from stackd.engine.admit.policy.environments import check_environment
+from stackd.engine.admit.policy.host_policy import HostAccessChecker
+from stackd.engine.admit.policy.isolation import checked_isolation
+from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.previews import check_preview_hosts, check_previews, preview_after
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack

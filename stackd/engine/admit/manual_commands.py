@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from stackd.base.ids import ServiceId
-from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.implicit_stacks import ensure_stack
 from stackd.engine.admit.inputs import Applied, CreateService, RecordTaskAction
-from stackd.engine.admit.ports import check_ports
+from stackd.engine.admit.policy.host_policy import HostAccessChecker
+from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned
 from stackd.engine.admit.services import existing_spec
 from stackd.engine.admit.stack_objects import check_networks

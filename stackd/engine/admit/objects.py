@@ -13,9 +13,9 @@ from stackd.base.ids import NetworkId
 from stackd.engine.admit.implicit_stacks import ensure_stack
 from stackd.engine.admit.inputs import Applied, CreateFile, CreateNetwork, RelabelFile, RemoveObject
 from stackd.engine.admit.references import (
-    NamedObject,
     attached_container_names,
     delete_object,
+    find_object,
     services_attached,
     services_using,
 )
@@ -33,17 +33,6 @@ from stackd.spec.stack import ExternalKind, NetworkSpec
 
 _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_.-]*[A-Za-z0-9])?")
 _NAME_LENGTH = {ExternalKind.NETWORK: 63, ExternalKind.CONFIG: 64, ExternalKind.SECRET: 64}
-
-
-def find_object(view: View, kind: ExternalKind, name: str) -> NamedObject | None:
-    """Return the network, config or secret with the given name, or None."""
-    match kind:
-        case ExternalKind.NETWORK:
-            return view.networks.get(name)
-        case ExternalKind.CONFIG:
-            return view.configs.get(name)
-        case ExternalKind.SECRET:
-            return view.secrets.get(name)
 
 
 def check_name(view: View, kind: ExternalKind, name: str) -> None:

@@ -112,3 +112,14 @@ def delete_object(draft: Draft, row: NamedObject) -> None:
         "removed because it is no longer used" if row.removing else "removed manually",
         stack=row.stack,
     )
+
+
+def find_object(view: View, kind: ExternalKind, name: str) -> NamedObject | None:
+    """Return the network, config or secret with the given name, or None."""
+    match kind:
+        case ExternalKind.NETWORK:
+            return view.networks.get(name)
+        case ExternalKind.CONFIG:
+            return view.configs.get(name)
+        case ExternalKind.SECRET:
+            return view.secrets.get(name)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.engine.admit.image_limits import limited_push
 from stackd.engine.admit.inputs import Applied, SetImages, SetLogin
+from stackd.engine.admit.policy.image_limits import limited_push
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 

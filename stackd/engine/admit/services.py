@@ -10,9 +10,9 @@ from typing import Any
 import msgspec
 
 from stackd.base.ids import RevisionId, SpecDigest
-from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import Applied, ForceUpdate, RollbackService, ScaleService, SetSpec
-from stackd.engine.admit.ports import check_ports
+from stackd.engine.admit.policy.host_policy import HostAccessChecker
+from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
 from stackd.engine.slots.canary import begin_canary
 from stackd.engine.slots.canary_state import unfinished_canary

@@ -8,7 +8,6 @@ import msgspec
 
 from stackd.base.levels import downgrade
 from stackd.base.time import Instant, after
-from stackd.engine.admit.host_policy import validate_allowlist
 from stackd.engine.admit.inputs import (
     Applied,
     ApproveSource,
@@ -19,6 +18,7 @@ from stackd.engine.admit.inputs import (
     ReportSource,
     SuspendSource,
 )
+from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.promotion import (
     check_may_skip,
     check_not_followed,

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.host_policy import validate_allowlist
 from stackd.engine.admit.inputs import Applied, PutUser, RemoveUser
+from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist

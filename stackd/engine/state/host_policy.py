@@ -4,8 +4,8 @@ against an allowlist.
 An allowlist entry is a host path, which includes everything below it; `env:NAME`, which lets stack files from git read a
 variable of the daemon's environment; or `HOST`, which allows everything, since control of a host exposes all its secrets.
 
-Admission decides which allowlist applies (`admit.host_policy`). The agent checks again, because templates and symlinks can only
-be resolved on the node.
+Admission decides which allowlist applies (`admit.policy.host_policy`). The agent checks again, because templates and symlinks
+can only be resolved on the node.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ All manually deployed stacks and services count as one source, named "", because
 - A host name, with all its paths, belongs to the sources whose services route it. A wildcard covers the names right below it.
 - A network is shared: only one stack can define it (`admit.stack_objects`), and others join it with `external: true`.
 
-Admission (`admit.isolation`) refuses new claims on what another source owns, so the first claim stays.
+Admission (`admit.policy.isolation`) refuses new claims on what another source owns, so the first claim stays.
 """
 
 from __future__ import annotations

@@ -36,7 +36,6 @@ from stackd.docker_api.spec_to_json import service_spec
 from stackd.docker_api.spelling import spelling_of
 from stackd.docker_api.swarm import default_log_driver
 from stackd.docker_api.validation import validation_errors
-from stackd.engine.admit.docker_socket import with_docker_socket
 from stackd.engine.admit.inputs import (
     CreateNetwork,
     CreateService,
@@ -52,10 +51,11 @@ from stackd.engine.admit.inputs import (
     StageContent,
     UpdateCluster,
 )
-from stackd.engine.admit.objects import find_object
+from stackd.engine.admit.policy.docker_socket import with_docker_socket
+from stackd.engine.admit.policy.validation import check_service, check_stack_name
+from stackd.engine.admit.references import find_object
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.services import existing_spec
-from stackd.engine.admit.validation import check_service, check_stack_name
 from stackd.engine.state.model import DOCKER_API_LEVEL, Service, SpecRow
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View

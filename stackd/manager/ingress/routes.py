@@ -1,8 +1,8 @@
 """The route table for the nodes that run the HTTP ingress proxy. It maps host names and paths to backend tasks. No I/O.
 
 A task is a backend while it is running, is not being stopped, and its node is not down. Deployments may not take a host name
-and path from the service that claimed it first (`engine.admit.isolation`). If two services have it nevertheless, the older one
-wins.
+and path from the service that claimed it first (`engine.admit.policy.isolation`). If two services have it nevertheless, the
+older one wins.
 """
 
 from __future__ import annotations

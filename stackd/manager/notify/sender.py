@@ -18,7 +18,7 @@ from stackd.base.ids import BlobDigest
 from stackd.base.levels import downgrade
 from stackd.base.time import HOUR, MINUTE, SECOND, Clock, Instant, after
 from stackd.engine.admit.inputs import ReportNotifications
-from stackd.engine.admit.isolation import may_share
+from stackd.engine.admit.policy.isolation import may_share
 from stackd.engine.state.model import Cluster, Revision, Service, Source
 from stackd.engine.state.ownership import is_foreign_secret
 from stackd.engine.state.status import NodeStatus, Rollout, SourceStatus, TaskStatus, Volume

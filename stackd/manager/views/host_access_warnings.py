@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.api.views import WarningView
-from stackd.engine.admit.held_access import admission_only_access, may_run_on_node_files
+from stackd.engine.admit.policy.held_access import admission_only_access, may_run_on_node_files
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from stackd.api.views import WarningView
 from stackd.base.ids import NodeId
-from stackd.engine.admit.host_policy import foreign_secrets
+from stackd.engine.admit.policy.host_policy import foreign_secrets
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.model import OVERLAY, Service
 from stackd.engine.state.network_keys import active_key

@@ -17,8 +17,8 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import VolumeView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
-from stackd.engine.admit.effects import check_volume_change
 from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
+from stackd.engine.admit.policy.effects import check_volume_change
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import find_node

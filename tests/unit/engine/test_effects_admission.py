@@ -9,7 +9,6 @@ import msgspec
 import pytest
 
 from stackd.base.errors import Refused
-from stackd.engine.admit.effects import check_volume_change
 from stackd.engine.admit.inputs import (
     Applied,
     CreateFile,
@@ -23,6 +22,7 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
     UpdateFile,
 )
+from stackd.engine.admit.policy.effects import check_volume_change
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Source

@@ -13,8 +13,8 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from stackd.base.errors import StackdError
-from stackd.engine.admit.held_access import granted_specs
 from stackd.engine.admit.inputs import SetImages
+from stackd.engine.admit.policy.held_access import granted_specs
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import RowChange
 from stackd.engine.state.limited_access import LimitedAccess, limit_of

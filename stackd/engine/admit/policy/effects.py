@@ -14,17 +14,6 @@ import msgspec
 
 from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import SpecDigest
-from stackd.engine.admit.held_access import (
-    HOST_INTERFACE_DRIVERS,
-    GrantedSpec,
-    granted_specs,
-    held_access,
-    redeployable_specs,
-    redeployed_access,
-    unresolved_spec,
-)
-from stackd.engine.admit.host_policy import HostAccessChecker
-from stackd.engine.admit.image_limits import check_image_users, has_limited_images
 from stackd.engine.admit.inputs import (
     Applied,
     CreateFile,
@@ -41,11 +30,21 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
     UpdateFile,
 )
-from stackd.engine.admit.objects import find_object
-from stackd.engine.admit.references import names_in
+from stackd.engine.admit.policy.held_access import (
+    HOST_INTERFACE_DRIVERS,
+    GrantedSpec,
+    granted_specs,
+    held_access,
+    redeployable_specs,
+    redeployed_access,
+    unresolved_spec,
+)
+from stackd.engine.admit.policy.host_policy import HostAccessChecker
+from stackd.engine.admit.policy.image_limits import check_image_users, has_limited_images
+from stackd.engine.admit.policy.source_secrets import source_secret_refusal
+from stackd.engine.admit.policy.stack_limits import check_stack_limit
+from stackd.engine.admit.references import find_object, names_in
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.source_secrets import source_secret_refusal
-from stackd.engine.admit.stack_limits import check_stack_limit
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import HostAccess, host_access_of
 from stackd.engine.state.limited_access import LimitedAccess, limit_of

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from stackd.engine.admit.held_access import granted_specs, unresolved_spec
 from stackd.engine.admit.inputs import CreateService, DeployRevision, Input, SetSpec
+from stackd.engine.admit.policy.held_access import granted_specs, unresolved_spec
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.model import Secret, Service
 from stackd.engine.state.ownership import Claims, expand_volume_name, source_of, volume_claims

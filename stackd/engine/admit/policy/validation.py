@@ -14,7 +14,6 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import SpecDigest
 from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs, encode
-from stackd.engine.admit.canary import check_entry_nodes
 from stackd.engine.admit.inputs import (
     CreateFile,
     CreateNetwork,
@@ -30,6 +29,9 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import ENTRY_LABEL, Service
+from stackd.engine.state.node_features import LEVEL_6_SPECS
+from stackd.engine.state.routes import ingress_ports
+from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.spec import shorthand
 from stackd.spec.nodes import shortened
@@ -165,3 +167,15 @@ def _invalid_in_cluster(given: UpdateCluster) -> Iterator[InvalidValue]:
 def _refuse(subject: str, found: Iterable[InvalidValue]) -> None:
     for one in found:
         raise Refusal(one.code, f"{subject}: {one.message}")
+
+
+def check_entry_nodes(view: View, name: str) -> None:
+    """Raise Refusal if the service `name` asks for a canary, but an entry (ingress) node runs a stackd version that is too old
+    to count the canary's requests.
+    """
+    for node in view.ingress_nodes():
+        status = view.node_statuses.get(node.id)
+        is_serving = ingress_ports(node) is not None and status is not None and status.state is NodeState.READY
+        if status is not None and is_serving and LEVEL_6_SPECS not in status.description.features:
+            message = f"the canary of {name} needs a newer version of stackd on the entry node {status.description.hostname}"
+            raise Refusal("cluster.upgrading", message, "upgrade that node; `stackd node ls -o wide` shows the versions")

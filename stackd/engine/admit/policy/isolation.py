@@ -12,8 +12,8 @@ from contextlib import contextmanager
 
 import msgspec
 
-from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import CreateService, DeployRevision, RollbackService, SetSpec, Violation
+from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import HOST

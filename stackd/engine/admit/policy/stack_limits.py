@@ -10,9 +10,9 @@ from collections.abc import Iterator, Sequence
 from functools import cached_property
 
 from stackd.engine.admit.inputs import Violation
-from stackd.engine.admit.objects import find_object
+from stackd.engine.admit.policy.service_uses import Use, UseKind, dns_names_of, middleware_uses, middlewares_of, uses_of
+from stackd.engine.admit.references import find_object
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.service_uses import Use, UseKind, dns_names_of, middleware_uses, middlewares_of, uses_of
 from stackd.engine.state.draft import RowChange
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Config, Network, Row, Secret, Service, Stack

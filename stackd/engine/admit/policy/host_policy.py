@@ -14,8 +14,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from stackd.engine.admit.held_access import admission_only_access, granted_specs
 from stackd.engine.admit.inputs import Violation
+from stackd.engine.admit.policy.held_access import admission_only_access, granted_specs
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revisions import last_good_revision
 from stackd.engine.state.executor_choice import PER_NODE, chosen_executor
