@@ -21,14 +21,14 @@ import msgspec
 from stackd.base.ids import Entropy, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.admit import admit
-from stackd.engine.admit.handover import finish_handovers
+from stackd.engine.admit.commands.handover import finish_handovers
+from stackd.engine.admit.commands.one_offs import remove_if_expired, retire_if_finished
+from stackd.engine.admit.commands.previews import delete_discarded_volumes, expire_previews
+from stackd.engine.admit.commands.promotion import track_health
+from stackd.engine.admit.commands.revert import revert_failed
+from stackd.engine.admit.commands.update_order import apply_pending_version
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
-from stackd.engine.admit.one_offs import remove_if_expired, retire_if_finished
-from stackd.engine.admit.previews import delete_discarded_volumes, expire_previews
-from stackd.engine.admit.promotion import track_health
 from stackd.engine.admit.references import collect_objects
-from stackd.engine.admit.revert import revert_failed
-from stackd.engine.admit.update_order import apply_pending_version
 from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.outcome.revision_results import finish_revisions

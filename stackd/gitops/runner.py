@@ -17,8 +17,8 @@ from typing import NamedTuple, Protocol, assert_never
 from stackd.base.errors import Forbidden, NotFound, Problem, Refused, SpecErrors, StackdError, Unavailable
 from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND, Clock, Instant
+from stackd.engine.admit.commands.sources import DEFERRAL_CODES, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource, Violation
-from stackd.engine.admit.sources import DEFERRAL_CODES, WAITING
 from stackd.engine.state.values import NotificationSettings, SkippedCommit, SkippedFile, Wait
 from stackd.gitops.broken_stacks import skipped_error, without_stacks
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot

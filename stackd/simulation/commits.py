@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 
 from stackd.api.control.revisions import RevisionView
 from stackd.base.errors import SpecErrors, StackdError
+from stackd.engine.admit.commands.sources import SKIPPED_COMMITS_MAX
 from stackd.engine.admit.inputs import ApproveSource, PutSource, Rejected
-from stackd.engine.admit.sources import SKIPPED_COMMITS_MAX
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from stackd.engine.admit import runs
+from stackd.engine.admit.commands import runs
 from stackd.simulation.cluster import Violation
 from stackd.simulation.loop import run
 from stackd.simulation.schedules import simulate_schedules

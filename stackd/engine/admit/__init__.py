@@ -9,9 +9,10 @@ from __future__ import annotations
 from typing import assert_never
 
 from stackd.base.levels import FEATURE_LEVEL, required_level
-from stackd.engine.admit.attached_containers import attach_container, detach_container
 from stackd.engine.admit.audit import audited, record_action
-from stackd.engine.admit.backups import (
+from stackd.engine.admit.canary_inputs import JudgeCanary
+from stackd.engine.admit.commands.attached_containers import attach_container, detach_container
+from stackd.engine.admit.commands.backups import (
     move_volumes,
     record_restore,
     report_backup,
@@ -19,15 +20,36 @@ from stackd.engine.admit.backups import (
     resume_backups,
     set_backup_target,
 )
-from stackd.engine.admit.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
-from stackd.engine.admit.canary import judge_canary
-from stackd.engine.admit.canary_inputs import JudgeCanary
-from stackd.engine.admit.certificates import put_certificates
-from stackd.engine.admit.cluster import add_file_key, raise_level, update_cluster
-from stackd.engine.admit.content_updates import update_file
+from stackd.engine.admit.commands.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
+from stackd.engine.admit.commands.canary import judge_canary
+from stackd.engine.admit.commands.certificates import put_certificates
+from stackd.engine.admit.commands.cluster import add_file_key, raise_level, update_cluster
+from stackd.engine.admit.commands.content_updates import update_file
+from stackd.engine.admit.commands.deploy import deploy_revision, stage_content
+from stackd.engine.admit.commands.docker_spelling import record_spelling
+from stackd.engine.admit.commands.manual_commands import create_service, record_task_action
+from stackd.engine.admit.commands.membership import admit_node, leave_cluster, report_managers, update_node
+from stackd.engine.admit.commands.network_keys import renew_network_keys
+from stackd.engine.admit.commands.nodes import register_node, remove_node, report_node, report_tasks, reset_node_states
+from stackd.engine.admit.commands.notifications import report_cluster_notifications
+from stackd.engine.admit.commands.objects import create_file, create_network, relabel_file, remove_object
+from stackd.engine.admit.commands.one_offs import release_one_off, start_one_off, stop_attached
+from stackd.engine.admit.commands.registries import set_images, set_login
+from stackd.engine.admit.commands.removal import remove_service, remove_stack
+from stackd.engine.admit.commands.rollout_pause import pause_service
+from stackd.engine.admit.commands.runs import serve_scheduled_time, start_run, stop_run
+from stackd.engine.admit.commands.services import force_update, rollback_service, scale_service, set_spec
+from stackd.engine.admit.commands.sources import (
+    approve_source,
+    put_source,
+    remove_source,
+    report_notifications,
+    report_source,
+    suspend_source,
+)
+from stackd.engine.admit.commands.users import put_user, remove_user
+from stackd.engine.admit.commands.volumes import release_volume, remove_volume, report_volumes
 from stackd.engine.admit.default_executor import with_default_executors
-from stackd.engine.admit.deploy import deploy_revision, stage_content
-from stackd.engine.admit.docker_spelling import record_spelling
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
     AddFileKey,
@@ -93,34 +115,12 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
     Wake,
 )
-from stackd.engine.admit.manual_commands import create_service, record_task_action
-from stackd.engine.admit.membership import admit_node, leave_cluster, report_managers, update_node
-from stackd.engine.admit.network_keys import renew_network_keys
-from stackd.engine.admit.nodes import register_node, remove_node, report_node, report_tasks, reset_node_states
-from stackd.engine.admit.notifications import report_cluster_notifications
-from stackd.engine.admit.objects import create_file, create_network, relabel_file, remove_object
-from stackd.engine.admit.one_offs import release_one_off, start_one_off, stop_attached
 from stackd.engine.admit.policy.effects import with_checked_effects
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.validation import validate
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.registries import set_images, set_login
-from stackd.engine.admit.removal import remove_service, remove_stack
-from stackd.engine.admit.rollout_pause import pause_service
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
-from stackd.engine.admit.runs import serve_scheduled_time, start_run, stop_run
-from stackd.engine.admit.services import force_update, rollback_service, scale_service, set_spec
-from stackd.engine.admit.sources import (
-    approve_source,
-    put_source,
-    remove_source,
-    report_notifications,
-    report_source,
-    suspend_source,
-)
 from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
-from stackd.engine.admit.users import put_user, remove_user
-from stackd.engine.admit.volumes import release_volume, remove_volume, report_volumes
 from stackd.engine.slots.canary import restart_observations
 from stackd.engine.slots.rollout import reset_progress_deadlines
 from stackd.engine.state.dirty import UNFILLED, Dirty

@@ -13,13 +13,13 @@ from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest
 from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.commands.deploy import write_stacks
+from stackd.engine.admit.commands.previews import check_previews
+from stackd.engine.admit.commands.stack_objects import listed_names, objects_of
 from stackd.engine.admit.default_executor import with_default_executors
-from stackd.engine.admit.deploy import write_stacks
 from stackd.engine.admit.inputs import Applied, DeployRevision
 from stackd.engine.admit.policy.effects import with_checked_effects
 from stackd.engine.admit.policy.validation import validate
-from stackd.engine.admit.previews import check_previews
-from stackd.engine.admit.stack_objects import listed_names, objects_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft, RowChange
 from stackd.engine.state.manifest import StackManifest, manifest_of

@@ -36,6 +36,7 @@ from stackd.docker_api.spec_to_json import service_spec
 from stackd.docker_api.spelling import spelling_of
 from stackd.docker_api.swarm import default_log_driver
 from stackd.docker_api.validation import validation_errors
+from stackd.engine.admit.commands.services import existing_spec
 from stackd.engine.admit.inputs import (
     CreateNetwork,
     CreateService,
@@ -55,7 +56,6 @@ from stackd.engine.admit.policy.docker_socket import with_docker_socket
 from stackd.engine.admit.policy.validation import check_service, check_stack_name
 from stackd.engine.admit.references import find_object
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.services import existing_spec
 from stackd.engine.state.model import DOCKER_API_LEVEL, Service, SpecRow
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View

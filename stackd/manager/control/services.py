@@ -13,6 +13,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import ServiceView
 from stackd.base.errors import NotFound, StackdError
+from stackd.engine.admit.commands.services import version_to_edit
 from stackd.engine.admit.inputs import (
     ForceUpdate,
     Input,
@@ -23,7 +24,6 @@ from stackd.engine.admit.inputs import (
     SetSpec,
     StageContent,
 )
-from stackd.engine.admit.services import version_to_edit
 from stackd.engine.slots.slots import has_completed, is_live
 from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.store import View

@@ -15,8 +15,8 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
 from stackd.base.errors import Refused
 from stackd.base.records import encode
+from stackd.engine.admit.commands.previews import preview_id_of
 from stackd.engine.admit.inputs import Applied, DeployRevision
-from stackd.engine.admit.previews import preview_id_of
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.values import Owner
 from stackd.engine.state.view import View

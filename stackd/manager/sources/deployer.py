@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
+from stackd.engine.admit.commands.promotion import is_tracked
+from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource
-from stackd.engine.admit.promotion import is_tracked
-from stackd.engine.admit.sources import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult, violation_problem

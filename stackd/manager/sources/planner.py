@@ -18,8 +18,8 @@ from stackd.api.control.plans import Checkout, PlanSourceRequest
 from stackd.api.views import PlannedCommitView, PlanView, WarningView, rfc3339
 from stackd.base.errors import NotFound, Problem, Refused, SpecErrors
 from stackd.base.records import encode
+from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
 from stackd.engine.admit.inputs import Rejected
-from stackd.engine.admit.sources import HELD, UNAPPROVED, deferral_code
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotion_of

@@ -20,9 +20,9 @@ from stackd.backup.snapshots import MANUAL_TAG, Snapshot, short_id
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
+from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordAction, ResumeBackups, SetBackupTarget
 from stackd.engine.admit.policy.effects import check_volume_change
-from stackd.engine.admit.volumes import task_using
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole

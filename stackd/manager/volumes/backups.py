@@ -18,8 +18,8 @@ from stackd.backup.snapshots import MANUAL_TAG, Snapshot, dump_tag, restorable_s
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import decoder
+from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, RestartVolumeUsers
-from stackd.engine.admit.volumes import task_using
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import SYSTEM, BackupTarget, Principal
 from stackd.engine.state.view import View

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import HOUR, MINUTE
-from stackd.engine.admit import one_offs
+from stackd.engine.admit.commands import one_offs
 from stackd.engine.admit.inputs import RemoveObject, RemoveService, RemoveStack, Reply, RestartVolumeUsers, ScaleService
 from stackd.engine.admit.run_inputs import ReleaseOneOff, StartOneOff
 from stackd.engine.slots.slots import spec_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from stackd.base.time import SECOND, Duration, after
-from stackd.engine.admit.deploy import deploy_revision
+from stackd.engine.admit.commands.deploy import deploy_revision
 from stackd.engine.admit.inputs import Applied, DeployRevision, PutSource, Rejected, RemoveSource, StageContent, SuspendSource
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import drafting

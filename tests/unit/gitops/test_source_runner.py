@@ -9,8 +9,8 @@ import pytest
 from stackd.base.errors import NotFound, Position, Problem, Refused, StackdError
 from stackd.base.time import MINUTE, after
 from stackd.daemon.clock import SystemClock
+from stackd.engine.admit.commands.sources import UNAPPROVED
 from stackd.engine.admit.inputs import Rejected, Violation
-from stackd.engine.admit.sources import UNAPPROVED
 from stackd.engine.state.values import SkippedCommit, Wait, WaitReason
 from stackd.gitops.runner import SourceRunner, SourceRunners
 from stackd.gitops.snapshot import SourceSnapshot

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from stackd.engine.admit.deploy import deploy_revision
+from stackd.engine.admit.commands.deploy import deploy_revision
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revision_results import failing_services

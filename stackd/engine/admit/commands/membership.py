@@ -10,8 +10,8 @@ import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs
+from stackd.engine.admit.commands.nodes import delete_node
 from stackd.engine.admit.inputs import AdmitNode, Applied, LeaveCluster, ReportManagers, UpdateNode
-from stackd.engine.admit.nodes import delete_node
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft

@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from stackd.base.time import DAY, SECOND, Duration, after
+from stackd.engine.admit.commands.removal import drop_stack
 from stackd.engine.admit.inputs import DeployRevision, Violation
 from stackd.engine.admit.policy.environments import ServiceMount, mounts_of, refuse
 from stackd.engine.admit.policy.held_access import HOST_INTERFACE_DRIVERS
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.removal import drop_stack
 from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.environments import DeployEnvironment, Preview

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.engine.admit.services import change_service
+from stackd.engine.admit.commands.services import change_service
 from stackd.engine.slots.dependencies import has_started
 from stackd.engine.slots.triggered_jobs import is_mid_run
 from stackd.engine.slots.update_order import has_ordered_updates, is_update_blocked, update_blockers

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
+from stackd.engine.admit.commands.services import drop_service
+from stackd.engine.admit.commands.stack_objects import drop_objects_of
 from stackd.engine.admit.inputs import Applied, RemoveService, RemoveStack
 from stackd.engine.admit.refusal import check_not_owned, service_of, stack_of
-from stackd.engine.admit.services import drop_service
-from stackd.engine.admit.stack_objects import drop_objects_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Stack

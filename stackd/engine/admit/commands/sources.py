@@ -8,6 +8,14 @@ import msgspec
 
 from stackd.base.levels import downgrade
 from stackd.base.time import Instant, after
+from stackd.engine.admit.commands.promotion import (
+    check_may_skip,
+    check_not_followed,
+    check_ref_change,
+    check_upstream,
+    forget_health,
+    is_tracked,
+)
 from stackd.engine.admit.inputs import (
     Applied,
     ApproveSource,
@@ -19,14 +27,6 @@ from stackd.engine.admit.inputs import (
     SuspendSource,
 )
 from stackd.engine.admit.policy.host_policy import validate_allowlist
-from stackd.engine.admit.promotion import (
-    check_may_skip,
-    check_not_followed,
-    check_ref_change,
-    check_upstream,
-    forget_health,
-    is_tracked,
-)
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.draft import Draft

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from stackd.base.ids import ServiceId
-from stackd.engine.admit.implicit_stacks import ensure_stack
+from stackd.engine.admit.commands.implicit_stacks import ensure_stack
+from stackd.engine.admit.commands.services import existing_spec
+from stackd.engine.admit.commands.stack_objects import check_networks
 from stackd.engine.admit.inputs import Applied, CreateService, RecordTaskAction
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned
-from stackd.engine.admit.services import existing_spec
-from stackd.engine.admit.stack_objects import check_networks
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft

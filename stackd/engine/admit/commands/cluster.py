@@ -9,9 +9,9 @@ import msgspec
 
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.audit import with_audit_days
-from stackd.engine.admit.ingress_settings import with_ingress_settings
+from stackd.engine.admit.commands.ingress_settings import with_ingress_settings
+from stackd.engine.admit.commands.notifications import with_notification_targets
 from stackd.engine.admit.inputs import AddFileKey, Applied, RaiseLevel, UpdateCluster
-from stackd.engine.admit.notifications import with_notification_targets
 from stackd.engine.admit.policy.host_policy import update_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.volumes import track_existing_volumes

@@ -10,7 +10,7 @@ import re
 import msgspec
 
 from stackd.base.ids import NetworkId
-from stackd.engine.admit.implicit_stacks import ensure_stack
+from stackd.engine.admit.commands.implicit_stacks import ensure_stack
 from stackd.engine.admit.inputs import Applied, CreateFile, CreateNetwork, RelabelFile, RemoveObject
 from stackd.engine.admit.references import (
     attached_container_names,

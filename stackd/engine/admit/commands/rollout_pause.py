@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from stackd.engine.admit.canary import promote_canary
+from stackd.engine.admit.commands.canary import promote_canary
+from stackd.engine.admit.commands.runs import pause_schedule
 from stackd.engine.admit.inputs import Applied, PauseService
 from stackd.engine.admit.refusal import Refusal, service_of
-from stackd.engine.admit.runs import pause_schedule
 from stackd.engine.slots.canary import put_canary
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.rollout import put_rollout, start_rollout

@@ -6,6 +6,7 @@ import msgspec
 
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
+from stackd.engine.admit.commands.runs import end_run
 from stackd.engine.admit.inputs import (
     Applied,
     MoveVolumes,
@@ -16,7 +17,6 @@ from stackd.engine.admit.inputs import (
     SetBackupTarget,
 )
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.runs import end_run
 from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live

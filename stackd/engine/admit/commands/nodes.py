@@ -6,9 +6,9 @@ import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
-from stackd.engine.admit.attached_containers import delete_attached_containers, report_attached_container
+from stackd.engine.admit.commands.attached_containers import delete_attached_containers, report_attached_container
+from stackd.engine.admit.commands.network_keys import activate_next_keys
 from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, ReportNode, ReportTasks
-from stackd.engine.admit.network_keys import activate_next_keys
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.state.dirty import Dirty, slot_key

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 
 import msgspec
 
+from stackd.engine.admit.commands.objects import check_file, check_name, format_names, put_file, put_network
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.admit.objects import check_file, check_name, format_names, put_file, put_network
 from stackd.engine.admit.policy.isolation import may_share
 from stackd.engine.admit.references import NamedObject, delete_object, find_object, services_using, tasks_using
 from stackd.engine.admit.refusal import Refusal

@@ -11,11 +11,11 @@ from collections.abc import Container, Iterable, Mapping
 import msgspec
 
 from stackd.base.ids import BlobDigest, SpecDigest
+from stackd.engine.admit.commands.objects import check_file
+from stackd.engine.admit.commands.services import change_service, existing_spec
 from stackd.engine.admit.inputs import Applied, UpdateFile
-from stackd.engine.admit.objects import check_file
 from stackd.engine.admit.references import find_object
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.services import change_service, existing_spec
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Network, SpecRow

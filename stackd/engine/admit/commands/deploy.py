@@ -14,9 +14,16 @@ import msgspec
 
 from stackd.base.ids import ManifestDigest, RevisionId, ServiceId, SpecDigest
 from stackd.base.time import after
-from stackd.engine.admit.changes import ChangeCollector
-from stackd.engine.admit.content_updates import update_content_users
-from stackd.engine.admit.handover import begin_handovers
+from stackd.engine.admit.commands.changes import ChangeCollector
+from stackd.engine.admit.commands.content_updates import update_content_users
+from stackd.engine.admit.commands.handover import begin_handovers
+from stackd.engine.admit.commands.previews import check_preview_hosts, check_previews, preview_after
+from stackd.engine.admit.commands.removal import drop_stack
+from stackd.engine.admit.commands.services import change_service, drop_service, existing_spec
+from stackd.engine.admit.commands.sources import approver_of, check_source_may_deploy, hold_source, reverts_on_failure
+from stackd.engine.admit.commands.stack_objects import StackObjects, check_externals, check_networks, with_contents
+from stackd.engine.admit.commands.update_order import may_wait
+from stackd.engine.admit.commands.volumes import record_volume_locations
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
 from stackd.engine.admit.policy.dependency_checks import check_dependencies
 from stackd.engine.admit.policy.docker_socket import with_docker_socket
@@ -24,14 +31,7 @@ from stackd.engine.admit.policy.environments import check_environment
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.ports import check_ports
-from stackd.engine.admit.previews import check_preview_hosts, check_previews, preview_after
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.removal import drop_stack
-from stackd.engine.admit.services import change_service, drop_service, existing_spec
-from stackd.engine.admit.sources import approver_of, check_source_may_deploy, hold_source, reverts_on_failure
-from stackd.engine.admit.stack_objects import StackObjects, check_externals, check_networks, with_contents
-from stackd.engine.admit.update_order import may_wait
-from stackd.engine.admit.volumes import record_volume_locations
 from stackd.engine.outcome.revisions import has_converged, keep_manifests, latest_revision
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
 from stackd.engine.state.base_version import base_version
