@@ -8,12 +8,12 @@ from stackd.base.ids import NodeId, ServiceId, SpecDigest
 from stackd.base.time import HOUR, SECOND, Duration, Instant
 from stackd.engine.admit.inputs import Input, ReportNode, UpdateNode
 from stackd.engine.forecast import Forecast, ForecastRun, TaskTimings
+from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.store import Store
 from stackd.engine.state.task_state import Step, TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.spec.stack import TaskSpec
 
 CRASH_AFTER = Duration(1 * SECOND)
 """Time after its start at which a crashing task is assumed to exit."""
@@ -25,11 +25,6 @@ DEPENDENCY_TIME = Duration(60 * SECOND)
 """The same while an update waits for a dependency, such as a migration job."""
 
 CRASH_HORIZON = Duration(1 * HOUR)
-
-
-def has_health_check(spec: TaskSpec) -> bool:
-    check = spec.container.healthcheck
-    return check is not None and check.test[:1] != ("NONE",)
 
 
 class _CrashRun(ForecastRun):

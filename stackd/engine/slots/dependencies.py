@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import assert_never
 
 from stackd.base.time import Instant
+from stackd.engine.slots.health_checks import healthy_at
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import accepts_tasks, is_live, slots_of, spec_of
 from stackd.engine.state.draft import Draft
@@ -107,16 +108,10 @@ def _completed(view: View, service: Service) -> int:
 
 
 def _healthy_at(view: View, service: Service) -> Iterator[Instant]:
-    """Yield the time from which each running task of the service counts as healthy for `depends_on`.
-
-    A task with a health check is healthy once it is running. Without one, it must keep running for the `update_config.monitor`
-    period.
-    """
+    """Yield the time from which each running task of the service counts as healthy for `depends_on`."""
     for task in view.each_task_of_service(service.id):
-        status = view.status_of(task.id)
-        if running_of(task, status) is not None:
-            has_check = spec_of(view, task.spec).container.healthcheck is not None
-            yield Instant(status.running_at + (0 if has_check else service.settings.update.monitor_ns))
+        if running_of(task, view.status_of(task.id)) is not None:
+            yield healthy_at(view, service, task)
 
 
 def _next_healthy_at(view: View, service: Service, dependency: Dependency) -> Instant:

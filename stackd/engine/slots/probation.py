@@ -7,6 +7,7 @@ A program that crashes at startup is briefly running too, so the running state a
 from __future__ import annotations
 
 from stackd.base.time import MILLISECOND, Duration, Instant, after
+from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.slots.slots import Slot, is_live, spec_of
 from stackd.engine.state.model import Service, Task
@@ -31,8 +32,7 @@ def probation_end(view: View, service: Service, slot: Slot, task: Task) -> Insta
     if not any(other.id != task.id and _runs(view, other) for other in slot.live):
         return Instant(0)
     period = update_config_of(service, view.rollouts.get(service.id)).monitor_ns
-    check = spec_of(view, task.spec).container.healthcheck
-    if check is not None and check.test[:1] in (("CMD",), ("CMD-SHELL",)):
+    if has_health_check(spec_of(view, task.spec)):
         period = min(period, EARLY_FAILURE_WINDOW)
     end = after(view.status_of(task.id).running_at, period)
     return end if period >= MILLISECOND and end > view.now else Instant(0)

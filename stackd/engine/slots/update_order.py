@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from stackd.base.time import Instant
 from stackd.engine.slots.dependencies import desired_task_count, has_started, unmet_dependencies
+from stackd.engine.slots.health_checks import healthy_at
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.slots import DesiredSpec, is_down, slots_of, spec_of
 from stackd.engine.state.dirty import SlotKey, slot_key
@@ -160,14 +161,9 @@ def _healthy_times(view: View, service: Service) -> list[Instant]:
 
 
 def _healthy_since(view: View, service: Service, task: Task) -> Instant | None:
-    """Return the time from which a task counted as healthy, or None if it never did.
-
-    A task with a health check is healthy once it is running. Without one, it must keep running for the `update_config.monitor`
-    period.
-    """
+    """Return the time from which a task counted as healthy, or None if it never did."""
     status = view.status_of(task.id)
     if not status.running_at:
         return None
-    has_check = spec_of(view, task.spec).container.healthcheck is not None
-    at = Instant(status.running_at + (0 if has_check else service.settings.update.monitor_ns))
+    at = healthy_at(view, service, task)
     return None if is_terminal(status.state) and status.at < at else at

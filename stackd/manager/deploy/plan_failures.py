@@ -12,8 +12,9 @@ from stackd.api.control.plans import LostVolumeView, NodeLossView, ShortfallView
 from stackd.api.views import WarningView, rfc3339
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import Input
-from stackd.engine.failure_forecast import forecast_crash, forecast_node_loss, has_health_check, working_tasks
+from stackd.engine.failure_forecast import forecast_crash, forecast_node_loss, working_tasks
 from stackd.engine.slots.health import service_health
+from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes import routes_of

@@ -1,0 +1,29 @@
+"""What a task's health check says about it. A node reports a task with a health check as running only once it has passed."""
+
+from __future__ import annotations
+
+from stackd.base.time import Duration, Instant, after
+from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.view import View
+from stackd.spec.stack import TaskSpec
+
+
+def has_health_check(spec: TaskSpec) -> bool:
+    """Return True if a spec names a command that checks its tasks. Managers don't know whether the image has one."""
+    check = spec.container.healthcheck
+    return check is not None and check.test[:1] in (("CMD",), ("CMD-SHELL",))
+
+
+def start_period(spec: TaskSpec) -> Duration:
+    """Return the time that a spec's health check allows for starting."""
+    check = spec.container.healthcheck
+    return Duration(0) if check is None or check.test[:1] == ("NONE",) else check.start_period_ns
+
+
+def healthy_at(view: View, service: Service, task: Task) -> Instant:
+    """Return the time from which a task that has run counts as healthy for `depends_on`: at once if it has a health check, and
+    otherwise after the `update_config.monitor` period.
+    """
+    running_at = view.status_of(task.id).running_at
+    return running_at if has_health_check(spec_of(view, task.spec)) else after(running_at, service.settings.update.monitor_ns)
