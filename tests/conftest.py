@@ -6,6 +6,7 @@ CI.
 
 from __future__ import annotations
 
+import gc
 import os
 import resource
 import signal
@@ -41,6 +42,9 @@ resource.setrlimit(resource.RLIMIT_NOFILE, (max(_SOFT, min(_HARD, 65536)), _HARD
 # Background jobs of a shell script ignore SIGINT. Restore the handler, or every subprocess of the tests would ignore it too.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# Thousands of collected tests make a large heap. With the default threshold, the garbage collector scans it again and again.
+gc.set_threshold(20_000)
 
 _INTERRUPTION = Interruption()
 

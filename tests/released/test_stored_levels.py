@@ -40,7 +40,8 @@ def test_stored_records_fields_and_enum_values_added_since_a_release_declare_a_f
     before = parse_facts((RECORDED / release / "offer.txt").read_text())
     unmarked, rows, released = [], _types_in(Row), recorded_level(release)
     for kind in stored_types():
-        is_known = any(name.startswith((f"{recorded_name(kind)}.", f"{recorded_name(kind)} ")) for name in before)
+        prefixes = (f"{recorded_name(kind)}.", f"{recorded_name(kind)} ")
+        is_known = any(name.startswith(prefixes) for name in before)
         if issubclass(kind, enum.Enum):
             new = [word for word in kind if is_known and f"{recorded_name(kind)} {word.value}" not in before]
             unmarked += [f"the enum value {word!r}" for word in new if _MEMBER_LEVELS.get(word, 1) <= released]

@@ -18,7 +18,8 @@ HOSTS = "git.test ssh-ed25519 AAAA\n"
 
 
 def a_key(folder: Path, *options: str, passphrase: str = "") -> str:
-    subprocess.run(["ssh-keygen", "-q", "-N", passphrase, *options, "-f", folder / "key"], check=True)
+    """Generate a private key. It is short, because an RSA key of the default length takes a second."""
+    subprocess.run(["ssh-keygen", "-q", "-b", "1024", "-N", passphrase, *options, "-f", folder / "key"], check=True)
     return (folder / "key").read_text()
 
 

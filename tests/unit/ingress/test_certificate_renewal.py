@@ -59,7 +59,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, b
     context.load_cert_chain(file)
     with ThreadingHTTPServer(("127.0.0.1", 0), FakeAcmeHandler) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield f"https://localhost:{server.server_address[1]}", root
         server.shutdown()
 

@@ -9,6 +9,8 @@ from pathlib import Path
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from tests.unit.project.source import modules
+
 ROOT = Path(__file__).parents[3]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 DECLARED = {
@@ -25,14 +27,11 @@ PART_OF = {"requests": "docker", "urllib3": "docker"}
 
 def imported_packages():
     """Return the top-level names of the third-party packages that any module of stackd imports."""
-    modules = set()
-    for path in (ROOT / "stackd").rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Import):
-                modules |= {alias.name for alias in node.names}
-            elif isinstance(node, ast.ImportFrom):
-                modules.add(node.module)
-    return {module.partition(".")[0] for module in modules} - sys.stdlib_module_names - {"stackd"}
+    names = set()
+    for module in modules().values():
+        names |= {alias.name for node in module.find(ast.Import) for alias in node.names}
+        names |= {node.module for node in module.find(ast.ImportFrom)}
+    return {name.partition(".")[0] for name in names} - sys.stdlib_module_names - {"stackd"}
 
 
 def test_the_product_imports_every_declared_dependency_and_no_other_package():

@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from stackd.cli.main import cli
+from tests.unit.project.source import Module, modules
 
 ROOT = Path(__file__).parents[3]
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/**/*.md")])
@@ -72,11 +73,10 @@ def test_every_command_in_the_documentation_exists() -> None:
     assert [(page, line, word) for page, line in sorted(named) if (word := unknown(line))] == []
 
 
-def texts(module: Path) -> Iterator[str]:
+def texts(module: Module) -> Iterator[str]:
     """Yield a module's string literals, except docstrings, with placeholders replaced by "..."."""
-    nodes = list(ast.walk(ast.parse(module.read_text())))
-    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
-    for node in set(nodes) - docstrings:
+    docstrings = {node.value for node in module.find(ast.Expr)}
+    for node in set(module.find(ast.JoinedStr, ast.Constant)) - docstrings:
         if isinstance(node, ast.JoinedStr):
             yield "".join(str(part.value) if isinstance(part, ast.Constant) else _ANYTHING for part in node.values)
         elif isinstance(node, ast.Constant) and isinstance(node.value, str):
@@ -84,8 +84,7 @@ def texts(module: Path) -> Iterator[str]:
 
 
 def test_every_command_in_an_error_hint_exists() -> None:
-    modules = ROOT.glob("stackd/**/*.py")
-    named = {(module.name, line) for module in modules for text in texts(module) for line in _QUOTED.findall(text)}
+    named = {(path, line) for path, module in modules().items() for text in texts(module) for line in _QUOTED.findall(text)}
     assert len(named) > 150
     assert [(module, line, word) for module, line in sorted(named) if (word := unknown(line)) and _ANYTHING not in word] == []
 

@@ -13,10 +13,9 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-import stackd
+from tests.unit.project.source import PACKAGE, Module, modules
 
-SOURCE = Path(stackd.__file__).parent
-DOCUMENT = SOURCE / "cli" / "errors.md"
+DOCUMENT = PACKAGE / "cli" / "errors.md"
 
 CODE = re.compile(r"[a-z]+(\.[a-z][a-z_]*){1,3}")
 LISTED = re.compile(r"^\| `([a-z._]+)` \|", re.MULTILINE)
@@ -25,21 +24,18 @@ NOT_THE_PROGRAM = {"simulation"}
 """Packages whose errors occur only in tests."""
 
 
-@functools.cache
-def trees() -> dict[Path, ast.Module]:
-    paths = [path for path in SOURCE.rglob("*.py") if path.relative_to(SOURCE).parts[0] not in NOT_THE_PROGRAM]
-    return {path: ast.parse(path.read_text()) for path in sorted(paths)}
+def program_modules() -> dict[Path, Module]:
+    return {path: module for path, module in modules().items() if path.parts[0] not in NOT_THE_PROGRAM}
 
 
 @functools.cache
 def code_positions() -> dict[str, set[int]]:
     """Return the positions of the `code` parameter for each function or class that has one, by name."""
-    modules = trees().values()
     found: dict[str, set[int]] = {}
-    classes = [node for module in modules for node in ast.walk(module) if isinstance(node, ast.ClassDef)]
-    for module in modules:
-        for node in ast.walk(module):
-            if isinstance(node, ast.FunctionDef) and node.name != "__init__":
+    classes = [node for module in program_modules().values() for node in module.find(ast.ClassDef)]
+    for module in program_modules().values():
+        for node in module.find(ast.FunctionDef):
+            if node.name != "__init__":
                 _note(found, node.name, _parameters(node))
     for node in classes:
         _note(found, node.name, _fields(node))
@@ -75,16 +71,16 @@ def _fields(node: ast.ClassDef) -> list[str]:
     return [part.target.id for part in node.body if isinstance(part, ast.AnnAssign) and isinstance(part.target, ast.Name)]
 
 
-def codes_in(module: ast.Module) -> Iterator[str]:
+def codes_in(module: Module) -> Iterator[str]:
     """Yield every literal error code that the module passes or assigns as `code`."""
     constants = {
         target.id: node.value
-        for node in module.body
+        for node in module.tree.body
         if isinstance(node, ast.Assign)
         for target in node.targets
         if isinstance(target, ast.Name)
     }
-    for node in ast.walk(module):
+    for node in module.find(ast.Assign, ast.For, ast.Call):
         if isinstance(node, ast.Assign) and any(isinstance(it, ast.Name) and it.id == "code" for it in node.targets):
             yield from _literals(node.value, constants)
         if isinstance(node, ast.For):
@@ -123,14 +119,14 @@ def _literals(value: ast.expr, constants: dict[str, ast.expr]) -> Iterator[str]:
 
 @functools.cache
 def codes_in_source() -> set[str]:
-    return {code for module in trees().values() for code in codes_in(module)}
+    return {code for module in program_modules().values() for code in codes_in(module)}
 
 
 def computed_codes() -> Iterator[str]:
     """Yield the locations where an error code is built with an f-string, which makes it unsearchable."""
-    for path, module in trees().items():
-        for node in ast.walk(module):
-            if isinstance(node, ast.Call) and any(isinstance(it, ast.JoinedStr) for it in _code_arguments(node)):
+    for path, module in program_modules().items():
+        for node in module.find(ast.Call):
+            if any(isinstance(it, ast.JoinedStr) for it in _code_arguments(node)):
                 yield f"{path}:{node.lineno}"
 
 

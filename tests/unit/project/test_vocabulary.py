@@ -2,11 +2,10 @@
 
 import ast
 import re
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[3]
+from tests.unit.project.source import Module, modules
 
 INSTEAD = {
     "desk": "handlers",
@@ -26,21 +25,21 @@ INSTEAD = {
 """Words to avoid, and what to write in their place."""
 
 QUESTION = re.compile(r"(What|Whether|Who|Why|Where|How|Which) ")
-DEFINITION = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
+DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 
 
-def findings(source):
+def findings(module):
     """Yield a line number and an instruction for each definition or docstring that breaks a rule.
 
     Fields and quoted names are exempt, because stored and sent names can't change.
     """
-    for node in ast.walk(ast.parse(source)):
+    for node in module.find(ast.Expr, *DEFINITIONS):
         match node:
             case ast.Expr(ast.Constant(str(text))):
                 if QUESTION.match(text):
                     yield node.lineno, "start with a verb or a noun"
                 text = re.sub(r'`[^`]*`|"[^"]*"', "", text)
-            case _ if isinstance(node, DEFINITION):
+            case _ if isinstance(node, DEFINITIONS):
                 text = node.name
             case _:
                 continue
@@ -49,10 +48,9 @@ def findings(source):
 
 
 def test_definitions_and_docstrings_of_the_source_use_standard_terms():
-    paths = sorted((ROOT / "stackd").rglob("*.py"))
-    assert [f"{path.relative_to(ROOT)}:{line}: {text}" for path in paths for line, text in findings(path.read_text())] == []
+    assert [f"{path}:{line}: {text}" for path, module in modules().items() for line, text in findings(module)] == []
 
 
 @pytest.mark.parametrize("source", ["class BackupDesk: ...", "def heed_networks(): ...", '"""Whether it runs."""'])
 def test_vocabulary_check_reports_project_jargon_or_a_docstring_without_a_subject(source):
-    assert len(list(findings(source))) == 1
+    assert len(list(findings(Module(source)))) == 1
