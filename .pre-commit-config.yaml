@@ -1,9 +1,14 @@
-# The same checks as `make check`, before each commit.
+# Run the locked version of ruff on the staged files. `make quick` runs the slower checks.
 repos:
   - repo: local
     hooks:
-      - id: check
-        name: make check
-        entry: make check
+      - id: ruff-check
+        name: ruff check
+        entry: .venv/bin/ruff check --force-exclude
         language: system
-        pass_filenames: false
+        types: [python]
+      - id: ruff-format
+        name: ruff format
+        entry: .venv/bin/ruff format --check --force-exclude
+        language: system
+        types: [python]

@@ -6,6 +6,11 @@ STAMP := $(VENV)/.installed
 PIP := -m pip --quiet --disable-pip-version-check
 ARGS ?=
 
+# One process per core. A file's tests stay together, because they share fixtures.
+PARALLEL := --numprocesses=auto --dist=loadfile
+# Without cached bytecode, each pytest process spends half a minute on compiling the tests.
+unexport PYTHONDONTWRITEBYTECODE
+
 DEPLOY := tests/integration/cli/test_demo.py::test_demo_serves_a_request_and_cleans_up
 COMPILE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --universal \
   --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links
@@ -28,7 +33,7 @@ define environment
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
 
-.PHONY: help env demo test test-long test-current test-lowest test-targets test-vm deb check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
+.PHONY: help env demo lint quick test test-long test-current test-lowest test-targets test-vm deb check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
   churn attack soak commits mutants release-record cli-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 help:            ## list the targets
@@ -43,17 +48,19 @@ $(STAMP): pyproject.toml packaging/requirements-dev.txt
 demo: $(STAMP)   ## run one node with the hello stack and print its URL; Ctrl-C removes it (ARGS=--once: check and exit)
 	@$(BIN)/python -m stackd.cli.demo $(ARGS)
 
-check: $(STAMP)  ## run the linter, the type checker, the import contracts, and the unit and property tests
+lint: $(STAMP)   ## check style, formatting, types and the import contracts
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
-	$(BIN)/pytest -q tests/unit tests/property $(ARGS)
 
-test: $(STAMP)   ## run every test that this machine supports, and list the skipped ones with the reason
-	$(BIN)/ruff check .
-	$(BIN)/mypy
-	$(BIN)/lint-imports
+quick: lint      ## lint, and run the unit tests, a few simulations, the compatibility checks and one real deployment
+	$(BIN)/pytest -q $(PARALLEL) --hypothesis-profile=ci @tests/quick.txt $(ARGS)
+
+check: lint      ## lint, and run the unit and property tests with new random examples
+	$(BIN)/pytest -q $(PARALLEL) tests/unit tests/property $(ARGS)
+
+test: lint       ## lint, run every test that this machine supports, and list the skipped ones with the reason
 	tests/all.sh $(BIN)/pytest
 
 test-long: $(STAMP)  ## run the tests with real applications and clients that are too slow for `make test`; needs root
@@ -61,7 +68,7 @@ test-long: $(STAMP)  ## run the tests with real applications and clients that ar
 
 test-lowest:     ## run the unit tests and one deployment with the oldest allowed dependencies (Python 3.11 or 3.12)
 	$(call environment,build/lowest,requirements-lowest.txt)
-	build/lowest/bin/pytest -q -p no:cacheprovider tests/unit $(DEPLOY)
+	build/lowest/bin/pytest -q $(PARALLEL) -p no:cacheprovider tests/unit $(DEPLOY)
 
 # SAMPLE=1 is the part that CI runs. It leaves out the engine, which comes from Debian unstable and may change any day.
 CURRENT := build/current

@@ -8,6 +8,8 @@ trap 'rm -rf "$scratch"' EXIT
 
 make help
 make env
+make lint
+make quick ARGS='-k test_targets'
 make check ARGS='-k test_targets'
 make demo ARGS='--once --executor process'
 make cli-reference  # writes the same text again, since `make test` has checked that the page is current

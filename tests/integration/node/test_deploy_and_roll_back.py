@@ -1,0 +1,15 @@
+"""The shortest path through a real daemon, the CLI and real tasks. It needs no privileges, so `make quick` runs it anywhere."""
+
+from tests.support.builders.stack_files import workers
+
+
+def test_stack_is_deployed_and_updated_and_a_crashing_release_is_rolled_back(plain_node):
+    node, file = plain_node, plain_node.home / "work.yaml"
+    for release, monitor, code, running in [("1", "200ms", 0, "1"), ("2", "200ms", 0, "2"), ("bad", "1m", 6, "2")]:
+        file.write_text(workers(release, replicas=1, update=f"monitor: {monitor}, failure_action: rollback"))
+
+        done = node.cli("apply", "-f", file)
+
+        assert done.code == code, done.err
+        node.converged("work_job")
+        assert node.cli("exec", "work_job", "printenv", "RELEASE").out.strip() == running
