@@ -58,9 +58,11 @@ class ProblemView(View, frozen=True, kw_only=True):
     """A problem in the cluster. `what` and `why` together form a sentence.
 
     - `level`: act (needs an operator) | know (harmless, or may resolve itself).
-    - `kind`: failing | given-up | waiting | underway | paused | frozen | rolled-back | by-hand for services, otherwise node |
-      source | held-back | warning. `code` is the error code.
-    - `evidence`: the end of the task's log.
+    - `kind`: failing | given-up | waiting | underway | paused | frozen | rolled-back | by-hand | starting | port for services,
+      otherwise node | source | held-back | warning. `code` is the error code.
+    - `evidence`: what a task printed: the end of its log, then the output of its failing health check.
+    - `task`: the name of that task. `exit_code` and `failed_check` are its own, and `memory_limit_bytes` is the limit at which
+      it ran out of memory.
     - `effect`: what still works and what doesn't. `next` is the suggested action.
     - `revision`: the subject's current commit. `file` and `line` locate that commit's change to the subject.
     - `source`: the git source that the subject is deployed from, if any.
@@ -84,6 +86,10 @@ class ProblemView(View, frozen=True, kw_only=True):
     source: str = ""
     expected: bool = False
     remind_daily: bool = False
+    task: str = ""
+    exit_code: int | None = None
+    failed_check: str = ""
+    memory_limit_bytes: int = 0
 
 
 class TaskView(View, frozen=True, kw_only=True):
@@ -91,7 +97,7 @@ class TaskView(View, frozen=True, kw_only=True):
 
     - `ports`: the host ports assigned for ports that the service publishes without an explicit number.
     - `failures`: the number of earlier tasks with the same spec that failed in this slot.
-    - `last_lines`: the end of the log, if the task failed.
+    - `last_lines`: the end of the log, if the task failed, or is slow to start or complete.
     - `why_made`, `why_stopped`: the reasons why the task was created and stopped.
     - `revision`: the commit of its service. `file` and `line` locate that commit's change to the service.
     - `current`: the task matches the service's current spec.

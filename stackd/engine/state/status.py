@@ -66,12 +66,19 @@ class NodeStatus(Record, tag="node-status"):
         return self.id
 
 
+class ListeningSocket(Record):
+    """A TCP socket on which a task listens. `address` is "" in the host's network, where every address can be reached."""
+
+    port: int
+    address: str = ""
+
+
 class TaskStatus(Record, tag="task-status"):
     """The observed state of a task.
 
     `at` is the cluster time of the last state change, and `running_at` the time it first ran, or 0. `ports` holds the numbers
-    that the node chose for ports published without one. `last_lines` is the log tail of a failed task.
-    `image_port` is the lowest TCP port that its image exposes, or 0.
+    that the node chose for ports published without one. `last_lines` is the log tail of a task that has failed, or is
+    slow to start or complete. `image_port` is the lowest TCP port that its image exposes, or 0.
     """
 
     id: TaskId
@@ -90,6 +97,10 @@ class TaskStatus(Record, tag="task-status"):
     """Number of the task's processes that the kernel has killed for lack of memory, last at `oom_killed_at`."""
     oom_killed_at: Annotated[Instant, since(6)] = Instant(0)
     image_port: Annotated[int, since(6)] = 0
+    failed_check: Annotated[str, since(7)] = ""
+    """The output of the last health check of a task that is starting, or was stopped before it became healthy."""
+    listeners: Annotated[tuple[ListeningSocket, ...] | None, since(7)] = None
+    """The sockets of a running task, or None if they are unknown."""
 
     @property
     def key(self) -> str:

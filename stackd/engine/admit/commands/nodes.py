@@ -222,6 +222,8 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
         last_lines=reported.last_lines,
         oom_kills=reported.oom_kills,
         oom_killed_at=reported.oom_killed_at,
+        failed_check=reported.failed_check,
+        listeners=reported.listeners,
     )
     draft.put(status)
     return status != before
