@@ -25,7 +25,7 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
-from stackd.simulation.host import Container, FakeHost, FencedSlot, behaviour_of
+from stackd.simulation.host import Container, FakeHost, FencedSlot
 
 _GONE = ExitStatus(code=137, error="the container no longer exists")
 
@@ -37,7 +37,7 @@ class FakeController:
         self._host = host
         self._context = context
         self._clock = clock
-        self._behaviour = behaviour_of(context.spec.container.image)
+        self._behaviour = host.behaviour_of(context.spec.container.image)
         self._is_started = False
         """True if this controller started the container, or found after an agent restart that it had already been started."""
 
@@ -69,6 +69,7 @@ class FakeController:
             await self._delay(None, 0.01, 0.2)
             if self._behaviour.fails_at_start:
                 raise TaskFault("fake.start.failed", "exec: no such file or directory")
+            container.image = self._context.spec.container.image
             self._host.start(container, self._behaviour)
             container.lines.append((self._clock.now(), b"started"))
         self._is_started = True

@@ -80,12 +80,14 @@ class Container:
 
     `exit_code` is None until it exits. It is healthy from `healthy_at`, in event loop time. `fenced` is its replica slot if
     that must never run on two hosts at once. `slot` is the slot's display name, and `volumes` are the volumes that it mounts.
+    `image` is set when it starts.
     """
 
     task_id: TaskId
     fenced: FencedSlot | None = None
     slot: str = ""
     volumes: tuple[str, ...] = ()
+    image: str = ""
     pid: int = 0
     running: bool = False
     paused: bool = False
@@ -167,7 +169,8 @@ class FakeHost:
     """The containers, Docker Engine and disk of one simulated node.
 
     `starts` counts the starts of each task, which must never exceed one. `description` is what the agent reports about the
-    node. If `registry_up` is False, image pulls fail. `watchers` are called for each container that starts.
+    node. If `registry_up` is False, image pulls fail. `watchers` are called for each container that starts, and
+    `exit_watchers` for each that exits. `behaviour_of` says what an image does on this host.
     """
 
     def __init__(self, hostname: str, entropy: random.Random) -> None:
@@ -186,6 +189,8 @@ class FakeHost:
         self.starts: Counter[TaskId] = Counter()
         self.registry_up = True
         self.watchers: list[Callable[[FakeHost, Container], None]] = []
+        self.exit_watchers: list[Callable[[FakeHost, Container], None]] = []
+        self.behaviour_of: Callable[[str], ImageBehaviour] = behaviour_of
         self._engine_up = True
         self._engine_dead_since = 0.0
         self._is_agent_running = False
@@ -253,6 +258,8 @@ class FakeHost:
         if container.running:
             container.running, container.exit_code, container.pid = False, exit_code, 0
             container.ended.set()
+            for watcher in self.exit_watchers:
+                watcher(self, container)
 
     def remove(self, task_id: TaskId) -> None:
         if container := self.containers.pop(task_id, None):

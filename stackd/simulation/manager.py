@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import Unavailable
-from stackd.base.ids import Entropy
+from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import Clock, Instant
 from stackd.engine.admit.inputs import Input
 from stackd.engine.state.model import Node
@@ -19,6 +19,7 @@ from stackd.engine.state.store import Changes, Store, Tables
 from stackd.engine.step import Decision, step
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
+from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.jobs.scheduler import JobScheduler
 from stackd.manager.leader import LeaderRole
@@ -66,6 +67,12 @@ class SimulatedManager:
         if self._writer is None:
             raise Unavailable("simulation.manager.down", f"{self.name} is down")
         return self._writer
+
+    def session(self, node_id: NodeId) -> AgentSession:
+        """Return the session of a node's agent. Raises Unavailable unless it is connected to this manager."""
+        if self._role is None:
+            raise Unavailable("simulation.manager.down", f"{self.name} is down")
+        return self._role.session(node_id)
 
     async def run(self, on_applied: OnApplied, on_decision: OnDecision) -> None:
         """Restore the manager's state from its disk, and run until cancelled."""
