@@ -24,6 +24,9 @@ NODE_TAG_PREFIX = "node:"
 MANUAL_TAG = "manual"
 """restic tag that marks a snapshot which a user asked for. No retention policy deletes it."""
 
+CLUSTER_TAG_PREFIX = "cluster:"
+"""Prefix of the restic tag that records which cluster took a snapshot."""
+
 _DUMP_TAG_PREFIX = "dump:"
 
 
@@ -43,14 +46,22 @@ class Snapshot(Record):
     @property
     def node(self) -> str:
         """Return the name of the node that created the snapshot."""
-        return next((tag.removeprefix(NODE_TAG_PREFIX) for tag in self.tags if tag.startswith(NODE_TAG_PREFIX)), "")
+        return self.tag(NODE_TAG_PREFIX) or ""
+
+    @property
+    def cluster(self) -> str:
+        """Return the ID under which a cluster created the snapshot, or "" if it ran stackd 1.0."""
+        return self.tag(CLUSTER_TAG_PREFIX) or ""
 
     @property
     def dump(self) -> str | None:
         """Return the path of the dump in the snapshot, "" if it is unknown, or None if no dump is recorded."""
-        return next(
-            (unquote(tag.removeprefix(_DUMP_TAG_PREFIX)) for tag in self.tags if tag.startswith(_DUMP_TAG_PREFIX)), None
-        )
+        path = self.tag(_DUMP_TAG_PREFIX)
+        return None if path is None else unquote(path)
+
+    def tag(self, prefix: str) -> str | None:
+        """Return the rest of the tag that starts with `prefix`, or None if the snapshot has none."""
+        return next((tag.removeprefix(prefix) for tag in self.tags if tag.startswith(prefix)), None)
 
 
 def short_id(snapshot_id: str) -> str:
@@ -77,15 +88,23 @@ backup.
 
 
 def select_expired_snapshots(
-    snapshots: Iterable[Snapshot], keep: Keep, now: Instant, zone: tzinfo = UTC, exempt: Collection[str] = ()
+    snapshots: Iterable[Snapshot],
+    keep: Keep,
+    now: Instant,
+    zone: tzinfo = UTC,
+    exempt: Collection[str] = (),
+    only: Collection[str] | None = None,
 ) -> list[str]:
     """Return the IDs of a volume's snapshots to delete: leftovers of aborted backups, and those that the retention policy
     `keep` (last, daily, weekly, monthly) no longer covers. Days begin at midnight in the time zone `zone`.
 
-    Manual snapshots and the IDs in `exempt` are always kept, and don't count toward the policy's limits.
+    Manual snapshots and the IDs in `exempt` are always kept, and don't count toward the policy's limits. The same holds for
+    those outside `only`, if it is given: they belong to other histories.
     """
-    found = list(snapshots)
-    restorable = restorable_snapshots(found)
+    listed = list(snapshots)
+    own = {one.id for one in listed} if only is None else set(only)
+    found = [one for one in listed if one.id in own]
+    restorable = [one for one in restorable_snapshots(listed) if one.id in own]
     kept = {one.id for one in restorable if keep == Keep() or MANUAL_TAG in one.tags or one.id in exempt}
     scheduled = [snapshot for snapshot in restorable if snapshot.id not in kept]
     for number, period in _periods(keep, zone):
@@ -93,11 +112,10 @@ def select_expired_snapshots(
         for snapshot in scheduled:
             latest.setdefault(period(snapshot), snapshot.id)
         kept.update(list(latest.values())[:number])
-    for tree in {
-        snapshot.tree for snapshot in restorable if snapshot.id in kept
-    }:  # a live snapshot is valid only with its consistent twin
+    needed = {one.tree for one in listed if one.id in kept or (one.id not in own and CONSISTENT_TAG not in one.tags)}
+    for tree in needed:  # a live snapshot is valid only with its consistent twin
         same = [snapshot for snapshot in restorable if snapshot.tree == tree and CONSISTENT_TAG in snapshot.tags]
-        if not any(snapshot.id in kept for snapshot in same):
+        if same and not any(snapshot.id in kept for snapshot in same):
             kept.add(same[0].id)
     restorable_ids = {snapshot.id for snapshot in restorable}
     return [

@@ -124,7 +124,8 @@ async def _apply_retention(restic: Restic, work: ExpireSnapshots) -> None:
         zone = ZoneInfo(work.time_zone)
     except (ValueError, OSError, KeyError):
         zone = ZoneInfo("UTC")  # this host doesn't know the time zone
-    ids = select_expired_snapshots(await restic.snapshots(work.label), work.keep, Instant(time.time_ns()), zone, work.exempt)
+    found = await restic.snapshots(work.label)
+    ids = select_expired_snapshots(found, work.keep, Instant(time.time_ns()), zone, work.exempt, work.only)
     if ids:
         await restic.forget(*ids)
     if work.prune:

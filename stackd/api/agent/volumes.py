@@ -55,7 +55,8 @@ class Restore(Record, tag="restore"):
 
 class ExpireSnapshots(Record, tag="tidy"):
     """Request to delete the backup snapshots with this label that the retention policy `keep` no longer covers, counting days
-    in `time_zone`. `prune` also frees their disk space, which takes longer. The IDs in `exempt` are kept.
+    in `time_zone`. `prune` also frees their disk space, which takes longer. The IDs in `exempt` are kept. If `only` is set, the
+    policy applies to those IDs alone.
     """
 
     label: str
@@ -63,6 +64,7 @@ class ExpireSnapshots(Record, tag="tidy"):
     time_zone: str = "UTC"
     prune: bool = False
     exempt: tuple[str, ...] = ()
+    only: tuple[str, ...] | None = None
 
 
 class BackupResult(Record):

@@ -23,6 +23,7 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backup_policy import next_due
 from stackd.manager.volumes.backups import VolumeBackups
+from stackd.manager.volumes.histories import state_history
 from stackd.spec.stack import BackupSettings
 
 log = logging.getLogger(__name__)
@@ -70,8 +71,10 @@ class ClusterBackupScheduler:
             with (folder / FILE).open("wb") as file:
                 async for part in self._states.read():
                     file.write(part)
-            result = await restic.back_up(folder, LABEL, (CONSISTENT_TAG,))
-            if ids := select_expired_snapshots(await restic.snapshots(LABEL), settings.keep, self._clock.now()):
+            history = state_history(self._writer.view)
+            result = await restic.back_up(folder, LABEL, (CONSISTENT_TAG, *history.tags))
+            own = history.select(await restic.snapshots(LABEL))
+            if ids := select_expired_snapshots(own, settings.keep, self._clock.now()):
                 try:
                     await restic.forget(*ids)
                 except StackdError as error:  # retried after the next backup

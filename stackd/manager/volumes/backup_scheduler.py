@@ -9,15 +9,17 @@ from functools import partial
 
 import msgspec
 
-from stackd.api.agent.volumes import EXEMPT_FEATURE, ExpireSnapshots
+from stackd.api.agent.volumes import EXEMPT_FEATURE, ExpireSnapshots, ListSnapshots
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Clock, Instant
+from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.status import Volume
-from stackd.engine.state.values import SYSTEM, NodeState
+from stackd.engine.state.values import SYSTEM, BackupTarget, NodeState
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backup_policy import ScheduledBackup, due_at, pause_of, scheduled_backups
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
+from stackd.manager.volumes.histories import history_of
 
 log = logging.getLogger(__name__)
 
@@ -118,17 +120,24 @@ class VolumeBackupScheduler:
         self._pruning.add(target_name)
         try:
             for copy, work in requests.values():
-                target = self._backups.target(target_name, copy.backup)
-                status = self._writer.view.node_statuses.get(copy.node_id)
-                if target.restored and (status is None or EXEMPT_FEATURE not in status.description.features):
-                    log.warning("keeping all snapshots until the node is upgraded: volume=%s node=%s", copy.name, copy.hostname)
-                    continue
-                work = msgspec.structs.replace(work, exempt=target.restored)
-                await self._backups.operations(copy.node_id).result(self._backups.unseal(target), work)
+                await self._expire(copy, self._backups.target(target_name, copy.backup), work)
         except StackdError as error:  # retried after the next backup
             log.info("failed to remove old snapshots: target=%s error=%s", target_name, error.message)
         finally:
             self._pruning.discard(target_name)
+
+    async def _expire(self, copy: Volume, target: BackupTarget, work: ExpireSnapshots) -> None:
+        """Have a volume's node apply the retention policy to the snapshots of the volume's own history."""
+        view, operations, repository = self._writer.view, self._backups.operations(copy.node_id), self._backups.unseal(target)
+        found = (await operations.result(repository, ListSnapshots(label=work.label))).snapshots
+        own = history_of(view, copy).select(found)
+        status = view.node_statuses.get(copy.node_id)
+        features = status.description.features if status is not None else ()
+        if (target.restored and EXEMPT_FEATURE not in features) or (len(own) < len(found) and LEVEL_7_SPECS not in features):
+            log.warning("keeping all snapshots until the node is upgraded: volume=%s node=%s", copy.name, copy.hostname)
+            return
+        only = tuple(one.id for one in own)
+        await operations.result(repository, msgspec.structs.replace(work, exempt=target.restored, only=only))
 
 
 def _week(at: Instant) -> tuple[int, int]:

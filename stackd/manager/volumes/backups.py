@@ -28,6 +28,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.dumps import dump_of
+from stackd.manager.volumes.histories import history_of
 
 _read_repository = decoder(Repository)
 
@@ -151,7 +152,7 @@ class VolumeBackups:
             parent=known.snapshot if known is not None and is_same else "",
             before=before,
             stops=stops,
-            tags=tags,
+            tags=(*tags, *history_of(self._view, copy).tags),
         )
         try:
             made: BackupResult | None = None

@@ -24,6 +24,7 @@ from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
+from stackd.manager.volumes.histories import history_of
 
 
 def volume_group(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
@@ -99,7 +100,8 @@ class VolumeMover:
             for copy in copies:
                 known = view.volumes.get(copy.key) or copy
                 parent = known.backup.snapshot if known.backup is not None and known.backup.target == target.name else ""
-                operation = BackUp(volume=copy.name, label=snapshot_label(view, copy), parent=parent, leaves=True)
+                tags = history_of(view, copy).tags
+                operation = BackUp(volume=copy.name, label=snapshot_label(view, copy), parent=parent, leaves=True, tags=tags)
                 sessions.append(self._backups.operations(source))
                 reports = sessions[-1].run(self._backups.unseal(target), operation)
                 await leaving.enter_async_context(aclosing(reports))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stackd.backup.histories import History, UntaggedSpan
 from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot, select_expired_snapshots
 from stackd.base.time import DAY, HOUR, Instant
 from stackd.spec.stack import Keep
@@ -36,3 +37,27 @@ def test_retention_keeps_a_consistent_snapshot_while_an_identical_live_snapshot_
 def test_retention_removes_snapshots_of_aborted_backups_after_a_day() -> None:
     under_way, broken_off = a_snapshot(HOUR / DAY, "", "node:a"), a_snapshot(2, "", "node:a")
     assert kept(Keep(), under_way, a_snapshot(1.5), broken_off) == [under_way.id, "1.5"]
+
+
+def expired(history, *snapshots):
+    return select_expired_snapshots(snapshots, Keep(last=1), NOW, only=[one.id for one in history.select(snapshots)])
+
+
+def test_retention_neither_deletes_nor_counts_the_snapshots_of_another_cluster():
+    ours, theirs = History("new"), History("lost")
+    found = [a_snapshot(days, "", CONSISTENT_TAG, *one.tags) for days, one in enumerate((theirs, ours, ours, theirs))]
+    assert expired(ours, *found, a_snapshot(9, "", *theirs.tags)) == ["2"]
+
+
+def test_retention_keeps_its_own_consistent_twin_although_another_cluster_has_one():
+    ours, theirs = History("copy"), History("original")
+    twins = [a_snapshot(days, "same", CONSISTENT_TAG, *one.tags) for days, one in ((2, theirs), (3, ours))]
+    assert expired(ours, a_snapshot(1, "same", *ours.tags), *twins) == []
+
+
+def test_retention_adopts_untagged_snapshots_only_from_the_node_and_lifetime_of_the_copy():
+    ours = History("upgraded", untagged=UntaggedSpan("a", NOW - 5 * DAY, NOW - 2 * DAY))
+    found = [a_snapshot(days, "", CONSISTENT_TAG, tag) for days, tag in ((3, "node:a"), (4, "node:b"), (6, "node:a"))]
+    found.append(a_snapshot(0, "", CONSISTENT_TAG, *ours.tags))
+    assert expired(ours, *found) == ["3"]
+    assert expired(ours, *found, a_snapshot(1, "", CONSISTENT_TAG, "node:a")) == [], "another cluster has a node a"

@@ -153,10 +153,8 @@ def test_volume_backup_uses_the_last_snapshot_as_parent_and_records_failures() -
 
         await back_up()
         await back_up()
-        assert node.asked[1:] == [
-            BackUp(volume="shop_data", label="shop_data", tags=("manual",)),
-            BackUp(volume="shop_data", label="shop_data", parent="dddd", tags=("manual",)),
-        ]
+        assert [(one.label, one.parent) for one in node.asked[1:]] == [("shop_data", ""), ("shop_data", "dddd")]
+        assert all({"manual", f"cluster:{manager.view.cluster.id}"} <= set(one.tags) for one in node.asked[1:])
         node.failure = "no route to host"
         with pytest.raises(StackdError, match="no route"):
             await back_up()
@@ -228,7 +226,8 @@ def test_volume_moves_with_its_service_and_stays_in_place_on_failure() -> None:
         await move("west")
         assert homes(manager) == {"shop_data@node2"}
         left, laid_out, ended = node.asked
-        assert left == BackUp(volume="shop_data", label="shop_data", leaves=True)
+        assert left == BackUp(volume="shop_data", label="shop_data", leaves=True, tags=left.tags)
+        assert f"cluster:{manager.view.cluster.id}" in left.tags
         assert laid_out == Restore(snapshot="dddd", into="shop_data.before-dddd-2", over="shop_data")
         assert ended is None, "the node that had it is told that nobody needs it there"
 

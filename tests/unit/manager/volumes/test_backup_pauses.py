@@ -22,6 +22,7 @@ from stackd.backup.snapshots import CONSISTENT_TAG, MANUAL_TAG, Snapshot, select
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR
 from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, ReleaseVolume, RemoveVolume
+from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.views.backups import backup_problems
@@ -64,7 +65,11 @@ async def scheduled_work(manager, node):
     return node.asked
 
 
-@pytest.mark.parametrize(("features", "exempt"), [((EXEMPT_FEATURE,), {("bbbb",)}), ((), set())], ids=["current", "old-node"])
+@pytest.mark.parametrize(
+    ("features", "exempt"),
+    [((EXEMPT_FEATURE, LEVEL_7_SPECS), {("bbbb",)}), ((EXEMPT_FEATURE,), set()), ((), set())],
+    ids=["current", "node-without-histories", "old-node"],
+)
 def test_restore_shows_the_path_of_the_database_dump_and_pauses_scheduled_backups_until_they_are_resumed(features, exempt):
     async def story(manager, node):
         await schedule(manager, *features)
@@ -75,7 +80,7 @@ def test_restore_shows_the_path_of_the_database_dump_and_pauses_scheduled_backup
         await manager.calls.call(ADD_BACKUP_TARGET, AddTargetRequest(name="nas", repository=NAS), ANN)
         await manager.calls.call(RESUME_BACKUPS, ResumeBackupsRequest(volume="shop_data"), ANN)
         work = await scheduled_work(manager, node)
-        assert {one.tags for one in work if isinstance(one, BackUp)} == {("dump:/data/app.dump",)}
+        assert {one.tags[:1] for one in work if isinstance(one, BackUp)} == {("dump:/data/app.dump",)}
         assert {one.exempt for one in work if isinstance(one, ExpireSnapshots)} == exempt
         assert paused(manager.view) == []
 
