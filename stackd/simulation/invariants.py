@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from stackd.base.ids import ServiceId, SpecDigest, TaskId
-from stackd.base.time import MILLISECOND, SECOND, Instant
+from stackd.base.time import SECOND, Instant
 from stackd.engine.state.model import Revision, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
@@ -180,8 +180,7 @@ def _revision_violations(before: Revision | None, view: View, after: Revision) -
 def _is_stably_running(view: View, service: Service, task: Task) -> bool:
     """Return True if the task has been running for at least the update's monitor period."""
     status = view.status_of(task.id)
-    watched = service.settings.update.monitor_ns
-    is_stable = watched < MILLISECOND or view.now - status.running_at >= watched
+    is_stable = view.now - status.running_at >= service.settings.update.monitor_ns
     return task.desired is TaskState.RUNNING and status.state is TaskState.RUNNING and is_stable
 
 

@@ -35,7 +35,7 @@ def probation_end(view: View, service: Service, slot: Slot, task: Task) -> Insta
     if has_health_check(spec_of(view, task.spec)):
         period = min(period, EARLY_FAILURE_WINDOW)
     end = after(view.status_of(task.id).running_at, period)
-    return end if period >= MILLISECOND and end > view.now else Instant(0)
+    return end if end > view.now else Instant(0)
 
 
 def _runs(view: View, task: Task) -> bool:

@@ -7,7 +7,7 @@ written when a task becomes stable, even if only the time has changed.
 
 from __future__ import annotations
 
-from stackd.base.time import MILLISECOND, SECOND, Duration, Instant, after
+from stackd.base.time import SECOND, Duration, Instant, after
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot
 from stackd.engine.state.dirty import stability_wakeup_key
@@ -27,8 +27,6 @@ def stable_at(view: View, service: Service, slot: Slot, task: Task) -> Instant:
     """
     failures = len(consecutive_failures(view, slot, task))
     monitor_ns = service.settings.update.monitor_ns
-    if monitor_ns < MILLISECOND:
-        monitor_ns = Duration(0)
     if failures:
         monitor_ns = Duration(max(monitor_ns, MIN_MONITOR_AFTER_FAILURE) << failures)
     return after(view.status_of(task.id).running_at, monitor_ns)

@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import chain
 
-from stackd.base.time import MILLISECOND, SECOND, Duration, Instant, after
+from stackd.base.time import SECOND, Duration, Instant, after
 from stackd.engine.slots.canary_state import describe_verdict
 from stackd.engine.slots.health import explain_rollout_delay
 from stackd.engine.slots.probation import EARLY_FAILURE_WINDOW, probation_end
@@ -155,7 +155,7 @@ def _has_stayed_up(slots: SlotSet, slot: Slot, task: Task) -> bool:
 
 def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateSlot]) -> Rollout:
     """Add the replicas whose new task has stayed up or has failed to a rolling update's progress, each only once, and start
-    the update's `delay` for each. A wait below one millisecond is skipped, because its timer would cost a log entry.
+    the update's `delay` for each.
     """
     draft, config = slots.draft, update_config_of(slots.service, rollout)
     done = 0
@@ -173,7 +173,7 @@ def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateS
     if not done:
         return rollout
     delays = tuple(at for at in rollout.not_before if at > draft.now)
-    if (rest := max(config.delay_ns, min(config.monitor_ns, EARLY_FAILURE_WINDOW))) >= MILLISECOND:
+    if rest := max(config.delay_ns, min(config.monitor_ns, EARLY_FAILURE_WINDOW)):
         delays += (after(draft.now, rest),) * done
     return put_rollout(draft, rollout, done=rollout.done + done, not_before=delays, progress_at=draft.now)
 
@@ -393,11 +393,9 @@ def _may_start_slot(view: View, config: UpdateConfig, update_slot: UpdateSlot, s
 
 
 def _complete(draft: Draft, rollout: Rollout, config: UpdateConfig) -> None:
-    """Mark a rolling update that has replaced all tasks as completed, once its `monitor` period has passed. A period below one
-    millisecond is skipped.
-    """
+    """Mark a rolling update that has replaced all tasks as completed, once its `monitor` period has passed."""
     until = rollout.monitor_until
-    if config.monitor_ns >= MILLISECOND and not until:
+    if config.monitor_ns and not until:
         until = after(draft.now, config.monitor_ns)
         rollout = put_rollout(draft, rollout, monitor_until=until)
     if until > draft.now:

@@ -56,7 +56,7 @@ TEST_USER = Principal(kind=PrincipalKind.LOCAL_USER, name="somebody")
 START = Instant(1_700_000_000 * SECOND)
 
 NO_WAIT = RestartPolicy(delay_ns=0)
-QUICK = UpdateConfig(monitor_ns=1)
+QUICK = UpdateConfig(monitor_ns=0)
 
 BAD = "bad"
 """Image name whose tasks are rejected while preparing."""

@@ -15,7 +15,7 @@ from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, se
 def begun(order: UpdateOrder) -> ToyCluster:
     """Return a cluster with an update that never finishes, because its rejected tasks are retried forever."""
     cluster = ToyCluster(nodes=1)
-    cluster.run(a_spec("v1"), settings(3, update=UpdateConfig(monitor_ns=1)))
+    cluster.run(a_spec("v1"), settings(3, update=UpdateConfig(monitor_ns=0)))
     cluster.settle()
     submit(cluster, order, FailureAction.CONTINUE)
     cluster.rounds(5)
@@ -23,12 +23,12 @@ def begun(order: UpdateOrder) -> ToyCluster:
 
 
 def submit(cluster: ToyCluster, order: UpdateOrder, action: FailureAction) -> None:
-    cluster.run(a_spec(BAD), settings(3, update=UpdateConfig(order=order, failure_action=action, monitor_ns=1)))
+    cluster.run(a_spec(BAD), settings(3, update=UpdateConfig(order=order, failure_action=action, monitor_ns=0)))
 
 
 def test_rollback_to_the_spec_of_a_still_starting_task_completes_when_that_task_runs() -> None:
     cluster = ToyCluster(nodes=1)
-    update = UpdateConfig(order=UpdateOrder.START_FIRST, monitor_ns=1)
+    update = UpdateConfig(order=UpdateOrder.START_FIRST, monitor_ns=0)
     cluster.run(a_spec("v1"), settings(1, update=update))
     (first,) = cluster.tasks()
     cluster.report(first, TaskState.STARTING)

@@ -26,7 +26,7 @@ RESUME = PauseService(name="shop_web", principal=TEST_USER, resume=True)
 
 
 def wanted(action=FailureAction.ROLLBACK, *, tasks=1, waits=False, replicas=3, **fields):
-    update = UpdateConfig(monitor_ns=1, failure_action=action, progress_deadline_ns=5 * SECOND)
+    update = UpdateConfig(monitor_ns=0, failure_action=action, progress_deadline_ns=5 * SECOND)
     return settings(replicas, update=update, canary=CanarySettings(tasks=tasks, time_ns=SECOND, waits=waits), **fields)
 
 

@@ -406,7 +406,7 @@ def test_deployment_fails_with_the_cause_when_its_rolling_update_pauses() -> Non
 def test_rollback_of_an_earlier_deployment_does_not_affect_the_next_one() -> None:
     """The next revision starts no rollout, so the latest stored rollout is still the one that was rolled back."""
     cluster = ToyCluster()
-    rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1))
+    rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=0))
     for label, image, wanted in (
         ("c1", "v1", rolling),
         ("c2", CRASHING, rolling),
@@ -421,7 +421,7 @@ def test_rollback_of_an_earlier_deployment_does_not_affect_the_next_one() -> Non
 def test_deployment_stays_in_progress_during_a_rollback_with_a_failed_replica() -> None:
     cluster = ToyCluster()
     rollback = UpdateConfig(max_failure_ratio=1.0, monitor_ns=Duration(5 * SECOND))
-    rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1), rollback=rollback)
+    rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=0), rollback=rollback)
     cluster.deploy(("web", a_spec("v1", restart=once()), rolling), label="c1")
     cluster.settle()
     cluster.broken.add("v1")
@@ -435,7 +435,7 @@ def test_deployment_stays_in_progress_during_a_rollback_with_a_failed_replica() 
 
 def test_git_sync_does_not_retry_a_rolled_back_commit() -> None:
     cluster = ToyCluster()
-    rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1))
+    rolling = settings(2, update=UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=0))
     cluster.deploy(("web", a_spec("v1"), rolling), label="c1", source="infra", principal=SOURCE)
     cluster.settle()
     bad = ("web", a_spec(CRASHING), rolling)

@@ -56,7 +56,7 @@ def test_drain_without_start_first_stops_tasks_immediately() -> None:
 
 def test_drain_evicts_tasks_immediately_during_a_slow_update() -> None:
     cluster = ToyCluster(nodes=2)
-    slow = settings(4, update=UpdateConfig(parallelism=2, monitor_ns=1, delay_ns=Duration(HOUR)))
+    slow = settings(4, update=UpdateConfig(parallelism=2, monitor_ns=0, delay_ns=Duration(HOUR)))
     cluster.run(a_spec("v1"), slow)
     cluster.settle()
     cluster.run(a_spec("v2", placement=on("node.hostname == host2")), slow)
@@ -71,7 +71,7 @@ def test_drain_evicts_tasks_immediately_during_a_slow_update() -> None:
 
 
 def test_drain_stops_the_old_task_at_the_progress_deadline_if_no_replacement_runs() -> None:
-    update = UpdateConfig(monitor_ns=1, progress_deadline_ns=Duration(20 * SECOND))
+    update = UpdateConfig(monitor_ns=0, progress_deadline_ns=Duration(20 * SECOND))
     cluster = a_cluster(1, 2, a_spec(placement=on("node.labels.x != y")), update=update)
     (old,) = cluster.running()
     other = 2 if old.node_id == "node1" else 1
@@ -98,7 +98,7 @@ def test_drain_retries_a_failed_replacement_while_the_old_task_runs() -> None:
 
 
 def test_drain_keeps_the_old_task_until_the_deadline_when_restarts_are_exhausted() -> None:
-    update = UpdateConfig(monitor_ns=1, progress_deadline_ns=Duration(MINUTE))
+    update = UpdateConfig(monitor_ns=0, progress_deadline_ns=Duration(MINUTE))
     cluster = a_cluster(1, 2, a_spec(restart=RestartPolicy(delay_ns=0, max_attempts=2)), update=update)
     (old,) = cluster.running()
     cluster.broken.add("v1")
@@ -321,7 +321,7 @@ def test_drain_does_not_replace_a_task_with_restart_condition_none() -> None:
 
 def test_drained_task_without_a_free_port_elsewhere_runs_until_the_deadline() -> None:
     port = Port(target=80, published=80, mode=PublishMode.HOST)
-    update = UpdateConfig(monitor_ns=1, progress_deadline_ns=Duration(30 * SECOND))
+    update = UpdateConfig(monitor_ns=0, progress_deadline_ns=Duration(30 * SECOND))
     cluster = a_cluster(2, 2, a_spec(ports=(port,)), update=update)
     cluster.drain(1)
     cluster.rounds(10, after_ns=SECOND)

@@ -58,7 +58,7 @@ def test_waiting_replacement_is_evicted_from_an_overcommitted_node_once_the_old_
 def test_recreated_replacement_task_inherits_the_restart_count() -> None:
     """The limit of three attempts holds even if the second attempt is evicted before it ends."""
     cluster = ToyCluster()
-    wanted = settings(1, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=1))
+    wanted = settings(1, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=0))
     cluster.run(a_spec(), wanted)
     cluster.settle()
     for number in (2, 3):
@@ -80,7 +80,7 @@ def test_recreated_replacement_task_inherits_the_restart_count() -> None:
 def test_eviction_during_an_update_does_not_reset_restart_attempts() -> None:
     """The slot has used its three attempts of the new spec, and evicting the old task grants no more."""
     cluster = ToyCluster(nodes=2)
-    wanted = settings(2, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=1))
+    wanted = settings(2, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=0))
     cluster.run(a_spec(), wanted)
     cluster.settle()
     cluster.run(a_spec(BAD, restart=RestartPolicy(delay_ns=SECOND, max_attempts=2)), wanted)
@@ -94,7 +94,7 @@ def test_eviction_during_an_update_does_not_reset_restart_attempts() -> None:
 def test_retried_task_does_not_start_while_an_at_most_once_task_may_run_on_a_lost_node() -> None:
     """The restart delay expires in the same decision in which the old task's node is marked down."""
     cluster = ToyCluster()
-    wanted = settings(1, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=1))
+    wanted = settings(1, update=UpdateConfig(failure_action=FailureAction.CONTINUE, monitor_ns=0))
     cluster.run(a_spec(fence=True), wanted)
     cluster.settle()
     (old,) = cluster.running()

@@ -89,7 +89,7 @@ def test_plan_simulation_predicts_that_a_removed_service_is_gone() -> None:
 
 @pytest.mark.parametrize(("order", "lowest"), [(UpdateOrder.STOP_FIRST, 2), (UpdateOrder.START_FIRST, 3)])
 def test_plan_simulation_of_a_rolling_update_follows_the_update_order(order: UpdateOrder, lowest: int) -> None:
-    cluster = a_cluster(3, update=UpdateConfig(monitor_ns=1, order=order))
+    cluster = a_cluster(3, update=UpdateConfig(monitor_ns=0, order=order))
     result = update(cluster)
     service = result.view.service_named("shop_web")
     assert service is not None
@@ -111,7 +111,7 @@ def test_plan_simulation_includes_the_update_delay_in_its_duration() -> None:
 
 def test_plan_simulation_continues_an_update_that_is_in_its_delay() -> None:
     """The forecast starts without timers, so it must derive the deadline from the rollout record."""
-    cluster = a_cluster(3, update=UpdateConfig(monitor_ns=1, delay_ns=Duration(10 * SECOND)))
+    cluster = a_cluster(3, update=UpdateConfig(monitor_ns=0, delay_ns=Duration(10 * SECOND)))
     cluster.run(a_spec("v2"), cluster.service().settings)
     cluster.until(lambda: cluster.images().count("v2") == 1)
     cluster.rounds(5)
@@ -175,7 +175,7 @@ def test_plan_simulation_is_deterministic() -> None:
 
 
 def test_plan_simulation_is_cut_off_at_its_time_horizon() -> None:
-    cluster = a_cluster(4, update=UpdateConfig(monitor_ns=1, delay_ns=Duration(10 * HOUR)))
+    cluster = a_cluster(4, update=UpdateConfig(monitor_ns=0, delay_ns=Duration(10 * HOUR)))
     result = update(cluster)
     assert not result.complete
     assert actions(result)["running"] == 3

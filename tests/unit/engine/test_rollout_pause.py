@@ -17,7 +17,7 @@ def submit(cluster: ToyCluster, *, resume: bool = False) -> object:
 def updating(image: str = "v2") -> ToyCluster:
     """Return a cluster with an update in progress."""
     cluster = ToyCluster()
-    slow = settings(3, update=UpdateConfig(delay_ns=Duration(SECOND), monitor_ns=1))
+    slow = settings(3, update=UpdateConfig(delay_ns=Duration(SECOND), monitor_ns=0))
     cluster.run(a_spec("v1"), slow)
     cluster.settle()
     cluster.run(a_spec(image), slow)

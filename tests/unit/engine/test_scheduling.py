@@ -128,7 +128,7 @@ def test_replacement_does_not_inherit_a_gpu_the_node_has_lost() -> None:
 
 def test_max_replicas_per_node_holds_during_a_start_first_update() -> None:
     cluster = ToyCluster(nodes=3)
-    update = UpdateConfig(monitor_ns=1, order=UpdateOrder.START_FIRST)
+    update = UpdateConfig(monitor_ns=0, order=UpdateOrder.START_FIRST)
     for image in ("v1", "v2"):
         cluster.run(a_spec(image, placement=Placement(max_per_node=1)), settings(2, update=update))
         cluster.settle()

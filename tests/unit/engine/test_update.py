@@ -28,12 +28,12 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 
-START_FIRST = UpdateConfig(order=UpdateOrder.START_FIRST, monitor_ns=1)
-ROLL_BACK = UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1)
+START_FIRST = UpdateConfig(order=UpdateOrder.START_FIRST, monitor_ns=0)
+ROLL_BACK = UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=0)
 
 
 def config(**fields: object) -> UpdateConfig:
-    return UpdateConfig(**{"monitor_ns": 1, **fields})  # type: ignore[arg-type]
+    return UpdateConfig(**{"monitor_ns": 0, **fields})  # type: ignore[arg-type]
 
 
 def a_cluster(replicas: int = 3, update: UpdateConfig | None = None, **fields: object) -> ToyCluster:
@@ -297,7 +297,7 @@ def test_the_update_delay_is_kept_between_slots() -> None:
 
 
 def test_negligible_monitor_period_sets_no_timer_between_slots() -> None:
-    cluster = a_cluster(3, config(monitor_ns=1))
+    cluster = a_cluster(3, config(monitor_ns=0))
     update(cluster)
     cluster.until(lambda: rollout(cluster).done >= 1)
     assert rollout(cluster).not_before == ()
@@ -324,7 +324,7 @@ def test_update_completes_after_the_monitor_period_unless_it_is_negligible() -> 
     assert rollout(cluster).state is RolloutState.UPDATING
     cluster.until(lambda: rollout(cluster).state is RolloutState.COMPLETED)
     assert cluster.now - ran >= 5 * SECOND
-    cluster = a_cluster(1, config(monitor_ns=1))
+    cluster = a_cluster(1, config(monitor_ns=0))
     update(cluster)
     cluster.until(lambda: cluster.images() == ["v2"])
     assert rollout(cluster).state is RolloutState.COMPLETED

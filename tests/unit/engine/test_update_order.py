@@ -194,7 +194,7 @@ def test_unchanged_degraded_dependency_does_not_block_an_update() -> None:
 @pytest.mark.parametrize("action", [FailureAction.PAUSE, FailureAction.ROLLBACK])
 def test_failed_dependency_update_blocks_the_updates_of_its_dependents(action: FailureAction) -> None:
     cluster = ToyCluster()
-    strict = settings(1, update=UpdateConfig(monitor_ns=1, failure_action=action))
+    strict = settings(1, update=UpdateConfig(monitor_ns=0, failure_action=action))
 
     def deploy(version: str, image: str) -> None:
         cluster.deploy(("db", a_spec(image), strict), ("web", a_spec(version), after("db")))
