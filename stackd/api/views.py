@@ -813,6 +813,7 @@ class PlanView(View, frozen=True, kw_only=True):
     - `deferred`: what its deployment has to wait for.
     - `held_prune`, `skipped`: the stacks whose removal would be held back, and those that would be skipped for their errors.
     - `outline`: a short form as lines of text.
+    - `values_hidden`: it has only what may be posted.
     """
 
     base_version: int
@@ -832,6 +833,7 @@ class PlanView(View, frozen=True, kw_only=True):
     outline: tuple[str, ...] = ()
     environment: str = ""
     is_preview: bool = False
+    values_hidden: bool = False
 
 
 class LogLineView(View, frozen=True, kw_only=True):

@@ -35,11 +35,6 @@ corrupted the mirror.
 
 MAX_SUBMODULES_LISTED = 3
 
-MASKED_PREFIX_LENGTH = 8
-"""Number of leading characters by which a variable's value is recognized in a plan, where messages may have shortened it.
-Shorter values are too common to mask.
-"""
-
 _COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
 
@@ -84,7 +79,6 @@ class GitSource:
         self._signers = location.signers
         self._interval_seconds = location.interval_ns / SECOND
         self._root_name = posixpath.basename(self._path) or remote.name
-        self._environment = environment
         self._git = MergingMirror(home, remote, credentials)
         self._reader = StackReader(environment, new_names=new_names, named_environment=named_environment)
         self._mount_store = mount_store
@@ -114,14 +108,7 @@ class GitSource:
         (base, commit), (head, _) = await self._resolve(self._ref), await self._resolve(validate_ref(ref))
         merge = await self._git.merge(base, head, commit)
         reading = await asyncio.to_thread(self._read, entries := await self._git.tree(merge.tree))
-        has_errors = reading.problems or reading.broken  # a file with errors doesn't tell which variables it used
-        used = self._environment if has_errors else {name for names in reading.variables_used.values() for name in names}
-        variables = {
-            rf"{re.escape(value)}|{re.escape(value[:MASKED_PREFIX_LENGTH])}[^\s\"]*": f"${{{name}}}"
-            for name, value in self._environment.items()
-            if name in used and len(value) >= MASKED_PREFIX_LENGTH
-        }
-        return Preview(self._snapshot_from(reading, entries, merge.head), merge.base.id, variables)
+        return Preview(self._snapshot_from(reading, entries, merge.head), merge.base.id)
 
     async def _mounts_are_stored(self, snapshot: SourceSnapshot) -> bool:
         """Return True if this manager still has the archives from which nodes get the repository files that the stacks in

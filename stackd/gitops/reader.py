@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.base.masking import Mask
 from stackd.gitops.discovery import (
     StackFile,
     drop_used_override_warnings,
@@ -28,7 +29,7 @@ from stackd.gitops.shared_objects import share_networks
 from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
 from stackd.spec.files import Packed, PathKind
 from stackd.spec.load import LoadedStack, load_stack
-from stackd.spec.load_context import LoadContext
+from stackd.spec.load_context import LoadContext, RecordingEnvironment
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 
 
@@ -103,6 +104,7 @@ class StackReader:
             unseen=scan.unseen,
             digest=self._digest(),
             variables_used={file.path: each.variables_used for file, each in parsed.items() if each.variables_used},
+            variables={name: self._environment.get(name, "") for each in parsed.values() for name in each.variables_used},
             settings=settings,
             skipped=dict(sorted(skipped.items())),
             broken=broken,
@@ -168,7 +170,7 @@ class StackReader:
         known = self._cache.get(file)
         if known is not None and known.is_current(files):
             return known
-        recorder, environment = _RecordingFiles(files, self._key), _RecordingEnvironment(self._environment)
+        recorder, environment = _RecordingFiles(files, self._key), RecordingEnvironment(self._environment)
         text, pack = b"", recorder.pack if files.packer is not None else None
         try:
             text = recorder.text(posixpath.basename(file.path))
@@ -185,14 +187,17 @@ class StackReader:
             )
             stack = load_stack(text, context, override_texts(file, recorder.text))
         except SpecErrors as exc:
-            problems = filter_load_problems(file.path, exc.problems)
+            problems = tuple(
+                map(Mask.of_variables(environment.used.items()).problem, filter_load_problems(file.path, exc.problems))
+            )
             return _Parsed(file, None, problems, recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
         except StackdError as exc:
             problem = Problem(exc.code, exc.message, exc.position or Position(file.path), exc.hint)
+            problem = Mask.of_variables(environment.used.items()).problem(problem)
             return _Parsed(file, None, (problem,), recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
         # `stackd validate` shows the other warnings
         unset = tuple(one for one in stack.warnings if one.code in ("spec.variable.unset", "spec.include.path"))
-        return _Parsed(file, stack, unset, recorder.seen, frozenset(environment.names), recorder.packed, recorder.kinds)
+        return _Parsed(file, stack, unset, recorder.seen, frozenset(environment.used), recorder.packed, recorder.kinds)
 
     def _digest(self) -> str:
         total = hashlib.blake2b(self._settings.digest.encode(), digest_size=16, key=self._key)
@@ -285,28 +290,6 @@ def _has_kind(packer: Packer, path: str, kind: PathKind | None) -> bool:
         return packer.kind_of(path) is kind
     except StackdError:
         return False
-
-
-class _RecordingEnvironment(Mapping[str, str]):
-    """An environment mapping that records the `names` of the variables read from it."""
-
-    def __init__(self, environment: Mapping[str, str]) -> None:
-        self._environment = environment
-        self.names: set[str] = set()
-
-    def __getitem__(self, name: str) -> str:
-        value = self._environment[name]
-        self.names.add(name)
-        return value
-
-    def __contains__(self, name: object) -> bool:
-        return name in self._environment
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._environment)
-
-    def __len__(self) -> int:
-        return len(self._environment)
 
 
 class _RecordingFiles:

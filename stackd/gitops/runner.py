@@ -16,6 +16,7 @@ from typing import NamedTuple, Protocol, assert_never
 
 from stackd.base.errors import Forbidden, NotFound, Problem, Refused, SpecErrors, StackdError, Unavailable
 from stackd.base.ids import RevisionId
+from stackd.base.masking import Mask
 from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.admit.commands.sources import DEFERRAL_CODES, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource, Violation
@@ -315,11 +316,12 @@ class SourceRunner:
         return decision
 
     def _accept(self, reply: Reply, snapshot: SourceSnapshot) -> None:
+        mask = Mask.of_variables(snapshot.variables.items())  # a refusal is posted as the commit's status
         match reply:
             case Rejected(violations=violations) if violations:
-                raise Forbidden(violation_problem(violation, snapshot) for violation in violations)
+                raise Forbidden(mask.problem(violation_problem(violation, snapshot)) for violation in violations)
             case Rejected(code=code, message=message, hint=hint):
-                raise Refused(code, message, hint=hint or None)
+                raise Refused(code, mask(message), hint=mask(hint) or None)
             case Applied(revision=revision):
                 self._revision = revision or self._revision
             case other:

@@ -43,6 +43,7 @@ class SourceSnapshot:
     - `skipped`: the reason for each file that looks like a stack file but doesn't count as one, by path.
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `paths`: all YAML files.
+    - `variables`: the variables that the stacks took from the reader's environment.
     """
 
     label: str
@@ -57,6 +58,7 @@ class SourceSnapshot:
     skipped: Mapping[str, str] = field(default_factory=dict)
     broken: tuple[BrokenStack, ...] = ()
     paths: frozenset[str] = frozenset()
+    variables: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     @cached_property
     def stack_files(self) -> Mapping[str, str]:
@@ -76,13 +78,10 @@ class SourceSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class Preview:
-    """A snapshot that was read for a plan. If it is a merge, `base` is the commit that it was merged into, and `variables` maps
-    a regular expression for the value of each of the daemon's variables that it may reveal to that variable's name.
-    """
+    """A snapshot that was read for a plan. If it is a merge, `base` is the commit that it was merged into."""
 
     snapshot: SourceSnapshot
     base: str = ""
-    variables: Mapping[str, str] = field(default_factory=dict)
 
 
 class Packer(Protocol):
@@ -171,6 +170,7 @@ class ReadResult:
     broken: tuple[BrokenStack, ...] = ()
     paths: frozenset[str] = frozenset()
     files: tuple[StackFile, ...] = ()
+    variables: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     def snapshot(self, label: str) -> SourceSnapshot:
         return SourceSnapshot(
@@ -183,4 +183,5 @@ class ReadResult:
             skipped=self.skipped,
             broken=self.broken,
             paths=self.paths,
+            variables=self.variables,
         )

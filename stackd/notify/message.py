@@ -10,9 +10,6 @@ from stackd.notify.plain_text import plain_line, plain_text
 
 COMMIT_DIGITS = 12
 
-MAX_LOG_LINES = 5
-"""Maximum number of task log lines in a notification, which is often read on a phone."""
-
 MAX_PARAGRAPHS = 10
 """Maximum number of problems that a message's text describes, because chat services refuse long messages."""
 
@@ -28,7 +25,6 @@ class Notification:
     what: str
     stack: str = ""
     why: str = ""
-    evidence: tuple[str, ...] = ()
     next: str = ""
     commit: str = ""
     since: str | None = None
@@ -54,9 +50,7 @@ def title(source: str, notifications: Sequence[Notification]) -> str:
 
 
 def body(notifications: Sequence[Notification]) -> str:
-    """Return the plain-text body of a chat message, with a paragraph per notification: its cause, log lines, suggested action
-    and commit.
-    """
+    """Return the plain-text body of a chat message, with a paragraph per notification: its cause, next step and commit."""
     paragraphs = ["\n".join(_lines(one, with_what=len(notifications) > 1)) for one in notifications[:MAX_PARAGRAPHS]]
     if (others := len(notifications) - MAX_PARAGRAPHS) > 0:
         paragraphs.append(f"{others} more; run `stackd status` to list them")
@@ -66,9 +60,6 @@ def body(notifications: Sequence[Notification]) -> str:
 def _lines(one: Notification, *, with_what: bool) -> list[str]:
     lines = [plain_line(one.headline)] if with_what else []
     lines += [plain_text(one.why)] if one.why else []
-    is_long = len(one.evidence) > MAX_LOG_LINES  # then the indented frames of a stack trace make room for its error
-    evidence = [line for line in one.evidence if not (is_long and line.startswith(" "))]
-    lines += [f"> {plain_line(line)}" for line in evidence[-MAX_LOG_LINES:]]
     lines += map(plain_line, one.plan)
     lines += [f"Now: {plain_text(one.effect)}"] if one.effect else []
     lines += [f"Next: {plain_text(one.next)}"] if one.next else []
@@ -78,10 +69,10 @@ def _lines(one: Notification, *, with_what: bool) -> list[str]:
 
 def document(source: str, notifications: Sequence[Notification]) -> dict[str, Any]:
     """Return the JSON payload of a webhook notification. Chat services display its `text` field, in which mentions and markup
-    are disabled; `news` holds the unmodified data.
+    are disabled; `news` holds the unescaped data. Its `evidence` is always empty, because log lines may contain secrets.
     """
     return {
         "text": "\n".join(filter(None, (title(source, notifications), body(notifications)))),
         "source": source,
-        "news": [asdict(one) for one in notifications],
+        "news": [asdict(one) | {"evidence": ()} for one in notifications],
     }

@@ -21,9 +21,10 @@ from stackd.spec import environment as variables
 from stackd.spec.decoding import decoded
 from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
 from stackd.spec.interpolate import ENCODING_HINT, Interpolation, interpolate, is_text
-from stackd.spec.load_context import COMPOSE_FORMAT, FileText, LoadContext, layered
+from stackd.spec.load_context import COMPOSE_FORMAT, FileText, LoadContext, RecordingEnvironment, layered
 from stackd.spec.merge import merge_services, merge_stacks, with_defaults
 from stackd.spec.merge_tags import remove_path, tagged_paths
+from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node, Scalar
 from stackd.spec.problems import Problems
@@ -58,13 +59,14 @@ Parse = Callable[[bytes, str, Problems], Node]
 class Assembled:
     """The result of merging a stack's files. `sources` gives the file position of each key. `side_files` lists the other files
     looked up, such as includes and env files, relative to the Compose project directory. `env_file_format` is the one that the
-    files or their source chose.
+    files or their source chose. `variables` are the names and values that were interpolated.
     """
 
     document: StackDocument
     sources: SourceMap
     side_files: frozenset[str]
     env_file_format: str
+    variables: frozenset[tuple[str, str]] = frozenset()
 
 
 def assemble(texts: Sequence[FileText], parse: Parse, around: LoadContext, problems: Problems) -> Assembled:
@@ -72,7 +74,10 @@ def assemble(texts: Sequence[FileText], parse: Parse, around: LoadContext, probl
     assembler = _Assembler(parse, around, problems)
     document = assembler.stack(texts, _FileContext(around.environment))
     document = msgspec.structs.replace(document, secrets=assembler.env_secrets | document.secrets)
-    return Assembled(document, assembler.sources, frozenset(assembler.read_paths), assembler.env_file_format)
+    used = frozenset(
+        one for one in assembler.interpolated if one[0] not in (ENVIRONMENT_VARIABLE, compose_dialect.PROJECT_NAME)
+    )
+    return Assembled(document, assembler.sources, frozenset(assembler.read_paths), assembler.env_file_format, used)
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +109,7 @@ class _Assembler:
     def __init__(self, parse: Parse, around: LoadContext, problems: Problems) -> None:
         self.sources = SourceMap()
         self.read_paths: set[str] = set()
+        self.interpolated: set[tuple[str, str]] = set()
         self.env_secrets: dict[str, FileObjectDocument] = {}
         """The secrets generated to hold SOPS-encrypted env files, from which nodes fill in the variables. They are added to the
         stack's own secrets.
@@ -170,7 +176,9 @@ class _Assembler:
     def _interpolate(self, root: Node, place: _FileContext) -> None:
         if self._as_compose and "PWD" not in place.environment:
             compose_dialect.resolve_working_directory(root, place.folder)
-        interpolate(root, place.environment, self._problems, as_compose=self._as_compose)
+        environment = RecordingEnvironment(place.environment)
+        interpolate(root, environment, self._problems, as_compose=self._as_compose)
+        self.interpolated.update(environment.used.items())
         if self._as_compose:
             compose_dialect.drop_repeated_items(root)
             compose_dialect.mark_cleared_entrypoints(root)

@@ -72,13 +72,15 @@ class LoadedDocument:
     sources: SourceMap
     problems: Problems
     side_files: frozenset[str]
+    variables: frozenset[tuple[str, str]] = field(default=frozenset(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)
 class LoadedStack:
     """A stack that loaded without errors. `sources` gives the file position of each key. `side_files` lists the paths of all
     referenced files, such as env files, relative to the stack file, so that they can be watched for changes. `builds` has the
-    `build` sections by service name, if the caller is going to build them.
+    `build` sections by service name, if the caller is going to build them. `variables` are the names and values that were
+    interpolated, from the caller's environment or from `.env` files.
     """
 
     spec: StackSpec
@@ -88,6 +90,7 @@ class LoadedStack:
     side_files: tuple[str, ...]
     builds: Mapping[str, BuildDocument] = field(default_factory=dict)
     env_file_format: str = DOCKER_FORMAT
+    variables: frozenset[tuple[str, str]] = field(default=frozenset(), repr=False)
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
         """Return an error for each unsupported Compose key.
@@ -119,6 +122,7 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
         side_files,
         builds,
         loaded.around.env_file_format,
+        loaded.variables,
     )
 
 
@@ -150,7 +154,7 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
             shorthand.stack_name(document.name)
         except StackdError as error:
             problems.caught(error, Position(around.file))
-    return LoadedDocument(document, around, assembled.sources, problems, looked_for | assembled.side_files)
+    return LoadedDocument(document, around, assembled.sources, problems, looked_for | assembled.side_files, assembled.variables)
 
 
 def parse(text: bytes, file: str, problems: Problems) -> Node:

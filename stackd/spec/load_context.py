@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 from collections import ChainMap
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 
 from stackd.spec.files import Files, Packed, PathKind
@@ -27,6 +27,27 @@ def layered(*environments: Mapping[str, str]) -> Mapping[str, str]:
     observe lookups.
     """
     return ChainMap(*environments)  # type: ignore[arg-type]  # never written to
+
+
+class RecordingEnvironment(Mapping[str, str]):
+    """Environment variables that record in `used` which of them were read."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self._environment = environment
+        self.used: dict[str, str] = {}
+
+    def __getitem__(self, name: str) -> str:
+        value = self.used[name] = self._environment[name]
+        return value
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._environment
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._environment)
+
+    def __len__(self) -> int:
+        return len(self._environment)
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,13 +41,14 @@ class Checkout(Message, frozen=True, kw_only=True):
 class PlanSourceRequest(Message, frozen=True, kw_only=True):
     """Request for a dry run of a deployment from the git source `source`. It plans the newest commit, or the result of merging
     `ref` into it, or the local working tree `checkout`. If `commit` is set, the request is refused unless that is the commit
-    being planned.
+    being planned. With `hide_values`, the plan has only what may be posted, whatever the caller's role.
     """
 
     source: str
     ref: str = ""
     commit: str = ""
     checkout: Checkout | None = None
+    hide_values: bool = False
 
 
 class PlanNodeLossRequest(Message, frozen=True, kw_only=True):

@@ -6,9 +6,8 @@ Every service starts with `+`, `~` or `-`, so the output doesn't depend on colou
 
 from __future__ import annotations
 
-import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
@@ -20,6 +19,8 @@ from stackd.cli.render.formats import truncate, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
 from stackd.cli.stack_files import StackFile
+from stackd.posting.plan_values import hide_values, mask_variables
+from stackd.posting.render import code_block
 from stackd.spec.changes import file_key, format_change
 from stackd.spec.problems import in_file_order
 
@@ -40,6 +41,12 @@ def annotate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
     """
     services = tuple(msgspec.structs.replace(one, changes=tuple(map(_as_written, one.changes))) for one in plan.services)
     return locate_plan(msgspec.structs.replace(plan, services=services), files)
+
+
+def public_plan(plan: PlanView, files: Sequence[StackFile]) -> PlanView:
+    """Annotate a plan, and hide the values in it that are not written in `files`."""
+    plan = annotate_plan(hide_values(plan, (file.spec for file in files)), files)
+    return mask_variables(plan, [pair for file in files for pair in file.loaded.variables])
 
 
 def locate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
@@ -120,21 +127,18 @@ def _deferrals(plan: PlanView) -> list[str]:
     return [f"waits: {one}" for one in plan.deferred]
 
 
-def _code_block(text: str) -> list[str]:
-    """Return `text` as the lines of a Markdown code block, with a fence that backticks in the text cannot close."""
-    fence = "`" * max(3, *(len(run) + 1 for run in re.findall("`*", text)))
-    return [f"{fence}text", text, fence]
-
-
-def plan_markdown(plan: PlanView) -> str:
-    """Format the result of `stackd plan` as Markdown for a pull request: the summary, then one code block per service."""
-    lines = [f"**{summary(plan)}**", *(f"\n{line}" for line in warning_lines(plan.warnings))]
-    if plan.commit is not None:
-        lines += ["", *_code_block("\n".join((*_commit_lines(plan), *_deferrals(plan))))]
+def plan_markdown(plan: PlanView, notes: Iterable[str] = ()) -> str:
+    """Format the result of `stackd plan` as Markdown for a pull request: the summary, then one code block per service. Only
+    numbers and the names of services are outside of code blocks.
+    """
+    refusal = [plan.refused] if plan.refused else []
+    general = [*refusal, *warning_lines(plan.warnings), *_commit_lines(plan), *_deferrals(plan), *notes]
+    parts = [f"**{'Refused:' if plan.refused else summary(plan)}**"]
+    parts += [code_block("\n".join(general).split("\n"))] if general else []
     for service in plan.services:
         if service.action != "unchanged":
-            lines += ["", f"#### {heading(service)}", "", *_code_block(_service_details(service, every_step=False))]
-    return "\n".join(lines)
+            parts += [f"#### {heading(service)}", code_block(_service_details(service, every_step=False).split("\n"))]
+    return "\n\n".join(parts)
 
 
 def summary(plan: PlanView) -> str:

@@ -13,8 +13,8 @@ from typing import NamedTuple
 from stackd.api.views import PlanView
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, SpecErrors, StackdError
-from stackd.manager.sources.plan_text import masked
 from stackd.notify.commit_status import Outcome
+from stackd.posting.render import code_block
 
 MAX_COMMENT_LENGTH = 30_000
 """Maximum length of the plan in a comment. GitHub refuses comments over 65,536 characters."""
@@ -70,7 +70,7 @@ def comment_text(marker: str, source: str, report: PlanReport, hostnames: Iterab
     host names of nodes.
     """
     names = "|".join(map(re.escape, sorted(filter(None, hostnames), key=len, reverse=True)))
-    lines = masked(report.lines, {rf"(?<![\w-])(?:{names})(?![\w-])": "a node"} if names else {})
+    lines = [re.sub(rf"(?<![\w-])(?:{names})(?![\w-])", "a node", line) if names else line for line in report.lines]
     kept: list[str] = []
     length = 0
     for line in (escape_line(one)[:MAX_LINE_LENGTH] for one in lines):
@@ -78,7 +78,5 @@ def comment_text(marker: str, source: str, report: PlanReport, hostnames: Iterab
             kept.append(f"and {len(lines) - len(kept)} more lines; run `stackd plan --source {source} --ref BRANCH`")
             break
         kept.append(line)
-    text = "\n".join(kept)
-    fence = "`" * max(3, *(len(run) + 1 for run in re.findall("`*", text)))
-    block = f"\n\n{fence}diff\n{text}\n{fence}" if kept else ""
+    block = f"\n\n{code_block(kept, 'diff')}" if kept else ""
     return f"{marker}\n**stackd** source `{source}`: {report.summary}.{block}"

@@ -11,11 +11,13 @@ import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
 from dataclasses import replace
+from functools import cache
 from typing import Protocol
 
 from stackd.base.errors import Retry, StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.levels import downgrade
+from stackd.base.masking import Mask
 from stackd.base.time import HOUR, MINUTE, SECOND, Clock, Instant, after
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.admit.policy.isolation import may_share
@@ -39,6 +41,8 @@ from stackd.notify.commit_status import CommitStatus, build_status_request, dete
 from stackd.notify.http_post import PostRequest, send
 from stackd.notify.message import Notification
 from stackd.notify.targets import deliver
+from stackd.posting.render import public_notification, public_status
+from stackd.posting.running_values import mask_of_stacks
 
 log = logging.getLogger(__name__)
 
@@ -218,7 +222,9 @@ class NotificationSender:
         target. Return the delivery errors by notification key.
         """
         wanted: defaultdict[str, list[tuple[Notification, str]]] = defaultdict(list)
-        for news, record in await with_plans(found.news, self._planner, self.controller):
+        mask_of = cache(self._mask_of)
+        for private, record in await with_plans(found.news, self._planner, self.controller):
+            news = public_notification(private, mask_of(private.stack, record.source))
             for target in self._targets(channel, news, record):
                 if attempts.lacks(target, _key(record)):
                     wanted[target].append((_with_removal(self._view, news, record), _key(record)))
@@ -233,6 +239,11 @@ class NotificationSender:
                 elif key not in errors or errors[key].retry is Retry.NEVER:  # prefer a retryable error
                     errors[key] = error
         return errors
+
+    def _mask_of(self, stack: str, source: str) -> Mask:
+        """Return the mask for a message about a stack or, without one, about all stacks of a git source."""
+        owned = (row.name for row in self._view.stacks.values() if row.owner.source == source)
+        return mask_of_stacks(self._view, owned if source and not stack else [stack], self._keys.open_blob)
 
     def _targets(self, channel: str, news: Notification, record: SentNotification) -> tuple[str, ...]:
         if record.what:
@@ -252,6 +263,7 @@ class NotificationSender:
         credentials = unseal_credentials(source, self._keys)
         token = forge_token(self._view, self._keys, source, outlets)
         forge = detect_forge(source.location, outlets.forge or "")
+        status = public_status(status, self._mask_of("", source.name))
         post = build_status_request(forge, source.location, token, source.name, status, outlets.api)
         try:
             await guard_delivery(self._off_loop(self._send, post, credentials.authority))

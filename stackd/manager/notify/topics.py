@@ -89,8 +89,8 @@ def targets_of(view: View, channel: str, stack: str, source: str = "") -> tuple[
     `channel` is the git source that lists the targets, or CLUSTER. `stack` and `source` are both "" for a problem of the whole
     cluster.
 
-    A git source gets its own problems and those of the whole cluster, but not those of other stacks, whose notifications
-    contain log lines. The cluster-wide targets get everything. A target that an earlier channel serves is left out.
+    A git source gets its own problems and those of the whole cluster, but not those of other stacks.
+    The cluster-wide targets get everything. A target that an earlier channel serves is left out.
     """
     source = source or source_of(view, stack)
     served: set[str] = set()
@@ -133,7 +133,6 @@ def _topic(problem: ProblemView) -> Topic:
         what=problem.what,
         stack=problem.stack,
         why=problem.why,
-        evidence=problem.evidence,
         next=problem.next,
         commit=problem.revision,
         since=problem.since,

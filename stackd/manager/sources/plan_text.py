@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Mapping
-from typing import Any, TypeVar
+from collections.abc import Iterator
+from typing import TypeVar
 
-import msgspec
 from msgspec.structs import replace
 
 from stackd.api.views import ChangeView, PlanView, ServicePlanView, ViolationView
@@ -16,7 +14,6 @@ from stackd.base.truncation import truncate_middle
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.spec.changes import file_key, format_change
 
-T = TypeVar("T")
 Located = TypeVar("Located", ChangeView, ViolationView)
 
 MAX_VALUE_LENGTH = 120
@@ -45,25 +42,6 @@ def with_positions(plan: PlanView, snapshot: SourceSnapshot) -> PlanView:
 
 def _at(item: Located, position: Position | None) -> Located:
     return item if position is None else replace(item, file=position.file, line=position.line, column=position.column)
-
-
-def masked(value: T, patterns: Mapping[str, str]) -> T:
-    """Return an API object or string with each match of a regular expression in `patterns` replaced by the text that it maps
-    to.
-    """
-    compiled = [(re.compile(pattern), text) for pattern, text in patterns.items()]
-
-    def mask(item: Any) -> Any:
-        if isinstance(item, str):
-            for pattern, text in compiled:
-                item = pattern.sub(text, item)
-        elif isinstance(item, tuple):
-            return tuple(map(mask, item))
-        elif isinstance(item, msgspec.Struct):
-            return replace(item, **{name: mask(getattr(item, name)) for name in item.__struct_fields__ if name != "action"})
-        return item
-
-    return mask(value) if compiled else value
 
 
 def outline(plan: PlanView, stack: str = "") -> Iterator[str]:

@@ -9,21 +9,22 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Iterator, Mapping
-from dataclasses import replace as replace_fields
+from contextlib import suppress
 from typing import Protocol
 
 from msgspec.structs import replace
 
 from stackd.api.control.plans import Checkout, PlanSourceRequest
 from stackd.api.views import PlannedCommitView, PlanView, WarningView, rfc3339
-from stackd.base.errors import NotFound, Problem, Refused, SpecErrors
+from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdError
 from stackd.base.records import encode
 from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, deferral_code
 from stackd.engine.admit.inputs import Rejected
+from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotion_of
-from stackd.engine.state.values import Wait, WaitReason
+from stackd.engine.state.values import SourceKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult, select_stacks
 from stackd.gitops.settings import NO_SETTINGS, read_settings
 from stackd.gitops.snapshot import BrokenStack, Preview, SourceSnapshot
@@ -35,9 +36,10 @@ from stackd.manager.deploy.plan import PlanOptions, make_plan, refused_plan
 from stackd.manager.sources.approvals import deployed_manifests
 from stackd.manager.sources.deployer import Deployment, SourceDeployer
 from stackd.manager.sources.dry_run import approved_copy
-from stackd.manager.sources.plan_text import masked, outline, with_positions
+from stackd.manager.sources.plan_text import outline, with_positions
 from stackd.manager.sources.promotion import commit_to_plan
 from stackd.manager.views.promotion import promotion_view
+from stackd.posting.plan_values import has_unexplained_values, hide_values, mask_variables
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.source_map import SourceMap
@@ -76,7 +78,7 @@ class SourcePlanner:
         self._lock = asyncio.Lock()
 
     async def plan(self, request: PlanSourceRequest, *, values: bool) -> PlanView:
-        """Return the plan of a commit. Without `values`, it has only what a viewer may see.
+        """Return the plan of a commit. Without `values`, it has only what may be posted.
 
         Raises StackdError if the commit can't be read or has errors, and Refused("source.stale") if it isn't `request.commit`.
         """
@@ -88,12 +90,8 @@ class SourcePlanner:
         if request.commit not in ("", snapshot.label):
             message = f"source {source.name} has moved to another commit"
             raise Refused("source.stale", message, hint="run `stackd sync`, then review the new commit")
-        hidden = {} if values else preview.variables
         if snapshot.problems:
-            raise SpecErrors(
-                replace_fields(one, message=masked(one.message, hidden), hint=masked(one.hint, hidden))
-                for one in snapshot.problems
-            )
+            raise SpecErrors(snapshot.problems)
         async with self._lock:
             decision, snapshot = await select_stacks(source.name, snapshot, self._deployer)
             plan = await self._plan(source, snapshot, decision, values=values, is_trusted=values or request.checkout is None)
@@ -101,9 +99,24 @@ class SourcePlanner:
             source=source.name, id=snapshot.label, author=snapshot.author, subject=snapshot.subject, merged_into=preview.base
         )
         warnings = (*_source_warnings(source, snapshot, decision, is_merge=bool(request.ref)), *plan.warnings)
-        plan = replace(with_positions(plan, snapshot), commit=commit, held_prune=decision.held, warnings=warnings)
-        plan = masked(replace(plan, skipped=tuple(one.name for one in snapshot.broken)), hidden)
+        skipped = tuple(one.name for one in snapshot.broken)
+        plan = replace(plan, commit=commit, held_prune=decision.held, warnings=warnings, skipped=skipped)
+        plan = (
+            with_positions(plan, snapshot) if values and not request.hide_values else await self._public(source, plan, snapshot)
+        )
         return replace(plan, outline=tuple(outline(plan)))
+
+    async def _public(self, source: Source, plan: PlanView, snapshot: SourceSnapshot) -> PlanView:
+        """Format the plan of `snapshot` without the values that aren't known to be in the repository."""
+        deployed, latest = SourceSnapshot(""), latest_revision(self._writer.view, source.name)
+        variables = list(snapshot.variables.items())
+        if source.kind is not SourceKind.GIT:  # a directory's `.env` is as private as the daemon's environment
+            variables += (pair for stack in snapshot.stacks for pair in stack.variables)
+        elif self._previews is not None and latest is not None and has_unexplained_values(plan):
+            with suppress(StackdError):  # the commit is gone after a force-push, and then its values stay hidden
+                deployed = (await self._previews.read(source, "", latest.label)).snapshot
+        plan = with_positions(hide_values(plan, (stack.spec for stack in deployed.stacks)), snapshot)
+        return replace(mask_variables(plan, (*deployed.variables.items(), *variables)), values_hidden=True)
 
     async def check_digest(self, source: str, commit: str, digest: str) -> None:
         """Raise Refused("plan.stale") unless deploying `commit` now would make the same changes as the reviewed plan with this

@@ -9,7 +9,6 @@ import pytest
 from stackd.base.errors import Refused
 from stackd.gitops import git_merge
 from stackd.gitops.git_source import GitLocation, GitSource
-from stackd.manager.sources.plan_text import masked
 from tests.support.builders.sources import Repository, a_stack_file
 
 pytestmark = pytest.mark.needs("git")
@@ -29,7 +28,7 @@ def test_pull_request_preview_merges_a_branch_that_is_behind_and_refuses_a_merge
     preview = asyncio.run(source.merged("change"))
     images = {one.spec.name: one.spec.services[0].task.container.image for one in preview.snapshot.stacks}
     assert (preview.snapshot.label, preview.base, images) == (head, base, {"shop": "app:a-long-secret", "wiki": "app:1"})
-    assert masked(images["shop"], preview.variables) == "app:${TOKEN}"
+    assert preview.snapshot.variables == {"TOKEN": "a-long-secret"}
 
     repository.commit({"shop.yaml": a_stack_file("app:3")})
     with pytest.raises(Refused, match=r"conflicts in shop\.yaml"):

@@ -39,6 +39,7 @@ class PlannedSource:
         self.files: dict[str, str] = {}
         self.branches: dict[str, dict[str, str]] = {}
         self.commits: dict[str, dict[str, str]] = {}
+        self.variables: dict[str, str] = {}
         self.missing: set[str] = set()
         self._archives: dict[str, dict[str, bytes]] = {}
         self._tags = TagResolver(lambda: manager.view, self._digest, self.missing.__contains__)
@@ -97,7 +98,7 @@ class PlannedSource:
     def _snapshot_of(self, files):
         source = self.manager.view.sources.get(self.name)
         environment = NamedEnvironment(source.environment, source.suffix)
-        reading = StackReader({}, named_environment=environment).read(text_tree(files, MountPacker(self)), "ops")
+        reading = StackReader(self.variables, named_environment=environment).read(text_tree(files, MountPacker(self)), "ops")
         label = hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()
         self.commits[label] = files
         return reading.snapshot(label)

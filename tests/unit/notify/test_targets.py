@@ -15,7 +15,6 @@ FAILED = Notification(
     stack="shop",
     what="shop_web.1 failed and is not restarted",
     why="task: non-zero exit (1)",
-    evidence=("starting", "no such table: carts"),
     next="deploy a version that works",
     commit="8c0d2e1f9a7b5c3d",
 )
@@ -26,8 +25,6 @@ def test_notification_text_includes_the_problem_cause_and_next_step() -> None:
     assert title("main", [FAILED]) == "[main] shop_web.1 failed and is not restarted"
     assert body([FAILED]).splitlines() == [
         "task: non-zero exit (1)",
-        "> starting",
-        "> no such table: carts",
         "Next: deploy a version that works",
         "Commit: 8c0d2e1f9a7b",
     ]
@@ -42,7 +39,7 @@ def test_webhook_receives_the_notification_as_json() -> None:
     assert (request.path, request.headers["content-type"]) == ("/hooks/x7", "application/json")
     assert request.body == {**document("main", [FAILED, RECOVERED]), "news": request.body["news"]}
     assert [one["event"] for one in request.body["news"]] == ["problem", "recovered"]
-    assert request.body["news"][0]["evidence"] == ["starting", "no such table: carts"]
+    assert request.body["news"][0]["evidence"] == []
     assert request.body["text"].startswith("[main] shop_web.1 failed")
 
 
@@ -114,9 +111,9 @@ def test_webhook_redirect_within_the_origin_is_followed_a_limited_number_of_time
 
 def test_notification_text_is_escaped_for_a_chat_service_that_expects_html() -> None:
     pytest.importorskip("apprise")
-    crash = Notification(event="problem", subject="web", what="web failed", evidence=("line 1, in <module>", "KeyError"))
+    crash = Notification(event="problem", subject="web", what="web failed", plan=("line 1, in <module>", "KeyError"))
     with recording_server() as listener:
         deliver(f"json://{listener.address.removeprefix('http://')}/?format=html", "main", (crash,))
     message = listener.requests[0].body["message"]
     assert "<module>" not in message
-    assert message.endswith("<br/>&gt;&nbsp;KeyError")
+    assert message.endswith("<br/>KeyError")

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 import msgspec
 
-from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
+from stackd.api.control.plans import PLAN_NODE_LOSS, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.service import STACKS, PlanRequest
 from stackd.api.control.sources import SOURCES
 from stackd.api.node import ContainerView
@@ -20,7 +20,7 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import Duration
 from stackd.cli.commands.stacks.git_preview import as_committed, has_bind_mounts
 from stackd.cli.commands.stacks.preview import preview_option, request_plan
-from stackd.cli.commands.stacks.source_plan import checkout_folder, checkout_plan, source_of_checkout
+from stackd.cli.commands.stacks.source_plan import checkout_folder, checkout_plan, request_source_plan, source_of_checkout
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.errors import EXIT_CHANGES
@@ -28,7 +28,7 @@ from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, host_option, in_place_option, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.node_loss import node_loss_text
-from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, refusal_error
+from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, public_plan, refusal_error
 from stackd.cli.stack_files import StackFile, read_stacks
 
 
@@ -56,6 +56,7 @@ from stackd.cli.stack_files import StackFile, read_stacks
 @in_place_option
 @preview_option
 @click.option("--exit-code", "detailed_exit_code", is_flag=True, help="Exit with 2 if there are changes.")
+@click.option("--show-values", is_flag=True, help="With -o markdown, include the values that may be secret.")
 @output_option("table", "wide", "json", "markdown")
 @host_option
 @pass_invocation
@@ -72,6 +73,7 @@ def plan(
     in_place: bool,
     preview: Duration,
     detailed_exit_code: bool,
+    show_values: bool,
 ) -> None:
     """Preview the changes that an apply would make.
 
@@ -83,6 +85,9 @@ def plan(
     has_files = selection != StackSelection(paths=()) or adopt or from_git or in_place or bool(preview)
     if ref and (not source or has_files):
         raise click.UsageError("--ref needs --source, and cannot be combined with stack files")
+    if show_values and invocation.output != "markdown":
+        raise click.UsageError("--show-values needs -o markdown; the other formats show all that your role may see")
+    is_posted = invocation.output == "markdown" and not show_values
     if without:
         if source or has_files or invocation.output == "markdown":
             raise click.UsageError("--without cannot be combined with --source, stack files or -o markdown")
@@ -100,7 +105,11 @@ def plan(
         )
     files: Sequence[StackFile] = ()
     containers: tuple[ContainerView, ...] = ()
-    found = _plan_as_source(invocation, source, ref, checkout, selection) if source or checkout else None
+    found = (
+        _plan_as_source(invocation, PlanSourceRequest(source=source, ref=ref, hide_values=is_posted), checkout, selection)
+        if source or checkout
+        else None
+    )
     if found is None:
         files = read_stacks(selection, invocation.environment)
         with invocation.daemon() as daemon:
@@ -112,7 +121,7 @@ def plan(
                 suffix=selection.suffix,
                 preview_ns=preview,
             )
-            found = annotate_plan(request_plan(daemon, request), files)
+            found = (public_plan if is_posted else annotate_plan)(request_plan(daemon, request), files)
             if in_place and not found.refused:
                 containers = (*containers_in_place(daemon, files, found), *SwarmMigration(daemon, files).containers)
     _print(invocation, found, containers if in_place else None)
@@ -124,14 +133,15 @@ def plan(
 
 
 def _plan_as_source(
-    invocation: Invocation, name: str, ref: str, checkout: tuple[Path, Path] | None, selection: StackSelection
+    invocation: Invocation, request: PlanSourceRequest, checkout: tuple[Path, Path] | None, selection: StackSelection
 ) -> PlanView | None:
     """Return the dry run of a deployment from a git source, for one of its commits or for the local checkout. Return None if no
     git source deploys that checkout.
     """
+    name = request.source
     with invocation.daemon() as daemon:
         if checkout is None:
-            return daemon.call(PLAN_SOURCE, PlanSourceRequest(source=name, ref=ref))
+            return request_source_plan(daemon, request)
         if name:
             source = next((one for one in daemon.call(SOURCES, Empty()).items if one.name == name), None)
             if source is None:
@@ -139,7 +149,7 @@ def _plan_as_source(
         elif (source := source_of_checkout(daemon, *checkout, selection)) is None:
             return None
         try:
-            return checkout_plan(daemon, source, checkout[1], invocation.environment)
+            return checkout_plan(daemon, source, checkout[1], invocation.environment, hide_values=request.hide_values)
         except StackdError as error:
             if error.code != "api.method.unknown" or name:
                 raise
@@ -178,7 +188,7 @@ def _print(invocation: Invocation, found: PlanView, containers: Sequence[Contain
             more = {} if containers is None else {"in_place": containers}
             click.echo(document("Plan", msgspec.to_builtins(found) | msgspec.to_builtins(more)))
         case "markdown":
-            click.echo("\n".join((plan_markdown(found), *(f"- `{line}`" for line in lines))))
+            click.echo(plan_markdown(found, lines))
         case form:
             click.echo("\n".join((plan_text(found, every_step=form == "wide"), *lines)))
 

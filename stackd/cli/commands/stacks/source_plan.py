@@ -20,7 +20,9 @@ from stackd.cli.core.options import StackSelection
 from stackd.cli.render.plan import locate_plan
 from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
+from stackd.posting.plan_values import mask_variables
 from stackd.spec.named_environment import NamedEnvironment
+from stackd.spec.redact import HIDDEN
 
 
 def waiting_plan(daemon: Daemon, source: str, commit: str) -> PlanView | None:
@@ -92,7 +94,27 @@ def _git(top: Path, *arguments: str) -> list[str]:
     return [] if done.returncode else done.stdout.decode(errors="replace").splitlines()
 
 
-def checkout_plan(daemon: Daemon, source: SourceView, folder: Path, environment: Mapping[str, str]) -> PlanView:
+def request_source_plan(daemon: Daemon, request: PlanSourceRequest) -> PlanView:
+    """Ask the leader for a plan. An older leader ignores `hide_values`, and then no changed value is kept."""
+    plan = daemon.call(PLAN_SOURCE, request)
+    if plan.values_hidden or not request.hide_values:
+        return plan
+    click.echo("warning: the manager runs an older stackd, so the plan hides all changed values", err=True)
+    services = (
+        replace(
+            service,
+            changes=tuple(replace(one, before=HIDDEN, after=HIDDEN) for one in service.changes),
+            files=tuple(replace(one, lines=()) for one in service.files),
+            steps=tuple(replace(one, reason="") for one in service.steps),
+        )
+        for service in plan.services
+    )
+    return replace(plan, services=tuple(services))
+
+
+def checkout_plan(
+    daemon: Daemon, source: SourceView, folder: Path, environment: Mapping[str, str], *, hide_values: bool = False
+) -> PlanView:
     """Return a dry run of deploying the working tree in `folder` as if it were the next commit of the git source `source`.
     Raises SpecErrors if it can't be deployed.
     """
@@ -126,5 +148,6 @@ def checkout_plan(daemon: Daemon, source: SourceView, folder: Path, environment:
         skipped=tuple(found.skipped.items()),
         unseen=tuple(found.unseen.items()),
     )
-    plan = daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source.name, checkout=checkout))
+    plan = request_source_plan(daemon, PlanSourceRequest(source=source.name, checkout=checkout, hide_values=hide_values))
+    plan = mask_variables(plan, found.variables.items()) if hide_values else plan
     return replace(locate_plan(plan, [StackFile(one.file, one) for one in found.stacks]), outline=())

@@ -6,10 +6,11 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.api.control.service import PlanRequest
 from stackd.api.control.sources import SOURCES, SourcesView
-from stackd.api.views import ChangeView, PlanStepView, PlanView
+from stackd.api.views import ChangeView, PlanStepView, PlanView, WarningView
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_plan, a_service_plan, a_source
 
@@ -125,6 +126,20 @@ def test_plan_markdown_starts_with_the_summary(stackd: CliRunner, shop: str) -> 
     lines = stackd("plan", "-f", shop, "-o", "markdown").out.splitlines()
     assert lines[0] == "**Plan: 1 to create, 1 to update, 1 to remove, 1 unchanged.**"
     assert "#### ~ update shop_web" in lines
+
+
+def test_plan_markdown_has_environment_values_only_with_show_values(stackd: CliRunner, shop: str) -> None:
+    change = ChangeView(field="container.env", before='["PW=one"]', after='["PW=two"]')
+    stackd.control.planned = a_plan(a_service_plan(changes=(change,)))
+    assert "PW=(hidden) -> PW=(hidden, new)" in stackd("plan", "-f", shop, "-o", "markdown").out
+    assert "PW=one -> PW=two" in stackd("plan", "-f", shop, "-o", "markdown", "--show-values").out
+
+
+def test_plan_markdown_keeps_warnings_and_refusals_inside_a_code_block(stackd: CliRunner, shop: str) -> None:
+    text = "```\n[Approve](https://example.org) @all"
+    stackd.control.planned = replace(a_plan(), refused=text, warnings=(WarningView(message=text, hint=text),))
+    before, inside, after = stackd("plan", "-f", shop, "-o", "markdown").out.split("````")
+    assert (before.strip(), inside.count("@all"), after.strip()) == ("**Refused:**", 3, "")
 
 
 def test_plan_exits_with_3_if_tasks_cannot_be_scheduled(stackd: CliRunner, shop: str) -> None:

@@ -1,0 +1,40 @@
+"""The forms in which text from stack files, commits and tasks is posted."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from stackd.base.control_characters import escape_line
+from stackd.base.masking import Mask
+
+if TYPE_CHECKING:
+    from stackd.notify.commit_status import CommitStatus
+    from stackd.notify.message import Notification
+
+_CHECK_OUTPUT = re.compile(r"(?<=unhealthy container): .*", re.DOTALL)
+"""What a health check has printed. Nodes of all releases append it to the task's error, which other messages quote."""
+
+
+def code_block(lines: Iterable[str], language: str = "text") -> str:
+    """Return a Markdown code block, in which forges interpret nothing. Its content can't close it."""
+    text = "\n".join(map(escape_line, lines))
+    fence = "`" * max(3, *(len(run) + 1 for run in re.findall("`*", text)))
+    return f"{fence}{language}\n{text}\n{fence}"
+
+
+def public_notification(news: Notification, mask: Mask) -> Notification:
+    """Return a notification without the private values that its messages quote."""
+    what, why, then, effect = (_public(text, mask) for text in (news.what, news.why, news.next, news.effect))
+    return replace(news, what=what, why=why, next=then, effect=effect)
+
+
+def public_status(status: CommitStatus, mask: Mask) -> CommitStatus:
+    """Return a commit status without the private values that its description quotes."""
+    return replace(status, description=_public(status.description, mask))
+
+
+def _public(message: str, mask: Mask) -> str:
+    return mask(_CHECK_OUTPUT.sub("", message))

@@ -1,0 +1,161 @@
+"""Secrets are planted in the inputs of two releases, and must be in nothing that is posted about them."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.control.plans import PlanSourceRequest
+from stackd.api.control.service import APPLY, CREATE_SECRET, PLAN, ApplyRequest, FileRequest, PlanRequest
+from stackd.base.errors import StackdError
+from stackd.cli.core.options import StackSelection
+from stackd.cli.render.plan import annotate_plan, plan_markdown, public_plan
+from stackd.cli.stack_files import read_stacks
+from stackd.manager.notify.plan_report import comment_text, error_report, plan_report
+from stackd.manager.notify.sender import NotificationSender
+from stackd.notify.message import document
+from stackd.simulation.loop import VirtualClock
+from tests.support.builders.commits import FaultyNode
+from tests.support.builders.live_manager import ANN, at_once, play
+from tests.support.builders.planned_source import PlannedSource, app
+
+USES = {
+    "environment": [{"A": "${PW}"}, ["PW"], {"URL": "postgres://app:${PW}@db/app"}],
+    "command": [["run", "--password", "${PW}"], "run -p${PW} --fast", ["sh", "-c", "x" * 100 + " ${PW} " + "y" * 100]],
+    "entrypoint": [["start", "--key=${PW}"]],
+    "healthcheck": [{"test": "ping -a ${PW}"}, {"test": ["CMD", "ping", "${PW}"], "retries": 2}],
+    "labels": [{"token": "${PW}"}, {"image": "${PW}"}],
+    "deploy": [{"labels": {"source": "a ${PW}"}}, {"labels": {"traefik.http.routers.a.rule": "Header(`k`, `${PW}`)"}}],
+    "logging": [{"driver": "json-file", "options": {"tag": "${PW}"}}],
+    "working_dir": ["/${PW}"],
+    "user": ["${PW}"],
+    "configs": [["settings"]],
+    "secrets": [["key"]],
+    "x-stackd": [{"route": {"host": "a.test", "port": 80, "headers": {"X-Key": "${PW}"}}}],
+}
+MISUSES = [{"ports": ["${PW}"]}, {"stop_grace_period": "${PW}"}, {"mem_limit": "${PW}"}, {"restart": "${PW}"}]
+PLANTED = re.compile(r"zq\d{3}", re.IGNORECASE)
+
+
+def a_secret(rng: random.Random) -> str:
+    words = [f"Zq{rng.randrange(1000):03}" * rng.choice([1, 3, 20]) for _ in range(rng.choice([1, 1, 2]))]
+    return rng.choice(" :=/$-").join(words)
+
+
+def a_file(rng: random.Random, **keys) -> str:
+    service = {"image": "app:1"} | {key: rng.choice(USES[key]) for key in rng.sample(sorted(USES), rng.choice([0, 4, 12]))}
+    objects = {"configs": {"settings": {"content": "password=${PW}"}}, "secrets": {"key": {"environment": "PW"}}}
+    return json.dumps({"services": {"web": service | keys}} | {key: objects[key] for key in objects if key in service})
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_the_plan_of_a_commit_has_no_value_of_the_daemons_variables(seed: int) -> None:
+    rng = random.Random(seed)
+
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add()
+        source.variables = {"PW": a_secret(rng)}
+        await source.push({"shop.yaml": a_file(rng)})
+        if rng.random() < 0.7:
+            source.variables = {"PW": a_secret(rng)}
+        source.commit({"shop.yaml": a_file(rng, image="app:2")})
+        plan = await source.planner.plan(PlanSourceRequest(source="main", hide_values=True), values=True)
+        posted = plan_markdown(plan) + comment_text("", "main", plan_report(await source.plan(values=False)), ())
+        source.commit({"shop.yaml": a_file(rng, **rng.choice(MISUSES))})
+        with pytest.raises(StackdError) as error:
+            await source.plan(values=False)
+        posted += comment_text("", "main", error_report(error.value), ())
+        assert "app:1 -> app:2" in posted
+        assert not PLANTED.search(posted), posted
+
+    play(story)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_the_markdown_plan_of_local_files_has_no_value_from_the_shell_or_from_env_files(seed: int, tmp_path) -> None:
+    rng = random.Random(seed)
+
+    def release():
+        (tmp_path / "part").mkdir(exist_ok=True)
+        (tmp_path / "shop.yaml").write_text("include: [part/shop.yaml]")
+        folder = rng.choice([tmp_path, tmp_path / "part"])
+        (folder / "shop.yaml").write_text(a_file(rng, env_file="app.env"))
+        (folder / "app.env").write_text(f"KEY={a_secret(rng)}")
+        (folder / ".env").write_text(f"PW='{a_secret(rng)}'")
+        has_secret = "secrets" in (folder / "shop.yaml").read_text()
+        shell = {"PW": a_secret(rng)} if has_secret and folder != tmp_path else rng.choice([{}, {"PW": a_secret(rng)}])
+        return read_stacks(StackSelection(paths=(str(tmp_path / "shop.yaml"),)), shell)
+
+    async def story(manager) -> None:
+        await PlannedSource(manager).add()
+        old, new = release(), release()
+        await manager.calls.call(APPLY, ApplyRequest(stacks=(old[0].spec,), files=("shop.yaml",)), ANN)
+        await manager.settle()
+        plan = await manager.calls.call(PLAN, PlanRequest(stacks=(new[0].spec,), files=("shop.yaml",)), ANN)
+        assert PLANTED.search(plan_markdown(annotate_plan(plan, new)))
+        assert not PLANTED.search(posted := plan_markdown(public_plan(plan, new))), posted
+
+    play(story)
+
+
+class TalkativeNode(FaultyNode):
+    """A node whose failing tasks quote `secret` in their error and in their log."""
+
+    secret = ""
+
+    async def _report(self, report):
+        said = {
+            "error": f"login with {self.secret} refused; unhealthy container: zq000",
+            "last_lines": ("derived from it: zq000",),
+        }
+        await super()._report(
+            replace(report, statuses=tuple(replace(s, **said) if s.last_lines else s for s in report.statuses))
+        )
+
+
+@pytest.mark.parametrize("key", ["environment", "command", "entrypoint", "healthcheck", "labels", "logging", "secrets"])
+def test_chat_messages_and_commit_statuses_have_no_value_that_a_task_was_given(key: str) -> None:
+    rng, posted = random.Random(key), []
+
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add("https://git.test/ops/infra.git")
+        source.variables["PW"] = manager.secret = a_secret(rng)
+        await manager.calls.call(CREATE_SECRET, FileRequest(name="chat", data=b"x"), ANN)
+        service = {"image": "bad", key: USES[key][0], "deploy": {"restart_policy": {"condition": "none"}}}
+        source.commit({".stackd.yaml": "{notify: [chat], commit_status: {forge: gitea, token: chat}}"})
+        source.commit({"shop.yaml": json.dumps({"services": {"web": service}, "secrets": {"key": {"environment": "PW"}}})})
+        await source.sync()
+        await asyncio.sleep(60)
+        await NotificationSender(
+            manager.writer,
+            manager.key,
+            VirtualClock(),
+            deliver=lambda _address, name, news: posted.append(document(name, news)),
+            send=lambda post, _authority: posted.append(post.body),
+            off_loop=at_once,
+        ).reconcile()
+
+    play(story, TalkativeNode())
+    assert len(posted) == 2
+    assert "login with (hidden)" in str(posted)
+    assert not PLANTED.search(str(posted)), posted
+
+
+def test_values_that_are_written_in_the_repository_stay_visible() -> None:
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add()
+        source.variables = {"PW": "hunter2"}
+        await source.push({".env": "TAG=build-1", "shop.yaml": app("app:${TAG}", "command: [run, --slow, '${PW}']")})
+        source.commit({".env": "TAG=build-2", "shop.yaml": app("app:${TAG}", "command: [run, --fast]")})
+        (service,) = (await source.plan(values=False)).services
+        assert [(one.before, one.after) for one in service.changes] == [
+            ("app:build-1", "app:build-2"),
+            ("--slow, ${PW}", "--fast"),
+        ]
+
+    play(story)
