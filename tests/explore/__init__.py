@@ -1,0 +1,9 @@
+"""A search of all short sequences of operations for violations of docs/reference/guarantees.md: `make explore`.
+
+shapes       the stacks that sequences start from           to add one, add it to SHAPES
+operations   what users and hosts do                        to add one, decorate it with @operation
+checks/      one module for each guarantee                  to add one, add its class to CHECKS
+run          one sequence: its steps, and what users asked for
+search       enumerates sequences, and shares their prefixes
+world        the cluster as seen from outside, implemented by `simulated` and by `real`
+"""

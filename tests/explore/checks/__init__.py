@@ -1,0 +1,13 @@
+"""The checks of the guarantees. They read what hosts run and what clients are told, and use none of the engine's judgements.
+
+Every exception that a check makes is a condition in docs/reference/guarantees.md.
+"""
+
+from tests.explore.checks.availability import Availability
+from tests.explore.checks.corrections import Corrections
+from tests.explore.checks.gates import Gates, Previews
+from tests.explore.checks.migrations import Migrations
+from tests.explore.checks.results import Results
+from tests.explore.checks.rollbacks import Rollbacks
+
+CHECKS = (Results, Availability, Corrections, Rollbacks, Migrations, Gates, Previews)

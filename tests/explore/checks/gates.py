@@ -1,0 +1,79 @@
+"""Guarantee 6: no commit changes a stack before its approval or window, and what is previewed is what is done."""
+
+from tests.explore.checks.check import Check
+from tests.explore.operations import is_window_open
+from tests.explore.shapes import STACK, WEB
+
+
+class Gates(Check):
+    guarantee = 6
+
+    def __init__(self, run):
+        super().__init__(run)
+        self._admitted = []
+        """The releases that have passed the gate, and those to which a user has rolled back."""
+        self._migrations = set()
+        """The builds that have passed the gate since their migration last completed."""
+
+    @staticmethod
+    def applies_to(shape):
+        return bool(shape.gate)
+
+    def _admit(self, release):
+        self._admitted.append(release)
+        self._migrations.add(release.build)
+
+    def _admit_if_open(self):
+        if is_window_open(self.run):
+            self._admit(self.run.release)
+
+    def approved(self, release):
+        self.require(release.is_good or not self.shape.has_staging, "a release that failed on staging is promoted", release)
+        self._admit(release)
+
+    def committed(self, release):
+        self._admit_if_open()
+
+    def rolling_back(self, release):
+        self._admitted.append(release)
+
+    def redefined(self, service, before, after):
+        self._admit_if_open()
+        if service == WEB and self.run.steps[-1].name != "service-rollback":
+            allowed = [(one.build, one.replicas) for one in self._admitted]
+            self.require(after in allowed, "a service changes ahead of its gate", service, after)
+        elif service == f"{STACK}_worker":
+            self.require((after and after.build) == self._admitted[-1].worker, "a service changes ahead of its gate", service)
+
+    def started(self, process):
+        self._admit_if_open()
+        if (process.stack, process.role) == (STACK, "migrate"):
+            self.require(process.build in self._migrations, "a migration runs ahead of its gate", process)
+
+    def exited(self, process):
+        if (process.stack, process.role, process.exit_code) == (STACK, "migrate", 0):
+            self._migrations.discard(process.build)
+
+    async def settled(self):
+        # Going back to an earlier release is a change too. Only the latest may be restored, as a repair of drift.
+        del self._admitted[:-1]
+
+
+class Previews(Check):
+    """Compares the preview of an approval or a rollback with the services that change before the next step."""
+
+    guarantee = 6
+
+    def step_began(self, step):
+        self._announced = None
+
+    def previewed(self, services):
+        self._announced, self._before = services, self.world.definitions
+        self._was_idle = not self.world.is_deploying()
+
+    async def settled(self):
+        if self._announced is None or not self._was_idle or self.run.commands[-1].exit_code != 0:
+            return
+        before, after = self._before, self.world.definitions
+        changed = {name for name in before | after if name.startswith(f"{STACK}_") and before.get(name) != after.get(name)}
+        self.require(changed == self._announced, "the preview differs from the effect", self._announced, changed)

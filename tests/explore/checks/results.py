@@ -1,0 +1,37 @@
+"""Guarantee 1: every deployment ends, and every output reports the same result."""
+
+from stackd.api.control.sources import SOURCES
+from stackd.api.rpc.method import Empty
+from tests.explore.checks.check import Check
+from tests.explore.shapes import SOURCE
+
+EXIT_CODES = {"converged": 0, "failed": 5, "rolled_back": 6, "superseded": 7}
+"""The exit codes that docs/reference/commands.md promises."""
+
+
+class Results(Check):
+    guarantee = 1
+
+    async def command_ended(self, command):
+        if not command.revision:
+            return
+        history = await self.run.history("")
+        place, ours = next((place, one) for place, one in enumerate(history) if one.id == command.revision)
+        is_reverted = any(one.back_from == ours.commit and one.principal.startswith("system") for one in history[:place])
+        expected = EXIT_CODES.get("rolled_back" if is_reverted else ours.result)
+        self.require(command.exit_code == expected, f"exit code {command.exit_code} for the result {ours.result}", command)
+
+    async def settled(self):
+        run, history = self.run, await self.run.history("")
+        if not run.is_paused:
+            self.require(all(one.result != "rolling" for one in history), "a deployment never ends")
+            waiting = [one for one in run.commands if one.exit_code is None]
+            self.require(not waiting, "a command never ends", *waiting)
+        for source in (await self.world.call(SOURCES, Empty())).items:
+            latest = next(one for one in history if one.source == source.name)
+            self.require(source.state == latest.result, "status and history disagree", source.state, latest.result)
+        served = {one.build for one in self.world.processes() if one.role == "web" and one.healthy_at <= self.world.now()}
+        for one in history:
+            if one.result == "converged" and one.source == SOURCE and not one.left:
+                release = run.commits[one.commit]
+                self.require(release.is_good and release.build in served, "a release converged without working", release)

@@ -1,0 +1,261 @@
+"""What users and hosts do to a cluster. Users push commits and run the `stackd` command."""
+
+import math
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
+from stackd.api.control.revisions import PREVIEW_ROLLBACK, RollbackRevisionRequest
+from stackd.api.control.sources import SOURCES
+from stackd.api.rpc.method import Empty
+from stackd.base.errors import NotFound, Refused
+from tests.explore.shapes import SOURCE, STAGING, WEB, WINDOW_PERIOD_MINUTES, Build, Release
+from tests.explore.world import NODES
+
+NO_TIMEOUT = ("--timeout", "0")
+REFUSALS = (1, 3)
+"""The exit codes of a command that has changed nothing."""
+
+
+class NotApplicable(Exception):
+    """The operation is refused or makes no sense here, so a shorter sequence covers this one."""
+
+
+class Operation(NamedTuple):
+    perform: Callable
+    is_possible: Callable
+
+
+OPERATIONS = {}
+
+RELEASE_OPERATIONS = ("good", "crash", "sick", "unplaceable", "unpullable", "git-revert", "rollback", "service-rollback")
+"""The operations of which sequences of more than two are enumerated."""
+
+
+def operation(name, when=lambda run: True):
+    """Register an asynchronous function of a `Run` as an operation, which is tried wherever `when(run)` holds."""
+
+    def register(perform):
+        OPERATIONS[name] = Operation(perform, when)
+        return perform
+
+    return register
+
+
+async def _accepted(run, *arguments, **options):
+    command = await run.stackd(*arguments, **options)
+    if command.exit_code in REFUSALS:
+        raise NotApplicable(command.output)
+
+
+# Commits
+
+
+def _push(run, release):
+    run.commits[run.world.push(run.shape.files(release, run.world.program))] = release
+    run.notify("committed", release)
+    if run.shape.has_schedule:
+        run.expect_effects_within(62)
+
+
+async def commit(run, release):
+    _push(run, release)
+    source = STAGING if run.shape.has_staging else SOURCE
+    command = await run.stackd("sync", source, "--wait", *NO_TIMEOUT, deploys_to=source)
+    if command.revision and source == SOURCE:
+        run.is_paused = False
+
+
+async def install(run):
+    """Add the sources, and deploy the first commit."""
+    shape, add = run.shape, ("source", "add", "--detach", "--git", run.world.repository)
+    _push(run, Release(Build(), shape.replicas, Build() if shape.has_worker else None))
+    if shape.has_staging:
+        await _accepted(run, *add, STAGING, "--environment", STAGING, "--suffix", f"-{STAGING}")
+    await _accepted(run, *add, SOURCE, *("--environment", SOURCE, "--after", STAGING) * shape.has_staging)
+    await _pass_gate(run)
+
+
+async def correct(run):
+    """Commit a good build, and see it through to production."""
+    await release(run, "good")
+    await _pass_gate(run)
+
+
+async def _pass_gate(run):
+    if not run.shape.gate or is_window_open(run):
+        return
+    for _ in range(90):
+        await run.wait(1)
+        if await _waiting_commit(run) == next(reversed(run.commits)):
+            await approve(run, *("--now",) * (run.shape.gate == "window"))
+            return
+
+
+async def release(run, kind, port_change=0):
+    """Commit a new build. A good one also repairs the worker."""
+    build, replicas, worker = run.release
+    worker = Build() if worker and kind == "good" else worker
+    await commit(run, Release(Build(len(run.commits), kind, build.port + port_change), replicas, worker))
+
+
+for _kind in ("good", "crash", "sick", "unplaceable", "unpullable"):
+    operation(_kind)(partial(release, kind=_kind))
+# A wrong build passes its health check, but answers requests with errors.
+operation("wrong", lambda run: run.shape.has_smoke_test or run.shape.has_canary)(partial(release, kind="wrong"))
+operation("bad-migration", lambda run: run.shape.has_migration)(partial(release, kind="bad-migration"))
+operation("new-port", lambda run: run.shape.has_route)(partial(release, kind="good", port_change=1))
+
+
+@operation("add-service", lambda run: not run.release.worker)
+async def add_service(run):
+    await commit(run, run.release._replace(worker=Build()))
+
+
+@operation("bad-service")
+async def add_or_break_service(run):
+    await commit(run, run.release._replace(worker=Build(len(run.commits), "crash")))
+
+
+@operation("remove-service", lambda run: run.release.worker)
+async def remove_service(run):
+    await commit(run, run.release._replace(worker=None))
+
+
+@operation("scale-up", lambda run: not run.shape.is_global)
+async def scale_up(run):
+    await commit(run, run.release._replace(replicas=run.release.replicas + 1))
+
+
+@operation("scale-down", lambda run: not run.shape.is_global and run.release.replicas > 1)
+async def scale_down(run):
+    await commit(run, run.release._replace(replicas=run.release.replicas - 1))
+
+
+@operation("git-revert", lambda run: len(run.commits) > 1)
+async def git_revert(run):
+    await commit(run, list(run.commits.values())[-2])
+
+
+# Commands
+
+
+@operation("rollback", lambda run: len(run.commits) > 1)
+async def rollback(run):
+    try:
+        preview = await run.world.call(PREVIEW_ROLLBACK, RollbackRevisionRequest(source=SOURCE))
+    except (NotFound, Refused) as error:
+        raise NotApplicable(error.message) from error
+    run.notify("rolling_back", run.commits[preview.target.commit])
+    run.notify("previewed", {change.service for change in preview.changes})
+    await _accepted(run, "rollback", "--source", SOURCE, "--yes", *NO_TIMEOUT, deploys_to=SOURCE)
+    run.is_paused = False
+
+
+@operation("service-rollback", lambda run: len(run.commits) > 1)
+async def service_rollback(run):
+    await _accepted(run, "service", "rollback", WEB, "--override", *NO_TIMEOUT)
+    run.is_paused = False
+
+
+@operation("pause", lambda run: run.world.is_deploying())
+async def pause(run):
+    await _accepted(run, "service", "pause", WEB)
+    run.is_paused = True
+
+
+@operation("resume", lambda run: len(run.commits) > 1)
+async def resume(run):
+    await _accepted(run, "service", "resume", WEB)
+    run.is_paused = False
+
+
+async def _waiting_commit(run):
+    source = next(one for one in (await run.world.call(SOURCES, Empty())).items if one.name == SOURCE)
+    return source.awaits or (source.seen if source.waits else "")
+
+
+@operation("approve", lambda run: run.shape.gate == "approval")
+async def approve(run, *options):
+    if not (waiting := await _waiting_commit(run)):
+        raise NotApplicable("no commit is waiting")
+    plan = await run.world.call(PLAN_SOURCE, PlanSourceRequest(source=SOURCE, commit=waiting))
+    run.notify("approved", run.commits[waiting])
+    run.notify("previewed", {one.name for one in plan.services if one.action != "unchanged"})
+    await run.stackd("approve", SOURCE, waiting, "--yes", *options, *NO_TIMEOUT, deploys_to=SOURCE)
+    run.is_paused = False
+
+
+def is_window_open(run):
+    return run.shape.gate == "window" and (run.world.now() // 60 + 1) % WINDOW_PERIOD_MINUTES == 0
+
+
+@operation("open-window", lambda run: run.shape.gate == "window" and not is_window_open(run))
+@operation("close-window", is_window_open)
+async def await_next_minute(run):
+    await run.wait(math.ceil(60 - run.world.now() % 60))
+
+
+# Hosts
+
+
+def _busiest_node(run):
+    """Return the node whose absence hurts most, other than the manager's."""
+    nodes = [one.node for one in (*run.serving(), *run.running("migrate"))]
+    return max((node for node in NODES[1:] if node not in run.away), key=nodes.count)
+
+
+def _has_spare_node(run):
+    return len(run.away) < len(NODES) - 1
+
+
+async def _set_drained(run, node, is_drained):
+    (run.drained.add if is_drained else run.drained.discard)(node)
+    if is_drained:
+        run.notify("node_left", node)
+    await run.world.set_drained(node, is_drained)
+
+
+@operation("drain", _has_spare_node)
+async def drain(run):
+    await _set_drained(run, _busiest_node(run), True)
+
+
+@operation("activate", lambda run: run.drained)
+async def activate(run):
+    await _set_drained(run, min(run.drained), False)
+
+
+@operation("drain-each", lambda run: not run.away)
+async def drain_each(run):
+    """Maintain one node after the other."""
+    for node in NODES:
+        for is_drained in (True, False):
+            await _set_drained(run, node, is_drained)
+            await run.wait(5)
+
+
+@operation("lose-node", _has_spare_node)
+async def lose_node(run):
+    run.lost.add(node := _busiest_node(run))
+    run.notify("node_left", node)
+    await run.world.set_powered(node, False)
+    run.expect_effects_within(25)  # three heartbeats, the restart delay and a start
+
+
+@operation("return-node", lambda run: run.lost)
+async def return_node(run):
+    run.lost.remove(node := min(run.lost))
+    await run.world.set_powered(node, True)
+
+
+@operation("kill-task", lambda run: run.serving())
+async def kill_task(run):
+    run.world.kill(run.serving()[0])
+
+
+@operation("new-leader")
+async def new_leader(run):
+    await run.world.change_leader()
+    run.expect_effects_within(40 if run.lost else 0)  # a new leader gives nodes twice the time to report

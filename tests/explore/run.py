@@ -1,0 +1,172 @@
+"""One sequence of operations on one shape: it begins with a converged stack, and ends with a corrected file."""
+
+import asyncio
+from typing import NamedTuple
+
+from stackd.api.control.service import HISTORY, HistoryRequest
+from tests.explore.operations import OPERATIONS, NotApplicable, correct, install
+from tests.explore.shapes import SOURCE, STACK
+from tests.explore.world import NODES
+
+MID_FLIGHT_SECONDS = 4
+"""By then, a migration is running, or one replica is replaced and the next is starting."""
+
+QUIET_SECONDS = 9
+"""Longer than a restart delay and a start together."""
+
+PATIENCE_SECONDS = 150
+
+
+class Step(NamedTuple):
+    """An operation that starts `delay` seconds after the previous one or, with 0, when the cluster has settled.
+
+    It is written as `crash`, as `+crash` for the usual delay, or as `7+crash`.
+    """
+
+    name: str
+    delay: int = 0
+
+    def __str__(self):
+        return {0: "", MID_FLIGHT_SECONDS: "+"}.get(self.delay, f"{self.delay}+") + self.name
+
+    @classmethod
+    def parse(cls, text):
+        delay, plus, name = text.rpartition("+")
+        if name not in OPERATIONS:
+            raise ValueError(f"unknown operation {name!r}: choose from {', '.join(OPERATIONS)}")
+        return cls(name, int(delay or MID_FLIGHT_SECONDS) if plus else 0)
+
+
+class Run:
+    """Performs steps in a world, remembers what users asked for, and passes events to the checks.
+
+    `commits` maps commit IDs to releases, oldest first. `violations` has the first violation of each rule.
+    """
+
+    def __init__(self, shape, world, checks=(), trace=None):
+        self.shape, self.world = shape, world
+        self.steps, self.commands, self.commits, self.violations = [], [], {}, {}
+        self.drained, self.lost = set(), set()
+        self.is_paused = False
+        self.is_settled = False
+        self._trace = trace
+        self._waiting = []
+        self._busy_until = 0
+        self._quiet = (None, 0)
+        self._checks = [check(self) for check in checks if check.applies_to(shape)]
+
+    # What is true now
+
+    @property
+    def release(self):
+        return next(reversed(self.commits.values()))
+
+    @property
+    def away(self):
+        return self.drained | self.lost
+
+    def running(self, role, stack=STACK):
+        return [one for one in self.world.processes() if one.exit_code is None and (one.stack, one.role) == (stack, role)]
+
+    def serving(self, role="web"):
+        return [one for one in self.running(role) if one.healthy_at <= self.world.now()]
+
+    def placeable(self, replicas):
+        """Return how many of `replicas` the remaining nodes have room for."""
+        return min(replicas, len(NODES) - len(self.away)) if self.shape.one_per_node or self.shape.is_global else replicas
+
+    async def history(self, source=SOURCE):
+        """Return the deployments that `stackd history` lists, newest first."""
+        return [one for one in (await self.world.call(HISTORY, HistoryRequest(source=source))).items if one.id]
+
+    # Events
+
+    def log(self, *words):
+        if self._trace:
+            serving = " ".join(sorted(f"v{one.build.number}" for one in self.serving()))
+            self._trace(f"{self.world.now():6.1f} [{serving:11}] {' '.join(map(str, words))}")
+
+    def notify(self, event, *details):
+        if details:
+            self.log(event, *details)
+        for check in self._checks:
+            getattr(check, event)(*details)
+
+    async def stackd(self, *arguments, deploys_to=""):
+        """Start a command. If it creates a revision of the source `deploys_to`, its exit code is about that revision."""
+        known = {one.id for one in await self.history(deploys_to)} if deploys_to else ()
+        command = await self.world.start(*arguments)
+        if deploys_to:
+            command.revision = next((one.id for one in reversed(await self.history(deploys_to)) if one.id not in known), "")
+        self.commands.append(command)
+        self._waiting.append(command)
+        return command
+
+    # Time
+
+    def expect_effects_within(self, seconds):
+        self._busy_until = max(self._busy_until, self.world.now() + seconds)
+
+    async def wait(self, seconds):
+        for _ in range(seconds):
+            await asyncio.sleep(1)
+            for command in [one for one in self._waiting if one.exit_code is not None]:
+                self._waiting.remove(command)
+                self.log(command, "exits with", command.exit_code, *command.output.splitlines()[-2:] * bool(command.exit_code))
+                for check in self._checks:
+                    await check.command_ended(command)
+            is_busy = self.running("migrate") or ((self._waiting or self.world.is_deploying()) and not self.is_paused)
+            serving, (before, quiet) = self.serving(), self._quiet
+            self._quiet = (serving, 0 if is_busy or serving != before else quiet + 1)
+
+    async def settle(self, quiet_seconds=QUIET_SECONDS):
+        """Wait until nothing is in progress and the same replicas have served for a while, and then run the checks."""
+        if self.is_settled:
+            return
+        while self.world.now() < self._busy_until + PATIENCE_SECONDS:
+            if self._quiet[1] >= quiet_seconds and self.world.now() >= self._busy_until:
+                break
+            await self.wait(1)
+        self.is_settled = True
+        for one in reversed(await self.history("") if self._trace else ()):
+            self.log("history:", one.source, self.commits[one.commit].build, one.result, one.message)
+        for check in self._checks:
+            await check.settled()
+
+    # Steps
+
+    async def begin(self):
+        await self._act(Step("install"), install)
+        for name in self.shape.prelude:
+            await self.settle()
+            await self.perform(Step(name))
+        await self.settle()
+        assert [one.build for one in self.serving()] == [self.release.build] * self.shape.replicas, self.commands
+
+    async def perform(self, step):
+        """Perform a step at once. Raises NotApplicable if it makes no sense now."""
+        operation = OPERATIONS[step.name]
+        if not operation.is_possible(self):
+            raise NotApplicable(step.name)
+        await self._act(step, operation.perform)
+
+    async def _act(self, step, perform):
+        self.steps.append(step)
+        self.notify("step_began", step)
+        self.is_settled = False
+        await perform(self)
+        self._quiet = (None, 0)
+        self.expect_effects_within(0)
+
+    async def finish(self):
+        """Let the cluster settle, and deploy a corrected file unless the last step did."""
+        await self.settle()
+        if self.steps[-1].name not in ("good", "new-port") or self.shape.gate:
+            await self._act(Step("correct"), correct)
+            await self.settle()
+
+    async def play(self, steps):
+        for step in steps:
+            await (self.wait(step.delay) if step.delay else self.settle())
+            await self.perform(step)
+        await self.finish()

@@ -1,0 +1,178 @@
+"""Enumerates sequences. A running simulation can't be copied, so the process forks wherever two sequences part."""
+
+import asyncio
+import gc
+import json
+import os
+import random
+import traceback
+import zlib
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from stackd.simulation.loop import VirtualLoop
+from tests.explore.checks import CHECKS
+from tests.explore.operations import OPERATIONS, NotApplicable
+from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
+from tests.explore.shapes import SHAPES
+from tests.explore.simulated import SimulatedWorld
+
+LONGEST_DELAY_SECONDS = 16
+
+
+class Result(NamedTuple):
+    """The violations of a scenario, which is a shape followed by steps: `stop-first sick +good`."""
+
+    scenario: str
+    violations: dict[str, str]
+
+
+@contextmanager
+def simulation(shape, seed, trace=None, *, checks_invariants=False):
+    """Yield a `Run` whose stack has converged, and a function that advances it by one of its coroutines."""
+    world = SimulatedWorld(shape, seed, checks_invariants=checks_invariants)
+    run = Run(shape, world, CHECKS, trace)
+    world.listener = run.notify
+    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        loop, is_up, is_over = runner.get_loop(), asyncio.Event(), asyncio.Event()
+
+        async def keep_running():
+            async with world.running():
+                is_up.set()
+                await is_over.wait()
+
+        def advance(coroutine):
+            work = loop.create_task(coroutine)
+            loop.run_until_complete(asyncio.wait((work, cluster), return_when=asyncio.FIRST_COMPLETED))
+            return cluster.result() if cluster.done() else work.result()
+
+        cluster = loop.create_task(keep_running())
+        try:
+            advance(is_up.wait())
+            advance(run.begin())
+            yield run, advance
+        finally:
+            is_over.set()
+            loop.run_until_complete(cluster)
+
+
+def parse_scenario(scenario):
+    shape, *steps = scenario.split()
+    if shape not in SHAPES:
+        raise ValueError(f"unknown shape {shape!r}: choose from {', '.join(SHAPES)}")
+    return SHAPES[shape], [Step.parse(one) for one in steps]
+
+
+def replay(scenario, seed=1, trace=None):
+    """Run one scenario, also with the simulator's own invariants, and return its violations. Raises NotApplicable."""
+    shape, steps = parse_scenario(scenario)
+    with simulation(shape, seed, trace, checks_invariants=True) as (run, advance):
+        advance(run.play(steps))
+        return dict(run.violations)
+
+
+@dataclass(frozen=True)
+class Search:
+    """All sequences of up to `depth` operations or, with `sample`, that many random ones, which also vary the delays.
+
+    `shard` is (K, N) for the Kth of N disjoint parts, counted from 0.
+    """
+
+    operations: tuple[str, ...]
+    depth: int = 2
+    seed: int = 1
+    sample: int = 0
+    shard: tuple[int, int] = (0, 1)
+
+    def results(self, shape):
+        """Yield the result of each sequence on a shape."""
+        reader, writer = os.pipe()
+
+        def search():
+            os.close(reader)
+            with simulation(shape, self.seed) as (run, advance):
+                gc.disable()  # the processes are short-lived, and a collection would copy every page
+                _Walk(self, run, advance, writer).start()
+
+        child = _fork(search)
+        os.close(writer)
+        try:
+            with open(reader) as lines:
+                yield from (Result(*json.loads(line)) for line in lines)
+        except GeneratorExit:
+            os.waitpid(child, 0)
+            raise
+        _join(child)
+
+
+class _Walk:
+    """The position of one process in the tree of sequences."""
+
+    def __init__(self, search, run, advance, pipe):
+        self._search, self._run, self._advance, self._pipe = search, run, advance, pipe
+        self._steps = []
+
+    def start(self):
+        search, (shard, shards) = self._search, self._search.shard
+        offset = zlib.crc32(self._run.shape.name.encode())
+        for number, name in enumerate([None] * search.sample or self._possible()):
+            if (number + offset) % shards == shard:
+                self._branch(*((self._enumerate, Step(name)) if name else (self._wander, number)))
+
+    def _possible(self):
+        return [name for name in self._search.operations if OPERATIONS[name].is_possible(self._run)]
+
+    def _branch(self, extend, argument):
+        """Extend the sequence in a copy of this process, finish it there, and report its result."""
+
+        def branch():
+            try:
+                extend(argument)
+                self._advance(self._run.finish())
+            except NotApplicable:
+                return
+            except ChildProcessError:
+                raise
+            except Exception as error:
+                self._run.violations[f"exception: {type(error).__name__}"] = repr(error)[:500]
+            scenario = " ".join(map(str, (self._run.shape.name, *self._steps)))
+            os.write(self._pipe, json.dumps(Result(scenario, self._run.violations)).encode() + b"\n")
+
+        _join(_fork(branch))
+
+    def _perform(self, step):
+        self._steps.append(step)
+        self._advance(self._run.perform(step))
+
+    def _enumerate(self, step):
+        self._perform(step)
+        for delay in (MID_FLIGHT_SECONDS, 0) if len(self._steps) < self._search.depth else ():
+            self._advance(self._run.wait(delay) if delay else self._run.settle())
+            for name in self._possible():
+                self._branch(self._enumerate, Step(name, delay))
+
+    def _wander(self, number):
+        rng = random.Random(f"{self._search.seed}/{self._run.shape.name}/{number}")
+        for _ in range(self._search.depth):
+            delay = rng.choice((0, rng.randint(1, LONGEST_DELAY_SECONDS))) if self._steps else 0
+            self._advance(self._run.wait(delay) if delay else self._run.settle())
+            self._perform(Step(rng.choice(self._possible()), delay))
+
+
+def _fork(work):
+    if child := os.fork():
+        return child
+    try:
+        work()
+        os._exit(0)
+    except (KeyboardInterrupt, BrokenPipeError, ChildProcessError):
+        pass  # the search was ended, or the cause has been printed
+    except BaseException:
+        traceback.print_exc()
+    os._exit(1)
+
+
+def _join(child):
+    if status := os.waitpid(child, 0)[1]:
+        raise ChildProcessError(f"a process of the search exited with {os.waitstatus_to_exitcode(status)}")

@@ -1,0 +1,293 @@
+"""The simulated world: the simulator's cluster, with the real API handlers, source controller and command line on top."""
+
+import asyncio
+import hashlib
+import math
+from contextlib import ExitStack, aclosing, asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from unittest import mock
+
+from stackd.api.rpc.method import Caller
+from stackd.base.errors import Unavailable
+from stackd.daemon.options import UpOptions
+from stackd.daemon.roles.sources import SourceController
+from stackd.engine.admit.inputs import UpdateNode
+from stackd.engine.state.model import Service
+from stackd.engine.state.routes import ENTRY_LABEL
+from stackd.engine.state.values import ACTIVE, Availability, Principal, PrincipalKind, RevisionState
+from stackd.gitops.reader import StackReader
+from stackd.gitops.snapshot import Preview
+from stackd.ingress.traffic import TrafficReport
+from stackd.manager.control.build import Control
+from stackd.manager.control.handlers import ManagerIdentity
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.ingress.routes import RouteTable
+from stackd.manager.sources.planner import SourcePlanner
+from stackd.simulation.cluster import PACE, SimulatedCluster
+from stackd.simulation.host import ImageBehaviour
+from stackd.spec.named_environment import NamedEnvironment
+from tests.explore import virtual_cli
+from tests.explore.shapes import Build
+from tests.explore.world import HEALTHY_SECONDS, MIGRATION_SECONDS, UNHEALTHY_SECONDS, Command, Definition, Process
+from tests.support.builders.planned_source import text_tree
+
+_USER = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="operator"))
+_NEVER = 1e6
+
+
+async def _call_directly(function, *arguments, **keywords):
+    return function(*arguments, **keywords)
+
+
+class MemoryRepository:
+    """A git repository without git. `reader` replaces the class GitSource, and `read` serves plans."""
+
+    def __init__(self):
+        self._commits = {}
+        self._readers = {}
+        self._snapshots = {}
+        snapshot_of = self._snapshot
+
+        class Reader:
+            def __init__(self, location, *, named_environment, **_):
+                self._environment = named_environment
+
+            async def snapshot(self, commit=""):
+                return snapshot_of(commit, self._environment)
+
+            async def changed(self):
+                await asyncio.sleep(30)
+
+            async def close(self):
+                pass
+
+        self.reader = Reader
+
+    def push(self, files):
+        commit = hashlib.sha1(b"%d" % len(self._commits)).hexdigest()
+        self._commits[commit] = files
+        return commit
+
+    def _snapshot(self, commit, environment):
+        commit = commit or next(reversed(self._commits))
+        if (commit, environment) not in self._snapshots:
+            reader = self._readers.setdefault(environment, StackReader({}, named_environment=environment))
+            self._snapshots[commit, environment] = reader.read(text_tree(self._commits[commit]), "ops").snapshot(commit)
+        return self._snapshots[commit, environment]
+
+    async def read(self, source, ref, commit=""):
+        return Preview(self._snapshot(commit, NamedEnvironment(source.environment, source.suffix)))
+
+    def archive(self, digest):
+        return None
+
+
+class SimulatedWorld:
+    """Implements `World`. It also reports events to `listener` at the moment at which they happen, for the checks."""
+
+    repository = "https://git.test/ops.git"
+
+    def __init__(self, shape, seed, *, checks_invariants=False):
+        self.cluster = SimulatedCluster(seed, pace=replace(PACE, snapshot_entries=10**6))
+        self.listener = None
+        self.definitions = {}
+        self._shape = shape
+        self._git = MemoryRepository()
+        self._processes = {}
+        self._tasks = []
+        self._manager = self.cluster.managers[0]
+        self._manager.controllers = self._wire_manager
+        if not checks_invariants:
+            self.cluster.checker.check_entry = lambda *_: None
+        self._hosts = [node.host for node in self.cluster.nodes]
+        for node in self.cluster.nodes:
+            node.labels = (("disk", "true"),) * (node.host is self._hosts[0]) + ((ENTRY_LABEL, "on"),) * shape.has_route
+            node.host.behaviour_of = self._behaviour_of
+            node.host.watchers.append(self._on_start)
+            node.host.exit_watchers.append(self._on_exit)
+
+    @asynccontextmanager
+    async def running(self):
+        replacements = virtual_cli.REPLACEMENTS | {
+            "stackd.daemon.roles.sources.GitSource": self._git.reader,
+            "stackd.daemon.roles.sources._remove_stale_mirrors": lambda *_: None,
+            # A watch pauses in proportion to the time that it took, which is none in virtual time.
+            "stackd.manager.control.services.watch_pause_seconds": lambda _: 1.0,
+            "asyncio.to_thread": _call_directly,
+        }
+        with ExitStack() as patches:
+            for name, value in replacements.items():
+                patches.enter_context(mock.patch(name, value))
+            async with self.cluster.running(), asyncio.TaskGroup() as self._group:
+                if self._shape.has_canary:
+                    self._tasks.append(self._group.create_task(self._send_requests()))
+                yield self
+                for task in self._tasks:
+                    task.cancel()
+
+    def now(self):
+        return asyncio.get_running_loop().time()
+
+    # The manager
+
+    def _wire_manager(self, writer, clock):
+        key, node, tags = self.cluster.key, self.cluster.nodes[0].id, TagResolver(lambda: writer.view)
+        sources = SourceController(UpOptions(data_dir=Path("unused")), node, key, clock)
+        sources.attach(writer, tags=tags)
+        self._handlers = Control(
+            identity=ManagerIdentity(node_id=node, version="", data_dir="", pid=0),
+            writer=writer,
+            sealer=key,
+            sources=sources,
+            session_of=self._manager.session,
+            node_idle=None,
+            stop=None,
+            off_loop=_call_directly,
+            tags=tags,
+            planner=SourcePlanner(writer, key, tags, self._git, _call_directly),
+        ).handlers
+        self._killed = asyncio.get_running_loop().create_future()
+        self._routes = RouteTable(writer.view, key.open_blob)
+        writer.listen(lambda changes: self._on_entry(writer, changes))
+        return (sources.controller,)
+
+    def _on_entry(self, writer, changes):
+        has_new_routes = self._shape.has_route and self._routes.notice(changes)
+        if not writer.is_leader:
+            return  # it is replaying its log
+        if has_new_routes:
+            self.listener("routes_changed")
+        if any(isinstance(row, Service) for row in changes.puts) or any(table == "services" for table, _ in changes.deletes):
+            view, before = writer.view, self.definitions
+            self.definitions = {
+                one.name: Definition(_parse_image(view.specs.get(one.spec).spec.container.image)[1], one.settings.replicas)
+                for one in view.services.values()
+                if not one.is_shutting_down
+            }
+            for name in before | self.definitions:
+                if before.get(name) != self.definitions.get(name):
+                    self.listener("redefined", name, before.get(name), self.definitions.get(name))
+
+    async def call(self, method, request):
+        await self._manager.writer.wait_ready()
+        return await self._handlers[method](request, _USER)
+
+    async def stream(self, method, request):
+        await self._manager.writer.wait_ready()
+        killed = self._killed
+        async with aclosing(self._handlers[method](request, _USER)) as items:
+            while not killed.done():
+                item = asyncio.ensure_future(anext(items, None))
+                try:
+                    await asyncio.wait((item, killed), return_when=asyncio.FIRST_COMPLETED)
+                finally:
+                    if item.cancel():
+                        await asyncio.wait((item,))
+                if not item.cancelled():
+                    if item.result() is None:
+                        return
+                    yield item.result()
+        raise Unavailable("simulation.manager.down", "the manager was killed")
+
+    def is_deploying(self):
+        view = self.cluster.view
+        return any(view.revisions_in(RevisionState.ROLLING)) or any(one.state in ACTIVE for one in view.rollouts.values())
+
+    async def change_leader(self):
+        killed = self._killed
+        await self.cluster.kill_manager()
+        await self.cluster.start_manager()
+        killed.set_result(None)
+        await self._manager.writer.wait_ready()
+
+    # Users
+
+    def push(self, files):
+        return self._git.push(files)
+
+    async def start(self, *arguments):
+        command = Command(arguments)
+        self._tasks.append(self._group.create_task(virtual_cli.run_command(command, self)))
+        await asyncio.sleep(0.02)
+        return command
+
+    def backends(self):
+        """Return the processes to which the proxies are told to send requests, each with the port, by task."""
+        routes = (route for node in self.cluster.nodes for told in self._routes.messages(node.id) for route in told.sites)
+        return {
+            one.task: (self._processes[one.task], getattr(one, "port", 0) or route.port)
+            for route in routes
+            for one in route.servers
+        }
+
+    async def _send_requests(self):
+        """Report ten responses each second for each backend, as the proxies would."""
+        while True:
+            await asyncio.sleep(1)
+            if self._manager.leads and self.is_deploying():
+                counts = tuple(
+                    (task, (10, 0, 0, 0) if one.build.is_good and port == one.build.port else (0, 0, 0, 10))
+                    for task, (one, port) in self.backends().items()
+                    if one.exit_code is None
+                )
+                self._manager.writer.ingress_activity.record(TrafficReport(compared=counts), (), self.cluster.view)
+
+    # Hosts
+
+    def program(self, role, build):
+        has_check = role in ("web", "worker", "db")
+        return {"image": f"{role}:{build}"} | ({"healthcheck": {"test": ["CMD", "true"]}} if has_check else {})
+
+    def _behaviour_of(self, image):
+        role, build = _parse_image(image)
+        if build.kind == "unpullable":
+            return ImageBehaviour(missing=True)
+        if role == "migrate":
+            return ImageBehaviour(exits_after=MIGRATION_SECONDS, exit_code=int(build.kind == "bad-migration"))
+        if role == "smoke":
+            running = (one for one in self._processes.values() if one.role == "web" and one.exit_code is None)
+            return ImageBehaviour(exits_after=1, exit_code=int(any(one.build.kind == "wrong" for one in running)))
+        if role == "cron":
+            return ImageBehaviour(exits_after=1)
+        if lifetime := {"crash": 1, "sick": UNHEALTHY_SECONDS}.get(build.kind):
+            return ImageBehaviour(start_seconds=_NEVER, exits_after=lifetime, exit_code=1)
+        return ImageBehaviour(start_seconds=HEALTHY_SECONDS)
+
+    def _on_start(self, host, container):
+        stack, healthy_at = container.slot.partition("_")[0], container.healthy_at
+        process = Process(stack, *_parse_image(container.image), self._hosts.index(host), healthy_at)
+        self._processes[container.task_id] = process
+        self.listener("started", process)
+
+    def _on_exit(self, _host, container):
+        process = self._processes[container.task_id]
+        process.exit_code = container.exit_code
+        if process.healthy_at > self.now():
+            process.healthy_at = math.inf
+        self.listener("exited", process)
+
+    def processes(self):
+        return list(self._processes.values())
+
+    def kill(self, process):
+        host = self._hosts[process.node]
+        host.end(next(host.containers[task] for task, one in self._processes.items() if one is process), 137)
+
+    async def set_drained(self, node, is_drained):
+        state = Availability.DRAIN if is_drained else Availability.ACTIVE
+        await self._manager.writer.execute(
+            UpdateNode(id=self.cluster.nodes[node].id, availability=state, principal=_USER.principal)
+        )
+
+    async def set_powered(self, node, is_powered):
+        if is_powered:
+            self.cluster.start_agent(self.cluster.nodes[node])
+        else:
+            await self.cluster.kill_agent(self.cluster.nodes[node])
+            self.cluster.nodes[node].reboot()
+
+
+def _parse_image(image):
+    role, _, tag = image.partition(":")
+    return role, Build.parse(tag)
