@@ -33,6 +33,7 @@ from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.outcome.revision_results import finish_revisions
 from stackd.engine.outcome.revisions import trim_revisions
+from stackd.engine.outcome.service_outcomes import record_outcomes
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import assign
 from stackd.engine.schedule.stuck_tasks import has_no_suitable_node
@@ -113,6 +114,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     for service_id in services:
         guard(service_id, partial(_finalize_service, draft, dirty, service_id))
     run_stage("handovers", partial(finish_handovers, draft, dirty))
+    run_stage("outcomes", partial(record_outcomes, draft, dirty, guard))
     run_stage("revisions", partial(finish_revisions, draft, dirty))
     run_stage("health", partial(track_health, draft, dirty))
     if dirty.garbage or CONTENT in dirty.services:

@@ -15,6 +15,7 @@ import msgspec
 from stackd.base.ids import ServiceId
 from stackd.engine.admit.inputs import Wake
 from stackd.engine.check import check_state, check_transition
+from stackd.engine.check.outcomes import check_outcomes
 from stackd.engine.slots.update_slots import END_OF_SLOTS
 from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.model import Event, Row, Service, Task
@@ -178,6 +179,7 @@ class Checker:
         after = _FilteredView(present, tasks, services)
         found = check_transition(_FilteredView(self._past, tasks, services), after)
         found += check_state(present if changes.index % FULL_CHECK_ENTRIES == 0 else after)
+        found += check_outcomes(present)
         return found + self._check_missed_work(present, changes.index)
 
     def _check_missed_work(self, present: Tables, index: int) -> list[str]:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from stackd.base.ids import NodeId
 from stackd.engine.slots.health import service_health
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.state.values import NodeState
+from stackd.engine.state.values import NodeState, RevisionState
 from stackd.engine.state.view import View
 from stackd.simulation.host import FakeHost
 
@@ -31,6 +31,8 @@ def _unconverged(view: View) -> Iterator[str]:
         health = service_health(view, service)
         if not health.converged:
             yield f"{service.name} is {health.health}: {health.message}"
+    for revision in view.revisions_in(RevisionState.ROLLING):
+        yield f"revision {revision.label} has not ended"
     for task in view.tasks.values():
         if task.desired > TaskState.COMPLETE and not is_terminal(view.status_of(task.id).state):
             yield f"task {task.id} has not stopped"

@@ -79,13 +79,6 @@ def _without_observations(original: Any) -> Any:
     return lambda self, pendings: original(self, [one for one in pendings if not one.is_observation])
 
 
-def _as_if_healthy(original: Any) -> Any:
-    def service_health(*args: Any, **options: Any) -> Any:
-        return original(*args, **options)._replace(converged=True, health="healthy")
-
-    return service_health
-
-
 def _without(code: str) -> Callable[[Any], Any]:
     return lambda filters: tuple(one for one in filters if one.code != code)
 
@@ -163,7 +156,9 @@ BUGS = (
     Bug("a forward clock jump ends a fence", "stackd.manager.core.writer:is_fencing", _returns_false),
     Bug("an agent restart renews the lease", "stackd.agent.tasks.lease:Lease.__init__", _renews_lease),
     Bug("late reports move a task's state backwards", "stackd.engine.admit.commands.nodes:is_valid_transition", _returns_true),
-    Bug("a revision is marked converged immediately", "stackd.engine.outcome.revision_results:service_health", _as_if_healthy),
+    Bug(
+        "a revision is marked converged immediately", "stackd.engine.outcome.service_outcomes:service_condition", _returns_none
+    ),
     Bug(
         "a failed proposal drops status reports",
         "stackd.manager.core.inbox:Inbox.put_back",
@@ -194,7 +189,7 @@ BUGS = (
     Bug("an outdated spec counts as current", "stackd.engine.slots.slots:DesiredSpec.is_up_to_date", _returns_true),
     Bug(
         "a rolled-back revision counts as converged",
-        "stackd.engine.outcome.revision_results:_is_undone",
+        "stackd.engine.outcome.members:_is_undone",
         _returns_false,
         found_by=("tests/simulation/test_commits.py",),
     ),

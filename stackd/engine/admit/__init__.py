@@ -121,6 +121,7 @@ from stackd.engine.admit.policy.validation import validate
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
+from stackd.engine.outcome.deadlines import restart_deadlines
 from stackd.engine.slots.canary import restart_observations
 from stackd.engine.slots.rollout import reset_progress_deadlines
 from stackd.engine.state.dirty import UNFILLED, Dirty
@@ -326,6 +327,7 @@ def _full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
     dirty.mark_all(draft)
     reset_node_states(draft)
     reset_progress_deadlines(draft)
+    restart_deadlines(draft)
     restart_observations(draft)
     stop_attached(draft, dirty)
     if draft.cluster is not None:

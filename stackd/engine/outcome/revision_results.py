@@ -1,106 +1,188 @@
-"""The result of each deployment (a revision): converged, failed, rolled back or superseded (design/025).
+"""The result of each deployment (a revision), combined from the outcomes of its services (design/039).
 
 A revision has converged once all services of all its stacks run as it defines them at the same time, including those that it
-did not change. Only such a revision is a default target for a rollback.
-
-A failure of a service that the revision changed ends it at once. A failure of another service counts when nothing is in
-progress any more. A revision is superseded if one of its services is redefined or removed first, and none of its own changes
-fails. The result of the latest revision is corrected if its services recover.
+did not change. Only such a revision is a default target for a rollback. The result of the latest revision is corrected if its
+services recover.
 """
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Iterable, Iterator, Set
-from itertools import compress
+from itertools import islice
 from typing import NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
-from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.engine.outcome.failure_evidence import evidence_of
+from stackd.engine.outcome.members import Member, Membership, later_revision, members_of, redefined_stacks
 from stackd.engine.outcome.revisions import FAILURES, failed_service_name, latest_revision
-from stackd.engine.schedule.stuck_tasks import StuckTask, has_no_suitable_node, stuck_tasks
-from stackd.engine.slots.health import DEGRADED, FAILED, service_health
-from stackd.engine.state.definitions import has_definition
-from stackd.engine.state.dirty import REVERTING, Dirty, Scope
+from stackd.engine.outcome.service_outcomes import outcome_of
+from stackd.engine.state.dirty import REVERTING, UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.values import RevisionState, RolloutState
+from stackd.engine.state.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, OutcomeState, ServiceOutcome
+from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
-_ROLLBACK_STATES = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
 
-
-class _Result(NamedTuple):
-    state: RevisionState
-    message: str = ""
-
-
-_ROLLING = _Result(RevisionState.ROLLING)
-_CONVERGED = _Result(RevisionState.CONVERGED, "all services have converged")
-
-
-class _Member(NamedTuple):
-    """A service that a revision defines. `service` is None if it was removed since.
-
-    `is_replaced` means that it was removed or has another definition now. `is_undone` means that the service itself is rolling
-    back, or has rolled back, from the revision's version.
+class Precedence(enum.IntEnum):
+    """What a service contributes to a revision's result. The first that occurs decides. A revision's own services are those
+    that it changed, so their failure ends it at once, and that of another counts when nothing is in progress any more.
     """
 
-    service: Service | None
-    is_replaced: bool = False
-    is_undone: bool = False
+    OWN_FAILED = enum.auto()
+    OWN_ROLLED_BACK = enum.auto()
+    OWN_UNFINISHED = enum.auto()
+    REPLACED = enum.auto()
+    OTHER_UNFINISHED = enum.auto()
+    OTHER_FAILED = enum.auto()
+    OTHER_ROLLED_BACK = enum.auto()
+    CONVERGED = enum.auto()
 
 
-def finish_revisions(draft: Draft, dirty: Dirty) -> None:
-    """Record the results of the revisions that are new or have a service to reconcile."""
-    rows = (draft.services.get(key) or draft.former(Service, key) for key in dirty.services)
-    stacks = {row.stack for row in rows if row is not None}
-    for revision in _open_revisions(draft, stacks):
-        if _is_final(draft, revision) or _still_fails(draft, revision):
-            continue
-        result = _result(draft, revision, dirty, stacks)
-        if result.state is not RevisionState.ROLLED_BACK:
-            result = _earlier_rollback(draft, revision) or result
-        if _replaces_state(revision.state, result.state):
-            _finish(draft, revision, result)
-            dirty.garbage = dirty.garbage or not _is_all_new(draft, revision)
+_STATES = {
+    Precedence.OWN_FAILED: RevisionState.FAILED,
+    Precedence.OWN_ROLLED_BACK: RevisionState.ROLLED_BACK,
+    Precedence.OWN_UNFINISHED: RevisionState.ROLLING,
+    Precedence.REPLACED: RevisionState.SUPERSEDED,
+    Precedence.OTHER_UNFINISHED: RevisionState.ROLLING,
+    Precedence.OTHER_FAILED: RevisionState.FAILED,
+    Precedence.OTHER_ROLLED_BACK: RevisionState.ROLLED_BACK,
+    Precedence.CONVERGED: RevisionState.CONVERGED,
+}
+
+_CAUSE_ORDER = tuple(CauseKind)
 
 
-def failing_services(view: View, revision: Revision) -> list[Service]:
-    """Return the services that have failed while running the version that a revision defines."""
-    members = [one for one in _members(view, revision) if not one.is_replaced]
-    return [one.service for one in members if one.service and _service_result(view, one, None).state in FAILURES]
+class Result(NamedTuple):
+    """The result of a revision, or one service's contribution to it."""
+
+    precedence: Precedence
+    cause: Cause | None = None
+
+    @property
+    def state(self) -> RevisionState:
+        return _STATES[self.precedence]
 
 
-def has_converged_now(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> bool:
-    """Return True if all services of a revision are running as it defines them. `stacks` names the stacks that are most likely
-    not to have converged.
-    """
-    return _result(view, revision, dirty, stacks) is _CONVERGED
+_CONVERGED = Result(Precedence.CONVERGED)
+
+
+def combine(contributions: Iterable[Result]) -> Result:
+    """Return the contribution that decides a revision's result. Names only choose among failures of the same kind."""
+
+    def order(one: Result) -> tuple[int, int, str]:
+        return (one.precedence, _CAUSE_ORDER.index(one.cause.kind), one.cause.service) if one.cause else (one.precedence, 0, "")
+
+    return min(contributions, key=order, default=_CONVERGED)
+
+
+def contribution(view: View, revision: Revision, member: Member) -> Result:
+    """Return what the outcome of one of its services means for a revision."""
+    if member.service is None or member.membership is Membership.REPLACED:
+        return Result(Precedence.REPLACED)
+    outcome, is_own = outcome_of(view, member.service), member.service.revision == revision.id
+    if member.membership is Membership.UNDONE and outcome.rollback is not None:
+        return Result(Precedence.OWN_ROLLED_BACK if is_own else Precedence.OTHER_ROLLED_BACK, outcome.rollback)
+    if outcome.state is OutcomeState.CONVERGED:
+        return _CONVERGED
+    if outcome.state is OutcomeState.FAILED:
+        return Result(Precedence.OWN_FAILED if is_own else Precedence.OTHER_FAILED, outcome.cause)
+    return Result(Precedence.OWN_UNFINISHED if is_own else Precedence.OTHER_UNFINISHED)
+
+
+def scan_revision(view: View, revision: Revision, stacks: Set[str] | None = None) -> Result:
+    """Combine the outcomes of all services of a revision, or at least of those in `stacks`."""
+    return combine(contribution(view, revision, one) for one in members_of(view, revision, stacks))
+
+
+def revision_result(view: View, revision: Revision) -> Result:
+    """Return what `scan_revision` would, but read only the stacks that can decide it, which the index of outcomes shows."""
+    result = scan_revision(view, revision, _own_deciding_stacks(view, revision))
+    if result.precedence <= Precedence.OWN_UNFINISHED:
+        return result
+    return scan_revision(view, revision, _other_deciding_stacks(view, revision))
+
+
+def _own_deciding_stacks(view: View, revision: Revision) -> set[str]:
+    """Return the stacks in which a revision's own services have failed or were rolled back, and one with an unfinished one."""
+
+    def own(keys: Iterable[str]) -> Iterator[str]:
+        return (row.stack for row in map(view.services.get, keys) if row is not None and row.revision == revision.id)
+
+    if not _has_all_outcomes(view):
+        return set(own(revision.services))
+    ended = (one.key for one in (*view.outcomes_in(OutcomeState.FAILED), *view.rolled_back_outcomes()))
+    unfinished = (one.key for state in UNFINISHED for one in view.outcomes_in(state))
+    return {*own(ended), *islice(own(unfinished), 1)}
+
+
+def _other_deciding_stacks(view: View, revision: Revision) -> set[str] | None:
+    """Return the stacks with a service that was redefined or hasn't converged, or None if all must be read."""
+    if not (revision.source and revision.manifests and _has_all_outcomes(view)):
+        return None
+    rows = (view.services.get(one.key) for state in (*UNFINISHED, OutcomeState.FAILED) for one in view.outcomes_in(state))
+    return {row.stack for row in rows if row is not None} | redefined_stacks(view, revision)
+
+
+def _has_all_outcomes(view: View) -> bool:
+    return len(view.outcomes) == len(view.services) - len(view.removed_services())
+
+
+def failures_of(view: View, revision: Revision) -> list[tuple[Service, Cause]]:
+    """Return the services that have failed with the version that a revision defines, or were rolled back from it."""
+    pairs = ((one.service, contribution(view, revision, one).cause) for one in members_of(view, revision))
+    return [(service, cause) for service, cause in pairs if service is not None and cause is not None]
+
+
+def has_converged_now(view: View, revision: Revision) -> bool:
+    """Return True if all services of a revision run as it defines them."""
+    return revision_result(view, revision) == _CONVERGED
 
 
 def is_redefined(view: View, revision: Revision, stacks: Set[str] | None = None) -> bool:
     """Return True if any service of a revision has since been removed, changed or rolled back. `stacks` limits the check to
     these stacks.
     """
-    return any(one.is_replaced or one.is_undone for one in _members(view, revision, stacks))
+    return any(one.membership is not Membership.DEFINED for one in members_of(view, revision, stacks))
 
 
-def _open_revisions(draft: Draft, stacks: set[str]) -> list[Revision]:
-    """Return the revisions whose result may be affected by changes to the services of `stacks`, oldest first: those in
-    progress, and the latest one of each stack unless it has converged.
+def finish_revisions(draft: Draft, dirty: Dirty) -> None:
+    """Record the results of the revisions that are new, or in which a service or its outcome may have changed."""
+    marked = (
+        key for key, scope in dirty.services.items() if scope is None or UNFILLED in scope or draft.level < OUTCOMES_LEVEL
+    )
+    stacks = _stacks_of(draft, {*marked, *draft.changed(Service), *draft.changed(ServiceOutcome)})
+    deferred = _stacks_of(draft, draft.more if draft.full else ())  # their outcomes may be outdated
+    for revision in open_revisions(draft, stacks, draft.changed(Revision)):
+        if draft.former(Revision, revision.id) is None:
+            draft.put(revision := replace(revision, has_outcomes=True))
+        if deferred and not deferred.isdisjoint(revision.stacks):
+            continue
+        result = revision_result(draft, revision)
+        if replaces_state(revision.state, result.state):
+            _finish(draft, revision, result)
+            dirty.garbage = dirty.garbage or not _is_all_new(draft, revision)
+        elif _is_better_explained(draft, revision, result):
+            _put_result(draft, revision, result)
+
+
+def _stacks_of(draft: Draft, services: Iterable[str]) -> set[str]:
+    rows = (draft.services.get(key) or draft.former(Service, key) for key in services)
+    return {row.stack for row in rows if row is not None}
+
+
+def open_revisions(view: View, stacks: Set[str], new: Set[str] = frozenset()) -> list[Revision]:
+    """Return the revisions of `stacks` whose result may still change, and the `new` ones, oldest first: those in progress, and
+    the latest one of each stack unless it has converged.
     """
-    found = {
-        row.id: row
-        for row in draft.revisions_in(RevisionState.ROLLING)
-        if row.id in draft.changed(Revision) or not stacks.isdisjoint(row.stacks)
-    }
-    rows = [row for name in stacks if (row := draft.stacks.get(name)) is not None]
-    latest = [latest_revision(draft, source) for source in {row.owner.source for row in rows} if source]
-    latest += [draft.revisions.get(row.revision) for row in rows if not row.owner.source]
-    found |= {row.id: row for row in latest if row is not None and row.finished_at and row.state is not RevisionState.CONVERGED}
+    rolling = view.revisions_in(RevisionState.ROLLING) if stacks or new else []
+    found = {row.id: row for row in rolling if row.id in new or not stacks.isdisjoint(row.stacks)}
+    rows = [row for name in stacks if (row := view.stacks.get(name)) is not None]
+    latest = [latest_revision(view, source) for source in {row.owner.source for row in rows} if source]
+    latest += [view.revisions.get(row.revision) for row in rows if not row.owner.source]
+    found |= {row.id: row for row in latest if row is not None and row.finished_at and not _is_final(view, row)}
     return sorted(found.values(), key=lambda row: (row.created_at, row.id))
 
 
@@ -108,251 +190,33 @@ def _is_final(view: View, revision: Revision) -> bool:
     """Return True if a revision's result can no longer be corrected. Once its definitions are gone, services that were removed
     or redefined go unnoticed, and the revision would seem to have converged.
     """
-    if revision.manifests:
-        return False
+    if revision.state is RevisionState.CONVERGED or revision.manifests:
+        return revision.state is RevisionState.CONVERGED
     failed = failed_service_name(revision)
     return revision.state is RevisionState.SUPERSEDED or (bool(failed) and view.service_named(failed) is None)
 
 
-def _still_fails(view: View, revision: Revision) -> bool:
-    """Return True if the service that caused a revision's failure is still failing, so the revision's result is unchanged."""
-    service = view.service_named(failed_service_name(revision))
-    if service is None or _is_undone(view, service, revision):
-        return False
-    return service_health(view, service).health == FAILED
-
-
-def _earlier_rollback(view: View, revision: Revision) -> _Result | None:
-    """Return the first failure among the services that a failed revision changed, if one of them has completed a rollback.
-
-    That rollback may have ended while another service's failure decided the result, so its service isn't marked any more.
-    """
-    rollouts = map(view.rollouts.get, revision.services if revision.state is RevisionState.FAILED else ())
-    if not any(rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED for rollout in rollouts):
-        return None
-    members = (one for one in _members(view, revision) if not one.is_replaced)
-    own = (one for one in members if one.service is not None and one.service.revision == revision.id)
-    result = _failure_first(_service_result(view, one, None) for one in own)
-    return result if result.state in FAILURES else None
-
-
-def _replaces_state(recorded: RevisionState, found: RevisionState) -> bool:
+def replaces_state(recorded: RevisionState, found: RevisionState) -> bool:
     """Return True if the newly computed state of a revision (`found`) should replace its `recorded` state."""
     if recorded is RevisionState.ROLLING:
         return found is not recorded
     return found is RevisionState.CONVERGED or (recorded, found) == FAILURES
 
 
-def _result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> _Result:
-    """Return the current result of a revision, such as converged or failed. `stacks` are those of its stacks that have a
-    service to reconcile.
+def _is_better_explained(view: View, revision: Revision, result: Result) -> bool:
+    """Return True if a failed revision now fails for another reason, in a change of its own that never converged. For example,
+    it failed at once for a replica without a node, and then its new tasks crashed.
     """
-    return _marked_result(view, revision, dirty, stacks) or _overall_result(view, revision, dirty, stacks)
-
-
-def _marked_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> _Result | None:
-    """Return a revision's result if the services that it changed in `stacks` have failed or are still rolling out, and None
-    otherwise.
-
-    The slots that `dirty` marks and the ledger usually show that a rollout is still in progress. So the other tasks, and the
-    other stacks of a large repository, are scanned only near its end.
-    """
-    members = (one for one in _members(view, revision, stacks) if not one.is_replaced)
-    own = [(one.service, one) for one in members if one.service is not None and one.service.revision == revision.id]
-    marked = (_service_result(view, one, dirty.services[row.id]) for row, one in own if row.id in dirty.services)
-    if (result := _failure_first(marked)) is not _CONVERGED:
-        return result
-    return _ROLLING if any(map(view.ledger.underway.count, (row.id for row, _ in own if not row.is_triggered))) else None
-
-
-def _overall_result(view: View, revision: Revision, dirty: Dirty, stacks: Set[str]) -> _Result:
-    """Return the present result of a revision, judging by all of its services."""
-    judged = _stacks_to_judge(view, revision, stacks)
-    members = list(_members(view, revision, judged))
-    replaced = [one.service for one in members if one.is_replaced]
-    present = [(one.service, one) for one in members if one.service is not None and not one.is_replaced]
-    own = [(service, one) for service, one in present if service.revision == revision.id]
-    others = [] if replaced else [(service, one) for service, one in present if service.revision != revision.id]
-
-    def marked(pairs: list[tuple[Service, _Member]]) -> Iterator[_Result]:
-        return (_service_result(view, one, dirty.services[row.id]) for row, one in pairs if row.id in dirty.services)
-
-    def whole(pairs: list[tuple[Service, _Member]]) -> Iterator[_Result]:
-        return (_service_result(view, one, None) for _, one in pairs)
-
-    if any(view.ledger.underway.count(row.id) for row, _ in own if not row.is_triggered):
-        return _ROLLING
-    if _ROLLING in marked(_without_failures(view, others)):
-        return _ROLLING
-    if (result := _failure_first(whole(own))) is not _CONVERGED:
-        return result
-    if replaced:
-        return _Result(RevisionState.SUPERSEDED, _superseded_reason(view, revision, replaced))
-    result = _progress_first(whole(others))
-    if result is _ROLLING or judged is None or not (rest := _unconverged_stacks(view, revision, but=judged)):
-        return result
-    return _progress_first(_service_result(view, one, None) for one in _members(view, revision, judged | rest))
-
-
-def _without_failures(view: View, pairs: list[tuple[Service, _Member]]) -> list[tuple[Service, _Member]]:
-    """Return the services that have no failed task, and no task for which no node is suitable. For the others, a marked slot
-    that is in progress says nothing, because another slot may have failed.
-    """
-    waiting = view.waiting_tasks() if pairs else []
-    stuck = {task.service_id for task in waiting if has_no_suitable_node(view.status_of(task.id))}
-    return [(row, one) for row, one in pairs if row.id not in stuck and not any(view.ledger.failures.nodes_of(row.spec))]
-
-
-def _stacks_to_judge(view: View, revision: Revision, marked: Set[str]) -> Set[str] | None:
-    """Return the stacks to check first for a revision's result, or None for all: the `marked` ones, those that it changed, and
-    those that were redefined since.
-
-    The other stacks can only delay or fail a revision whose own changes have converged.
-    """
-    if not (revision.source and revision.manifests):
-        return None
-    calls = {name: (digest,) for name, digest in zip(revision.stacks, revision.manifests, strict=True)}
-    found = view.memoized(_revisions_if_defined, calls, revision.source)
-    return {name for name, revisions in found.items() if revisions is None or revision.id in revisions} | marked
-
-
-def _unconverged_stacks(view: View, revision: Revision, but: Set[str]) -> set[str]:
-    """Return the stacks of a revision, except those in `but`, that have a service which hasn't converged."""
-    calls = {name: (digest,) for name, digest in zip(revision.stacks, revision.manifests, strict=True) if name not in but}
-    return {name for name, is_done in view.memoized(_has_converged, calls, revision.source).items() if not is_done}
-
-
-def _revisions_if_defined(view: View, digest: ManifestDigest) -> tuple[RevisionId, ...] | None:
-    """Return the revisions that last changed each service of a stack, or None if any service no longer matches the given stack
-    definition.
-    """
-    pairs = list(_services_in(view, (digest,)))
-    matching = tuple(row.revision for row, wanted in pairs if row is not None and has_definition(view, row, wanted))
-    return matching if len(matching) == len(pairs) else None
-
-
-def _has_converged(view: View, digest: ManifestDigest) -> bool:
-    services = (row for row, _ in _services_in(view, (digest,)))
-    return all(row is not None and _service_result(view, _Member(row), None) is _CONVERGED for row in services)
-
-
-def _failure_first(results: Iterable[_Result]) -> _Result:
-    """Combine the results of services: the first failure, even if other services are still in progress."""
-    combined = _CONVERGED
-    for result in results:
-        if result.state in FAILURES:
-            return result
-        combined = result if result is _ROLLING else combined
-    return combined
-
-
-def _progress_first(results: Iterable[_Result]) -> _Result:
-    """Combine the results of services: in progress while any service is, and then the first failure."""
-    combined = _CONVERGED
-    for result in results:
-        if result is _ROLLING:
-            return result
-        combined = result if combined is _CONVERGED else combined
-    return combined
-
-
-def _members(view: View, revision: Revision, stacks: Set[str] | None = None) -> Iterator[_Member]:
-    """Yield the services that a revision defines, at least those of `stacks` if given. A rollback does not cover the existing
-    jobs, which it leaves unchanged.
-    """
-    for service, wanted in _definitions(view, revision, stacks):
-        if service is None or service.removing:
-            yield _Member(None, is_replaced=True)
-        elif revision.back_from and service.iteration and service.revision != revision.id:
-            continue
-        elif wanted is not None and has_definition(view, service, wanted):
-            yield _Member(service)
-        elif _is_undone(view, service, revision):
-            yield _Member(service, is_undone=True)
-        else:
-            yield _Member(
-                service, wanted is not None or service.override or _later_revision(view, service, revision) is not None
-            )
-
-
-def _definitions(
-    view: View, revision: Revision, stacks: Set[str] | None
-) -> Iterator[tuple[Service | None, ServiceManifest | None]]:
-    """Yield each service of a revision with its definition. If the definitions are not stored, yield the services that the
-    revision changed and the other services of its stacks, each without a definition.
-    """
-    digests: Iterable[ManifestDigest] = revision.manifests
-    if stacks is not None:
-        digests = compress(revision.manifests, map(stacks.__contains__, revision.stacks))  # both have the same order
-    yield from _services_in(view, digests)
-    if not revision.manifests:
-        present = [row.id for stack in revision.stacks for row in view.services_of_stack(stack) if not row.removing]
-        yield from ((view.services.get(key), None) for key in dict.fromkeys((*revision.services, *present)))
-
-
-def _services_in(view: View, digests: Iterable[ManifestDigest]) -> Iterator[tuple[Service | None, ServiceManifest]]:
-    """Yield a (service, definition) pair for each service in the stored stack definitions. The service is None if it doesn't
-    exist.
-    """
-    for row in filter(None, map(view.manifests.get, digests)):
-        yield from ((view.service_named(f"{row.stack.name}_{one.name}"), one) for one in row.stack.services)
-
-
-def _later_revision(view: View, service: Service, revision: Revision) -> Revision | None:
-    """Return the revision that last changed a service, if it is newer than `revision`."""
-    other = view.revisions.get(service.revision)
-    return other if other is not None and other.id != revision.id and other.created_at >= revision.created_at else None
-
-
-def _is_undone(view: View, service: Service, revision: Revision) -> bool:
-    """Return True if the service has begun a rollback from the version that it had in `revision`."""
-    rollout = view.rollouts.get(service.id)
-    if rollout is None or rollout.state not in _ROLLBACK_STATES or service.next is not None:
+    recorded, found = revision.cause, result.cause
+    if (
+        recorded is None
+        or found is None
+        or (revision.state, result.precedence) != (RevisionState.FAILED, Precedence.OWN_FAILED)
+    ):
         return False
-    return rollout.started_at >= revision.created_at and _later_revision(view, service, revision) is None
-
-
-def _service_result(view: View, member: _Member, scope: Scope) -> _Result:
-    """Return one service's contribution to the result of a revision, such as converged or failed, judging by the replica slots
-    in `scope`.
-    """
-    service = member.service
-    assert service is not None
-    rollout = view.rollouts.get(service.id)
-    if member.is_undone and rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED:
-        return _Result(RevisionState.ROLLED_BACK, f"{service.name}: {rollout.message}")
-    if rollout is not None and rollout.state is RolloutState.ROLLBACK_STARTED:
-        return _ROLLING
-    health = service_health(view, service, scope)
-    if health.health == FAILED:
-        return _Result(RevisionState.FAILED, f"{service.name}: {health.message}")
-    if (health.health == DEGRADED or _is_deployed_job(service)) and service.next is None:
-        for stuck in stuck_tasks(view, service, scope):
-            if _fails_deployment(view, service, stuck):
-                return _Result(RevisionState.FAILED, stuck.reason)
-    return _CONVERGED if health.converged else _ROLLING
-
-
-def _is_deployed_job(service: Service) -> bool:
-    """Return True if a service is a job that runs when it is deployed. A task that has no node doesn't make it degraded."""
-    return bool(service.iteration) and not service.is_triggered
-
-
-def _fails_deployment(view: View, service: Service, stuck: StuckTask) -> bool:
-    """Return True if a stuck task makes its service's deployment fail. That depends only on the task's own replica slot, so
-    checking the changed slots finds the same as checking all.
-    """
-    if stuck.at < service.updated_at:
-        return False  # it is about to be replaced
-    return _is_deployed_job(service) or service_health(view, service, {stuck.slot}).health == DEGRADED
-
-
-def _superseded_reason(view: View, revision: Revision, replaced: list[Service | None]) -> str:
-    """Describe what superseded a revision. `replaced` has its redefined services, and None for each removed one."""
-    rows = [row for row in replaced if row is not None]
-    if later := [found for row in rows if (found := _later_revision(view, row, revision)) is not None]:
-        return f"superseded by {max(later, key=lambda one: one.created_at).label}"
-    return "services of the revision were changed manually" if rows else "services of the revision were removed"
+    service = view.service_named(found.service)
+    is_other = (found.kind, found.service) != (recorded.kind, recorded.service)
+    return is_other and service is not None and not outcome_of(view, service).has_converged
 
 
 def _is_all_new(view: View, revision: Revision) -> bool:
@@ -361,16 +225,29 @@ def _is_all_new(view: View, revision: Revision) -> bool:
     return bool(revision.stacks) and all(stack is not None and stack.created_at >= revision.created_at for stack in stacks)
 
 
-def _finish(draft: Draft, revision: Revision, result: _Result) -> None:
-    state, message = result
-    is_bad = state in FAILURES
-    evidence = evidence_of(draft, revision, failing_services(draft, revision)) if is_bad else ()
-    draft.put(
-        msgspec.structs.replace(
-            revision, state=state, message=message, finished_at=draft.now, evidence=evidence, covers_all_services=True
-        )
+def _finish(draft: Draft, revision: Revision, result: Result) -> None:
+    row = _put_result(draft, replace(revision, finished_at=draft.now, covers_all_services=True), result)
+    stack = row.stacks[0] if len(row.stacks) == 1 else ""
+    draft.event(f"revision.{row.state}", row.label, row.message, stack=stack, principal=row.principal, revision=row.id)
+
+
+def _put_result(draft: Draft, revision: Revision, result: Result) -> Revision:
+    evidence = evidence_of(draft, revision, [service for service, _ in failures_of(draft, revision)]) if result.cause else ()
+    row = replace(
+        revision, state=result.state, cause=result.cause, message=_describe(draft, revision, result), evidence=evidence
     )
-    if revision.reverts and is_bad:
+    draft.put(row)
+    if revision.reverts and result.cause is not None:
         draft.more[REVERTING] = None
-    stack = revision.stacks[0] if len(revision.stacks) == 1 else ""
-    draft.event(f"revision.{state}", revision.label, message, stack=stack, principal=revision.principal, revision=revision.id)
+    return row
+
+
+def _describe(view: View, revision: Revision, result: Result) -> str:
+    if result.cause is not None:
+        return result.cause.message
+    if result.state is RevisionState.CONVERGED:
+        return "all services have converged"
+    rows = [one.service for one in members_of(view, revision) if one.service and one.membership is Membership.REPLACED]
+    if later := [found for row in rows if (found := later_revision(view, row, revision)) is not None]:
+        return f"superseded by {max(later, key=lambda one: one.created_at).label}"
+    return "services of the revision were changed manually" if rows else "services of the revision were removed"

@@ -65,7 +65,11 @@ def has_converged(view: View, source: str, label: str) -> bool:
 
 
 def failed_service_name(revision: Revision) -> str:
-    """Return the name of the service that a failed revision's message blames, or "" if it doesn't start with one."""
+    """Return the name of the service that has failed a revision, or "". Below feature level 7, it is stored only as the prefix
+    of the message.
+    """
+    if revision.cause is not None:
+        return revision.cause.service
     name, separator, _ = revision.message.partition(": ")
     return name if separator and revision.state in FAILURES else ""
 

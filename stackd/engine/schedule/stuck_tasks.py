@@ -1,7 +1,7 @@
 """Read-only detection of stuck tasks: those that no node is suitable for, or that a node keeps rejecting.
 
-The engine keeps retrying, because the cause may be fixed at any time. A client that waits for the service uses this to stop
-waiting early.
+The engine keeps retrying, because the cause may be fixed at any time. A stuck task fails its deployment without waiting for the
+progress deadline.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from stackd.base.ids import SpecDigest
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.schedule.filters import FILTERS
 from stackd.engine.slots.slot_set import task_name
@@ -36,11 +37,13 @@ A retry can succeed if a registry recovers or another node has the image.
 
 
 class StuckTask(NamedTuple):
-    """The reason why a task is stuck, the time since when, and its replica slot."""
+    """The reason why a task is stuck, the time since when, and its slot and spec. Unless it `is_rejected`, it has no node."""
 
     reason: str
     at: Instant
     slot: SlotKey
+    spec: SpecDigest
+    is_rejected: bool = False
 
 
 def find_stuck_task(view: View, service: Service) -> StuckTask | None:
@@ -61,12 +64,13 @@ def stuck_tasks(view: View, service: Service, scope: Scope = None) -> Iterator[S
         for task in slot.live:
             status = view.status_of(task.id)
             if has_no_suitable_node(status):
-                yield StuckTask(f"{task_name(service, task)}: {status.error}", status.at, slot.key)
+                yield StuckTask(f"{task_name(service, task)}: {status.error}", status.at, slot.key, task.spec)
         refused = _consecutive_rejections(view, wanted, service.iteration, slot)
         if refused and (len(refused) > 1 or wanted.spec.restart.delay_ns > RETRY_WAIT_MAX):
             last = refused[0]
             name = task_name(service, next(task for task in slot.tasks if task.id == last.id))
-            yield StuckTask(f"{name} {last.state.word}: {last.error or last.message}", last.at, slot.key)
+            reason = f"{name} {last.state.word}: {last.error or last.message}"
+            yield StuckTask(reason, last.at, slot.key, service.spec, is_rejected=True)
 
 
 def has_no_suitable_node(status: TaskStatus) -> bool:

@@ -40,7 +40,7 @@ from stackd.engine.state.dirty import Scope, SlotKey
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.state.values import ACTIVE, PAUSED
+from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode, UpdateConfig
 
@@ -128,11 +128,11 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
         return condition
     rollout = view.rollouts.get(service.id)
     if rollout is not None and rollout.state in PAUSED:
-        what, _, why = rollout.message.partition(": ")
         if not rollout.cause:  # paused manually: nothing has failed, and a user can resume it
-            return ServiceCondition(PROGRESSING, ConditionKind.PAUSED, what, why)
+            return ServiceCondition(PROGRESSING, ConditionKind.PAUSED, rollout.message)
+        what = "rollback paused" if rollout.state is RolloutState.ROLLBACK_PAUSED else "update paused"
         return ServiceCondition(
-            FAILED, ConditionKind.PAUSED, what, why, view.tasks.get(rollout.failed[-1]) if rollout.failed else None
+            FAILED, ConditionKind.PAUSED, what, rollout.cause, view.tasks.get(rollout.failed[-1]) if rollout.failed else None
         )
     conditions = _job_conditions(view, service, scope) if service.iteration else _slot_conditions(view, service, scope)
     if unfinished_canary(view, service) is not None:  # the old tasks are not about to be replaced, so their failures matter

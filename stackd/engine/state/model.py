@@ -22,6 +22,7 @@ from stackd.engine.state.environments import Preview
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.manifest import Manifest
+from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause, ServiceOutcome
 from stackd.engine.state.runs import OneOff, Runs
 from stackd.engine.state.status import (
     Endpoint,
@@ -403,6 +404,8 @@ class Revision(Record, tag="revision"):
     - `healthy_since`: the time since which all its services have run without a failure, or 0. It is final once the source has a
       newer revision, and is recorded only for sources that take part in promotion.
     - `is_preview`: its stacks were previews.
+    - `cause`: why it has failed or was rolled back.
+    - `has_outcomes`: outcomes were stored when it began. Other revisions are reverted only as earlier releases would have.
     """
 
     id: RevisionId
@@ -428,6 +431,8 @@ class Revision(Record, tag="revision"):
     covers_all_services: Annotated[bool, since(6)] = False
     healthy_since: Annotated[Instant, since(6)] = Instant(0)
     is_preview: Annotated[bool, since(6)] = False
+    cause: Annotated[Cause | None, since(OUTCOMES_LEVEL)] = None
+    has_outcomes: Annotated[bool, since(OUTCOMES_LEVEL)] = False
 
     @property
     def key(self) -> str:
@@ -707,5 +712,6 @@ Row = (
     | CertificateOrder
     | AuditEntry
     | AuditQueue
+    | ServiceOutcome
 )
 """Union of all stored record types."""

@@ -37,6 +37,7 @@ from stackd.engine.state.model import (
     Task,
     User,
 )
+from stackd.engine.state.outcomes import OutcomeState, ServiceOutcome
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 from stackd.engine.state.tables import Rows
 from stackd.engine.state.task_state import TaskState
@@ -73,6 +74,7 @@ TABLE_OF: dict[type[Row], str] = {
     CertificateOrder: "name_orders",
     AuditEntry: "audit_entries",
     AuditQueue: "audit_queues",
+    ServiceOutcome: "outcomes",
 }
 """Table name for each record type. It is both an attribute of `View` and the name stored in a transaction's deletes."""
 
@@ -112,6 +114,9 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             return (member, *depends, *triggered, "removed-services" if row.removing else f"name:{row.name}")
         case Revision():
             return (f"revision:{row.state}",)
+        case ServiceOutcome():
+            by_state = () if row.state is OutcomeState.CONVERGED else (f"outcome:{row.state}",)
+            return by_state if row.rollback is None else (*by_state, "outcome:rolled-back")
         case Node():
             return ("entry-nodes",) if any(name == ENTRY_LABEL for name, _ in row.labels) else ()
         case NodeStatus():
@@ -176,6 +181,7 @@ class View:
     name_orders: Rows[CertificateOrder]
     audit_entries: Rows[AuditEntry]
     audit_queues: Rows[AuditQueue]
+    outcomes: Rows[ServiceOutcome]
     index: int
     version: int
     now: Instant
@@ -353,6 +359,14 @@ class View:
     def revisions_in(self, state: RevisionState) -> list[Revision]:
         """Return the deployment records (revisions) that are in the given state, such as rolling or failed."""
         return self._rows(Revision, f"revision:{state}")
+
+    def outcomes_in(self, state: OutcomeState) -> Iterator[ServiceOutcome]:
+        """Yield the outcomes of services that are in a state other than converged."""
+        return filter(None, map(self.outcomes.get, self.keys(ServiceOutcome, f"outcome:{state}")))
+
+    def rolled_back_outcomes(self) -> list[ServiceOutcome]:
+        """Return the outcomes of the services whose last change was rolled back."""
+        return self._rows(ServiceOutcome, "outcome:rolled-back")
 
     def ingress_nodes(self) -> list[Node]:
         """Return the nodes that have the `stackd.entry` label, which enables the HTTP ingress proxy. Nodes on which its value

@@ -97,7 +97,7 @@ def test_internal_error_in_any_engine_stage_halts_only_the_affected_service(
         (step, "allocate", "allocate"),
         (step, "assign", "assign"),
         (step, "finish_revisions", "revisions"),
-        (revision_results, "_result", "revisions"),
+        (revision_results, "revision_result", "revisions"),
     ],
 )
 def test_engine_stage_that_fails_for_all_services_is_skipped_and_emits_one_event(

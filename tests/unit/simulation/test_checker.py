@@ -71,8 +71,9 @@ def test_checker_detects_a_task_state_that_moves_backwards() -> None:
             watched = CheckedStore(cluster)
             status = cluster.view.status_of(task.id)
             assert watched.put(status) == []
-            (finding,) = watched.put(msgspec.structs.replace(status, state=TaskState.READY))
+            finding, outcome = watched.put(msgspec.structs.replace(status, state=TaskState.READY))
             assert "went back from running to ready" in finding
+            assert "but all its tasks show" in outcome
 
     run(scenario())
 

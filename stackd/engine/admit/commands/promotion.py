@@ -127,7 +127,7 @@ def track_health(draft: Draft, dirty: Dirty) -> None:
         is_due = own or revision.id in draft.changed(Revision) or draft.changed(Source)
         if revision.healthy_since and _has_relapsed(draft, dirty, revision, own):
             draft.put(replace(revision, healthy_since=Instant(0)))
-        elif not revision.healthy_since and is_due and has_converged_now(draft, revision, dirty, {row.stack for row in own}):
+        elif not revision.healthy_since and is_due and has_converged_now(draft, revision):
             draft.put(replace(revision, healthy_since=draft.now))
 
 

@@ -12,9 +12,8 @@ from collections.abc import Iterator
 from stackd.engine.admit.commands.deploy import deploy_revision
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.outcome.revision_results import failing_services
+from stackd.engine.outcome.blame import is_to_blame
 from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision
-from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest
@@ -67,8 +66,8 @@ def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
             stacks.update((row.stack.name, row.stack) for row in rows if row is not None and name in ("", row.stack.name))
     if not stacks:
         raise Refusal("revision.gone", "no earlier revision was deployed successfully")
-    if failed.state is RevisionState.FAILED and not _would_repair(view, failed, stacks):
-        raise Refusal("revision.unrelated", "the failed services have not changed since the last successful revision")
+    if failed.state is RevisionState.FAILED and not is_to_blame(view, failed, stacks.values()):
+        raise Refusal("revision.unrelated", "the failure does not come from a change since the last successful revision")
     target = max(targets, key=lambda one: one.created_at)
     return DeployRevision(
         label=target.label,
@@ -79,17 +78,6 @@ def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
         author=target.author,
         subject=target.subject,
         back_from=failed.label,
-    )
-
-
-def _would_repair(view: View, failed: Revision, stacks: dict[str, StackManifest]) -> bool:
-    """Return True if reverting to `stacks` would change or remove one of the deployment's failed services. Otherwise the
-    deployment did not cause the failure, and reverting it would only undo changes that work.
-    """
-    earlier = {view.full_service_name(stack.name, one.name): one for stack in stacks.values() for one in stack.services}
-    return any(
-        service.name not in earlier or not has_definition(view, service, earlier[service.name])
-        for service in failing_services(view, failed)
     )
 
 

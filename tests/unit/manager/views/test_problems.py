@@ -189,7 +189,7 @@ def test_manually_paused_rollout_is_reported_with_the_resume_command() -> None:
     service = cluster.service()
     problem = service_problem(cluster.view, service, service_condition(cluster.view, service))
     assert problem is not None
-    assert (problem.level, problem.what, problem.why) == ("know", "shop_web: update paused", "by somebody")
+    assert (problem.level, problem.what) == ("know", "shop_web: update paused: by somebody")
     assert "stackd service resume shop_web" in problem.next
 
 

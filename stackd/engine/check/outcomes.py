@@ -1,0 +1,29 @@
+"""Checks that the stored outcomes and results equal those of a scan of all tasks and services."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from stackd.engine.outcome.revision_results import open_revisions, replaces_state, scan_revision
+from stackd.engine.outcome.service_outcomes import judge_service
+from stackd.engine.state.outcomes import OUTCOMES_LEVEL
+from stackd.engine.state.view import View
+
+
+def check_outcomes(view: View) -> Iterator[str]:
+    """Yield each stored outcome or result that is wrong. This holds after a step that has deferred no work."""
+    if view.cluster is None or view.cluster.feature_level < OUTCOMES_LEVEL:
+        return
+    for service in view.services.values():
+        stored = view.outcomes.get(service.id)
+        found = None if service.removing else judge_service(view, service, stored)
+        if stored != found:
+            yield f"the outcome of {service.name} is stored as {stored}, but all its tasks show {found}"
+    for outcome in view.outcomes.values():
+        if outcome.service_id not in view.services:
+            yield f"an outcome exists for the missing service {outcome.service_id}"
+    for revision in open_revisions(
+        view, {row.name for row in view.stacks.values()}, {row.id for row in view.revisions.values()}
+    ):
+        if replaces_state(revision.state, state := scan_revision(view, revision).state):
+            yield f"revision {revision.label} is stored as {revision.state}, but all its services show {state}"

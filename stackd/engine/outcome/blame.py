@@ -1,0 +1,62 @@
+"""Whether a failed revision has caused its failure. Otherwise an automatic revert would only undo changes that work.
+
+A release is judged as a whole: the service that fails needn't be the one that changed, as with a smoke test.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from stackd.engine.outcome.revision_results import failures_of
+from stackd.engine.outcome.service_outcomes import outcome_of
+from stackd.engine.schedule.node_info import TaskRequirements
+from stackd.engine.schedule.stuck_tasks import stuck_tasks
+from stackd.engine.slots.health import FAILED, service_health
+from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.definitions import has_definition
+from stackd.engine.state.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.outcomes import Cause, CauseKind
+from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.view import View
+from stackd.spec.stack import TaskSpec
+
+
+def is_to_blame(view: View, failed: Revision, target: Iterable[StackManifest]) -> bool:
+    """Return True if going back to the stacks in `target` may repair one of a revision's failures."""
+    earlier = {view.full_service_name(stack.name, one.name): one for stack in target for one in stack.services}
+    return any(_may_repair(view, failed, row, cause, earlier.get(row.name)) for row, cause in failures_of(view, failed))
+
+
+def _may_repair(view: View, failed: Revision, service: Service, cause: Cause, earlier: ServiceManifest | None) -> bool:
+    is_changed = earlier is None or not has_definition(view, service, earlier)
+    if not failed.has_outcomes:  # an upgrade alone reverts nothing
+        return is_changed and _failed_without_outcomes(view, service, cause)
+    if cause.kind is CauseKind.ROLLED_BACK:
+        return True
+    outcome = outcome_of(view, service)
+    if outcome.has_converged and outcome.since > failed.finished_at:
+        return False  # it worked when the revision ended
+    if cause.kind is CauseKind.NO_NODE:
+        return earlier is None or _needs_more_of_nodes(view, service, earlier)
+    if cause.kind is CauseKind.DEPENDENCY:
+        return False  # the dependency's own failure decides
+    stack = view.stacks.get(service.stack)
+    is_affected = stack is not None and stack.updated_at < outcome.since and stack.revision == failed.id
+    return is_changed or is_affected or (service.settings.each_deploy and not outcome.has_converged)
+
+
+def _failed_without_outcomes(view: View, service: Service, cause: Cause) -> bool:
+    """Return True for a failure that releases below feature level 7 knew too. They had no deadline for creating a service."""
+    is_stuck = any(one.at >= service.updated_at for one in stuck_tasks(view, service))
+    return (cause.slot is not None and is_stuck) or service_health(view, service).health == FAILED
+
+
+def _needs_more_of_nodes(view: View, service: Service, earlier: ServiceManifest) -> bool:
+    """Return True if a service may be harder to place than it was. If not, a node is missing, which no revert brings back."""
+
+    def needs(spec: TaskSpec) -> tuple[object, ...]:
+        return TaskRequirements.of(spec), spec.networks, spec.network_of, persistent_volumes(spec)
+
+    is_larger = service.settings.replicas > earlier.settings.replicas or service.settings.mode is not earlier.settings.mode
+    return is_larger or needs(spec_of(view, service.spec)) != needs(spec_of(view, earlier.spec))

@@ -1,0 +1,106 @@
+"""The progress deadline of a service that hasn't converged, wherever no rolling update enforces it (design/039).
+
+Progress isn't recorded as it happens. When the deadline is due, the tasks show whether there was any, and it is moved.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
+from stackd.engine.slots.health import ConditionKind, service_condition
+from stackd.engine.slots.health_checks import start_period
+from stackd.engine.slots.rollout import active_rollout, describe_blocking_task, update_config_of
+from stackd.engine.slots.slots import slots_of, spec_of
+from stackd.engine.state.canary import CanaryPhase
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service
+from stackd.engine.state.outcomes import UNFINISHED, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.view import View
+from stackd.spec.stack import FailureAction, RestartCondition
+
+RECOVERY_TIME = Duration(MINUTE)
+"""Time that a service past its deadline gets to recover, beyond its restart delay, once a change beside it has converged."""
+
+
+def next_deadline(view: View, service: Service, before: ServiceOutcome, awaited: Iterable[Service | None]) -> Deadline:
+    """Return the deadline of a service that is waiting or rolling out. A missed one stays missed until the service converges or
+    changes, so that a crash loop doesn't alternate between two outcomes.
+    """
+    allowed, deadline = _allowed_time(view, service), before.deadline
+    if not allowed or any(row is not None and _may_still_finish(view, row) for row in awaited):
+        return Deadline()
+    if deadline.is_missed:
+        return deadline
+    at = deadline.at or after(view.now, deadline.left_ns or allowed)
+    if service.iteration and view.ledger.running.count(service.id):
+        return Deadline(left_ns=Duration(max(at - view.now, 1)))
+    is_only_settling = not awaited and not view.ledger.underway.count(service.id)
+    if at > view.now or is_only_settling:
+        return Deadline(at=at)
+    at = max((after(one, allowed) for one in _progress_times(view, service, before.since)), default=at)
+    return Deadline(at=at) if at > view.now else Deadline(is_missed=True)
+
+
+def _allowed_time(view: View, service: Service) -> Duration:
+    """Return how long a service may go without progress, or 0 if there is no limit or its rolling update enforces it."""
+    rollout = active_rollout(view, service)
+    config = update_config_of(service.submitted, rollout)
+    if not config.progress_deadline_ns:
+        return Duration(0)
+    allowed = config.progress_deadline_ns + start_period(spec_of(view, service.spec))
+    if rollout is None:
+        return Duration(allowed)
+    is_observed = rollout.canary is not None and rollout.canary.phase in (CanaryPhase.OBSERVING, CanaryPhase.WAITING)
+    if is_observed or config.failure_action is not FailureAction.CONTINUE:
+        return Duration(0)
+    return Duration(allowed + config.delay_ns + config.monitor_ns)
+
+
+def _may_still_finish(view: View, awaited: Service) -> bool:
+    """Return True if a service that another waits for has no result yet, or runs a program that is meant to end."""
+    outcome = view.outcomes.get(awaited.id)
+    if outcome is None or outcome.state in UNFINISHED:
+        return True
+    is_meant_to_end = awaited.iteration or spec_of(view, awaited.spec).restart.condition is not RestartCondition.ANY
+    return bool(is_meant_to_end and view.ledger.running.count(awaited.id))
+
+
+def _progress_times(view: View, service: Service, since: Instant) -> Iterator[Instant]:
+    """Yield the times at which a slot's first task after `since` began to run, or a job's run completed. A restarted task
+    doesn't count, because a program that keeps crashing also keeps starting.
+    """
+    for slot in slots_of(view, service).values():
+        attempts = [task for task in slot.tasks if task.created_at >= since and task.spec == service.spec]
+        for task in attempts:
+            status = view.status_of(task.id)
+            if service.iteration and status.state is TaskState.COMPLETE:
+                yield status.at
+            elif len(attempts) == 1 and task.failures <= 1 and status.state is TaskState.RUNNING:
+                yield status.running_at
+
+
+def describe_missed_deadline(view: View, service: Service) -> Cause:
+    """Return the cause of a service that has just missed its deadline, with what it was waiting for."""
+    seconds = service.submitted.settings.update.progress_deadline_ns / SECOND
+    condition = service_condition(view, service)
+    is_vague = condition is None or (condition.task is None and active_rollout(view, service) is not None)
+    why = describe_blocking_task(view, service) if condition is None or is_vague else condition.message
+    kind = CauseKind.NO_NODE if condition is not None and condition.kind is ConditionKind.WAITING else CauseKind.DEADLINE
+    return Cause(kind=kind, service=service.name, detail=f"no progress for {seconds:g} s: {why}")
+
+
+def restart_deadlines(draft: Draft) -> None:
+    """Give every running deadline its full time again, because nothing could progress while there was no leader."""
+    for outcome in [one for state in UNFINISHED for one in draft.outcomes_in(state) if one.deadline.at]:
+        draft.put(replace(outcome, deadline=Deadline()))
+
+
+def with_time_to_recover(view: View, service: Service, outcome: ServiceOutcome) -> ServiceOutcome:
+    """Reopen the outcome of a service that had missed its deadline, for as long as its next attempt needs."""
+    spec = spec_of(view, service.spec)
+    needed = Duration(min(RECOVERY_TIME + spec.restart.delay_ns + start_period(spec), _allowed_time(view, service)))
+    return replace(outcome, state=OutcomeState.ROLLING, cause=None, deadline=Deadline(left_ns=needed))

@@ -1,0 +1,93 @@
+"""The services that a revision defines, and what has become of each since."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable, Iterator, Set
+from itertools import compress
+from typing import NamedTuple
+
+from stackd.base.ids import ManifestDigest
+from stackd.engine.outcome.causes import current_rollback
+from stackd.engine.state.definitions import has_definition
+from stackd.engine.state.manifest import ServiceManifest
+from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.view import View
+
+
+class Membership(enum.Enum):
+    DEFINED = enum.auto()
+    """The service has the revision's definition."""
+    UNDONE = enum.auto()
+    """It is rolling back, or has rolled back, from that definition."""
+    REPLACED = enum.auto()
+    """It was removed, or has another definition."""
+
+
+class Member(NamedTuple):
+    """A service that a revision defines. `service` is None if it was removed since."""
+
+    service: Service | None
+    membership: Membership
+
+
+def members_of(view: View, revision: Revision, stacks: Set[str] | None = None) -> Iterator[Member]:
+    """Yield the services that a revision defines, at least those of `stacks` if given. A rollback does not cover the existing
+    jobs, which it leaves unchanged.
+    """
+    for service, wanted in _definitions(view, revision, stacks):
+        if service is None or service.removing:
+            yield Member(None, Membership.REPLACED)
+        elif revision.back_from and service.iteration and service.revision != revision.id:
+            continue
+        elif wanted is not None and has_definition(view, service, wanted):
+            yield Member(service, Membership.DEFINED)
+        elif _is_undone(view, service, revision):
+            yield Member(service, Membership.UNDONE)
+        elif wanted is not None or service.override or later_revision(view, service, revision) is not None:
+            yield Member(service, Membership.REPLACED)
+        else:
+            yield Member(service, Membership.DEFINED)
+
+
+def _definitions(
+    view: View, revision: Revision, stacks: Set[str] | None
+) -> Iterator[tuple[Service | None, ServiceManifest | None]]:
+    """Yield each service of a revision with its definition. If the definitions are not stored, yield the services that the
+    revision changed and the other services of its stacks, each without a definition.
+    """
+    digests: Iterable[ManifestDigest] = revision.manifests
+    if stacks is not None:
+        digests = compress(revision.manifests, map(stacks.__contains__, revision.stacks))  # both have the same order
+    yield from _services_in(view, digests)
+    if not revision.manifests:
+        present = [row.id for stack in revision.stacks for row in view.services_of_stack(stack) if not row.removing]
+        yield from ((view.services.get(key), None) for key in dict.fromkeys((*revision.services, *present)))
+
+
+def _services_in(view: View, digests: Iterable[ManifestDigest]) -> Iterator[tuple[Service | None, ServiceManifest]]:
+    for row in filter(None, map(view.manifests.get, digests)):
+        yield from ((view.service_named(f"{row.stack.name}_{one.name}"), one) for one in row.stack.services)
+
+
+def redefined_stacks(view: View, revision: Revision) -> set[str]:
+    """Return the stacks that differ from the definitions that a source's revision has stored."""
+    calls = {name: (digest,) for name, digest in zip(revision.stacks, revision.manifests, strict=True)}
+    return {name for name, is_same in view.memoized(_is_as_defined, calls, revision.source).items() if not is_same}
+
+
+def _is_as_defined(view: View, digest: ManifestDigest) -> bool:
+    return all(row is not None and has_definition(view, row, wanted) for row, wanted in _services_in(view, (digest,)))
+
+
+def later_revision(view: View, service: Service, revision: Revision) -> Revision | None:
+    """Return the revision that last changed a service, if it is newer than `revision`."""
+    other = view.revisions.get(service.revision)
+    return other if other is not None and other.id != revision.id and other.created_at >= revision.created_at else None
+
+
+def _is_undone(view: View, service: Service, revision: Revision) -> bool:
+    rollback = current_rollback(view, service)
+    if rollback is None or service.next is not None:
+        return False
+    return rollback.started_at >= revision.created_at and later_revision(view, service, revision) is None

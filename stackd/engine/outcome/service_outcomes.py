@@ -1,0 +1,159 @@
+"""The outcome of each service's latest change: the one place that decides whether it has converged or failed (design/039).
+
+The outcome is a function of all of a service's slots. The marked slots only show whether it may have changed: a new failure and
+convergence are confirmed by reading them all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import islice
+
+from msgspec.structs import replace
+
+from stackd.base.ids import ServiceId
+from stackd.engine.outcome.causes import awaited_services, completed_rollback, failed_dependency, find_failure
+from stackd.engine.outcome.deadlines import describe_missed_deadline, next_deadline, with_time_to_recover
+from stackd.engine.slots.health import ConditionKind, ServiceCondition, service_condition
+from stackd.engine.state.dirty import Dirty, Scope, slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
+from stackd.engine.state.view import View
+
+Guard = Callable[[ServiceId, Callable[[], None]], None]
+
+
+def outcome_of(view: View, service: Service) -> ServiceOutcome:
+    """Return a service's stored outcome, or compute it if the cluster has none for the submitted version yet."""
+    stored = view.outcomes.get(service.id)
+    is_current = stored is not None and stored.spec_version == service.submitted.spec_version
+    return stored if stored is not None and is_current else judge_service(view, service, None)
+
+
+def judge_service(view: View, service: Service, stored: ServiceOutcome | None, marked: Scope = None) -> ServiceOutcome:
+    """Return a service's present outcome. `marked` has the slots that have changed since `stored` was computed, if known."""
+    version = service.submitted.spec_version
+    if stored is None or stored.spec_version != version:
+        stored = ServiceOutcome(service_id=service.id, spec_version=version, state=OutcomeState.ROLLING, since=view.now)
+        marked = None
+    awaited = awaited_services(view, service)
+    if (awaited and service.next is None) or (stored.state is OutcomeState.WAITING and not awaited):
+        marked = None  # only all slots show that tasks are missing
+    condition, cause = _inspect(view, service, stored, marked)
+    outcome = replace(stored, cause=None, deadline=Deadline(), rollback=completed_rollback(view, service))
+    if cause is None and condition is None and not _is_starting(view, service):
+        return replace(outcome, state=OutcomeState.CONVERGED, has_converged=True)
+    if stored.state is OutcomeState.CONVERGED:
+        outcome = replace(outcome, since=view.now)
+    if cause := cause or failed_dependency(view, service, awaited):
+        return replace(outcome, state=OutcomeState.FAILED, cause=cause)
+    if condition is not None and condition.kind is ConditionKind.PAUSED:
+        return replace(outcome, state=OutcomeState.PAUSED)
+    deadline = next_deadline(view, service, stored, list(awaited.values()))
+    if deadline.is_missed:
+        cause = stored.cause if stored.deadline.is_missed else describe_missed_deadline(view, service)
+        return replace(outcome, state=OutcomeState.FAILED, cause=cause, deadline=deadline)
+    return replace(outcome, state=OutcomeState.WAITING if awaited else OutcomeState.ROLLING, deadline=deadline)
+
+
+def _is_starting(view: View, service: Service) -> bool:
+    return not service.is_triggered and bool(view.ledger.underway.count(service.id))
+
+
+def _inspect(
+    view: View, service: Service, stored: ServiceOutcome, marked: Scope
+) -> tuple[ServiceCondition | None, Cause | None]:
+    """Return something that keeps a service from converging, and its failure. Read all slots unless the marked ones show that
+    neither answer has changed. A failure keeps its stored description for as long as its slot fails in the same way.
+    """
+
+    def read(scope: Scope) -> tuple[ServiceCondition | None, Cause | None]:
+        condition = service_condition(view, service, scope)
+        return condition, find_failure(view, service, condition, scope)
+
+    known = stored.cause if stored.cause is not None and stored.cause.slot is not None else None
+    if known is not None and known.slot is not None and _kind_of(read({known.slot})[1]) is not known.kind:
+        known, marked = None, None
+    if marked is not None:
+        leaving = filter(None, map(view.tasks.get, islice(view.keys(Task, f"leaving:{service.id}"), 1)))
+        condition, cause = read({*marked, *map(slot_key, leaving), *([known.slot] if known and known.slot else ())})
+        if cause is not None and (cause.slot is None or cause.kind is _kind_of(known)):
+            return condition, cause if cause.slot is None else known
+        if cause is None and (condition or _is_starting(view, service) or stored.state is OutcomeState.CONVERGED):
+            return condition, None
+    condition, cause = read(None)
+    return condition, known if _kind_of(cause) is _kind_of(known) else cause
+
+
+def _kind_of(cause: Cause | None) -> CauseKind | None:
+    return cause.kind if cause is not None else None
+
+
+def record_outcomes(draft: Draft, dirty: Dirty, guard: Guard) -> None:
+    """Store the outcomes of the services that this step has reconciled or whose tasks it has changed."""
+    if draft.level < OUTCOMES_LEVEL:
+        return
+    left = dict(dirty.services)
+    for task in filter(None, map(draft.tasks.get, draft.changed_tasks())):
+        if task.service_id not in dirty.services and (slots := left.setdefault(task.service_id, set())) is not None:
+            slots.add(slot_key(task))
+    earlier: dict[ServiceId, ServiceOutcome | None] = {}
+    scopes = left.copy()
+    while left:
+        batch, left = left, {}
+        for key in batch:
+            before = draft.outcomes.get(key)
+            record = partial(_record, draft, key, earlier.setdefault(key, before), scopes.get(key, set()))
+            guard(key, record)
+            if (service := draft.services.get(key)) is None:
+                continue
+            if service.frozen:  # the guard skips it
+                record()
+            after = draft.outcomes.get(key)
+            if after is None or (before is not None and before.state is after.state):
+                continue
+            left.update(dict.fromkeys(_dependents(draft, service)))
+            if after.has_converged and not (before and before.has_converged):
+                reopened = _reopen_neighbours(draft, service)
+                earlier |= reopened
+                left.update(dict.fromkeys(reopened))
+
+
+def _record(draft: Draft, key: ServiceId, earlier: ServiceOutcome | None, marked: Scope) -> None:
+    service = draft.services.get(key)
+    if service is None or service.removing:
+        draft.delete(ServiceOutcome, key)
+        return
+    outcome = judge_service(draft, service, earlier, None if key in draft.changed(Service) else marked)
+    if draft.full and key not in draft.changed(ServiceOutcome) and outcome != draft.outcomes.get(key):
+        draft.more[key] = None
+        return
+    draft.put(outcome)
+    draft.wake(outcome.deadline.at, key)
+
+
+def _dependents(view: View, service: Service) -> list[ServiceId]:
+    """Return the services that depend on `service`, directly or not. A cycle of old and queued versions gives none, so that
+    their outcomes can't keep changing each other.
+    """
+    found, seen = [service], set[ServiceId]()
+    for one in found:  # the list grows
+        new = [row for row in view.dependents_of(one) if row.id not in seen]
+        seen.update(row.id for row in new)
+        found += new
+    return [] if service.id in seen else [row.id for row in found[1:]]
+
+
+def _reopen_neighbours(view: View, changed: Service) -> dict[ServiceId, ServiceOutcome]:
+    """Return new outcomes for the services of a stack that had missed their deadline without the change that has just
+    converged. That change may be their repair, as when a database gets the right password.
+    """
+    missed = (one for one in view.outcomes_in(OutcomeState.FAILED) if one.deadline.is_missed)
+    return {
+        row.id: with_time_to_recover(view, row, one)
+        for one in missed
+        if (row := view.services.get(one.service_id)) is not None
+        if row.stack == changed.stack and row.spec_version < changed.spec_version and not row.frozen
+    }
