@@ -11,7 +11,7 @@ from stackd.docker_api.fields import ZERO_TIME, format_time, with_stack
 from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_state import TaskState, has_process
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body, omit_empty
@@ -27,7 +27,7 @@ def container_body(view: View, reference: str, request: DockerApiRequest) -> Bod
     """Return the inspect JSON of the running task with this container ID, name (`web.1.TASK`) or task ID. Raises HttpError."""
     task = view.tasks.get(reference.rpartition(".")[2])
     if task is None or reference not in (task.id, task_name(view, task)):
-        running = (one for one in view.tasks.values() if view.status_of(one.id).state is TaskState.RUNNING)
+        running = (one for one in view.tasks.values() if has_process(view.status_of(one.id).state))
         task = find_one(running, reference, "container", lambda one: container_of(view, one), lambda one: task_name(view, one))
     status, row, service = view.status_of(task.id), view.specs.get(task.spec), view.services.get(task.service_id)
     if row is None:
@@ -75,7 +75,7 @@ def task_name(view: View, task: Task) -> str:
 
 
 def _state(status: TaskStatus) -> Body:
-    runs, began = status.state is TaskState.RUNNING, status.state >= TaskState.RUNNING
+    runs, began = has_process(status.state), status.state >= TaskState.STARTING
     return {
         "Status": "running" if runs else "exited" if began else "created",
         "Running": runs,
@@ -86,7 +86,7 @@ def _state(status: TaskStatus) -> Body:
         "Pid": status.pid if runs else 0,
         "ExitCode": status.exit_code or 0,
         "Error": status.error,
-        "StartedAt": format_time(status.running_at),
+        "StartedAt": format_time(status.at if status.state is TaskState.STARTING else status.running_at),
         "FinishedAt": format_time(status.at) if began and not runs else ZERO_TIME,
     }
 

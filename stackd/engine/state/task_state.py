@@ -72,6 +72,11 @@ def is_terminal(state: TaskState) -> bool:
     return state > TaskState.RUNNING
 
 
+def has_process(state: TaskState) -> bool:
+    """Return True if a task's program has been started and hasn't ended. RUNNING means more: that the task is healthy."""
+    return TaskState.STARTING <= state <= TaskState.RUNNING
+
+
 def is_valid_transition(old: TaskState, new: TaskState) -> bool:
     """Return True if a task may go from state `old` to state `new`. States only move forward."""
     return new > old

@@ -15,7 +15,7 @@ from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import RecordTaskAction
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Task
-from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.task_state import TaskState, has_process
 from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
 from stackd.manager import views
@@ -107,7 +107,9 @@ class ExecHandlers:
         return Empty()
 
     def _task(self, name: str) -> Task:
-        """Return the running task with this name, ID or ID prefix, or a service's first task. Raises NotFound or Refused."""
+        """Return the started task with this name, ID or ID prefix, or a service's first one. A healthy task is preferred.
+        Raises NotFound or Refused.
+        """
         view = self._view
         service = view.service_named(name) or view.services.get(name)
         if service is not None:
@@ -120,7 +122,9 @@ class ExecHandlers:
                 found = [task for task in view.tasks.values() if task.id.startswith(name)]
         if not found:
             raise service_not_found(view, name)
-        running = [task for task in found if view.status_of(task.id).state is TaskState.RUNNING]
+        running = [task for task in found if has_process(view.status_of(task.id).state)]
         if not running:
-            raise Refused("exec.not_running", f"{name} has no running task", hint="run `stackd ps` to list running tasks")
-        return min(running, key=lambda task: (task.slot, task.node_id, task.id))
+            raise Refused("exec.not_running", f"{name} has no running task", hint=f"run `stackd why {name}` to see the reason")
+        return min(
+            running, key=lambda task: (view.status_of(task.id).state is TaskState.STARTING, task.slot, task.node_id, task.id)
+        )

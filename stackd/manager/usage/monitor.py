@@ -29,7 +29,12 @@ MEASURE_SECONDS = 1.0
 
 
 def running_tasks(view: View, tasks: Iterable[Task]) -> list[Task]:
-    return [task for task in tasks if view.status_of(task.id).state is TaskState.RUNNING]
+    """Return the tasks that can be measured, including those that run but aren't healthy yet."""
+    return [
+        task
+        for task in tasks
+        if (status := view.status_of(task.id)).state is TaskState.RUNNING or (status.state is TaskState.STARTING and status.pid)
+    ]
 
 
 class UsageMonitor:
