@@ -63,7 +63,13 @@ class FakeController:
     async def prestart(self) -> None:
         """Do nothing. A real runtime does part of a container's start in advance here, but simulated hosts don't."""
 
-    async def start(self) -> TaskHandle:
+    async def startup(self) -> None:
+        """Return None, because simulated health checks have no output."""
+
+    def listeners(self, pid: int) -> None:
+        """Return None, because simulated tasks have no sockets."""
+
+    async def start(self, on_oom_kills: Callable[[int], None] | None = None) -> TaskHandle:
         container = self._container()
         if not (container.running or self._is_started):
             await self._delay(None, 0.01, 0.2)

@@ -25,7 +25,7 @@ from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest, TaskId
 from stackd.base.time import Instant
-from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.status import ListeningSocket, TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
@@ -69,6 +69,14 @@ class TaskHandle:
     container_id: str = ""
     pid: int = 0
     image_port: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Startup:
+    """A task whose program runs but isn't healthy yet. `failed_check` is "" until a health check has failed."""
+
+    pid: int
+    failed_check: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,8 +129,18 @@ class Controller(Protocol):
         """
         ...
 
-    async def start(self) -> TaskHandle:
-        """Start the task, and return when it is running and has passed its health check, if it has one."""
+    async def start(self, on_oom_kills: Callable[[int], None] | None = None) -> TaskHandle:
+        """Start the task, and return when it is running and has passed its health check, if it has one. `on_oom_kills` is as
+        for `wait`.
+        """
+        ...
+
+    async def startup(self) -> Startup | None:
+        """Describe the task while `start` waits for its health check, and otherwise return None. Raises TaskFault."""
+        ...
+
+    def listeners(self, pid: int) -> tuple[ListeningSocket, ...] | None:
+        """Return the TCP sockets on which the running task with this first process listens, or None if they are unknown."""
         ...
 
     async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:

@@ -9,8 +9,12 @@ from stackd.agent.executor.base import ExitStatus
 from stackd.base.errors import TaskFault
 from stackd.base.numbers import whole_number
 from stackd.base.time import Instant
+from stackd.base.truncation import truncate_middle
 
 KILLED_CODE = 128 + signal.SIGKILL
+
+CHECK_CHARACTERS = 500
+"""Maximum length of a health check's output in a task's status."""
 
 _REAL_TIME = re.compile(r"(RTMIN|RTMAX)([+-]\d{1,2})")
 
@@ -26,6 +30,11 @@ def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> Ex
         cause = "killed by the kernel: out of memory"
     message = f"task: non-zero exit ({code})" if code else ""
     return ExitStatus(code=code, error=": ".join(filter(None, (message, cause))), oom=oom, at=at)
+
+
+def describe_failed_check(code: int, output: str) -> str:
+    """Return a failed health check's output on one line of limited length, or its exit code if it printed nothing."""
+    return truncate_middle(" ".join(output.split()), CHECK_CHARACTERS) or f"exit code {code}, no output"
 
 
 def stop_signal(name: str) -> int:

@@ -13,8 +13,8 @@ from __future__ import annotations
 import asyncio
 import functools
 import logging
-from collections import deque
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from typing import assert_never
 
 import msgspec
@@ -23,14 +23,22 @@ from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, Task
 from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.network.dynamic_ports import Listener
 from stackd.agent.executor.pid_limit import is_out_of_processes
-from stackd.agent.tasks.log_excerpt import LINES_SEARCHED, failure_excerpt
+from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, StackdError, TaskFault
-from stackd.base.time import Clock, Instant
+from stackd.base.time import Clock
 from stackd.engine.state.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.task_state import Step, TaskState, fault_state, is_terminal, is_valid_transition, next_step
+from stackd.engine.state.task_state import (
+    Step,
+    TaskState,
+    fault_state,
+    has_process,
+    is_terminal,
+    is_valid_transition,
+    next_step,
+)
 from stackd.spec.stack import TaskSpec
 from stackd.util.retry import Backoff
 
@@ -41,9 +49,6 @@ RETRY_FIRST_SECONDS = 1.0
 
 RETRY_MAX_SECONDS = 5.0
 """Maximum retry delay. It limits the load on an unavailable Docker Engine without delaying recovery for long."""
-
-LAST_LINES_SECONDS = 1.0
-"""Maximum delay of a failure report for reading the task's last log lines."""
 
 _LEASE = "a lease"
 
@@ -81,6 +86,7 @@ class TaskRunner:
         """Downloads the files from the stack's git repository that the task bind-mounts."""
         self.archive_log: Operation = _nothing
         """Keeps the task's log before the task is removed."""
+        self._observer = TaskObserver(self, controller)
         self._task = task
         self._context = context
         self._store = store
@@ -126,6 +132,12 @@ class TaskRunner:
         if assignment != known:
             self._set_assignment(assignment)
 
+    def amend(self, status: TaskStatus) -> None:
+        """Report new details of the task's status. Its state is unchanged, so the status needn't be saved first."""
+        if status != self.status:
+            self._task = msgspec.structs.replace(self._task, status=status)
+            self._report(status)
+
     def discard(self) -> None:
         """Stop, remove and forget the task, because the manager no longer has it."""
         if not self._discarded:
@@ -167,7 +179,7 @@ class TaskRunner:
     @property
     def is_started(self) -> bool:
         """Return True if the task's program is starting or running."""
-        return TaskState.STARTING <= self.status.state <= TaskState.RUNNING
+        return has_process(self.status.state)
 
     @property
     def is_removed(self) -> bool:
@@ -369,30 +381,34 @@ class TaskRunner:
         if self.status.state < TaskState.STARTING:
             self._transition(TaskState.STARTING, "starting")
         try:
-            handle = await self.controller.start()
+            with self._observer.watching_startup():
+                handle = await self.controller.start(self._count_oom_kills)
         except TaskExitedError as ended:  # it exited during startup, but still has an exit code
             await self._finish(ended.exit)
             return
         self._transition(TaskState.RUNNING, "started", handle=handle)
 
     async def _wait(self) -> None:
-        await self._finish(await self.controller.wait(self._count_oom_kills))
+        if self._is_job:
+            watching = None if self.spec.container.attached else self._observer.watching_job()
+        else:
+            watching = self._observer.watching_sockets() if self.spec.ports or self.assignment.attachments else None
+        with watching or nullcontext():
+            ended = await self.controller.wait(self._count_oom_kills)
+        await self._finish(ended)
 
     def _count_oom_kills(self, number: int) -> None:
-        """Report that the kernel's OOM killer has killed more of the task's processes.
-
-        The count is saved with the next status.
-        """
-        status = msgspec.structs.replace(self.status, oom_kills=self.status.oom_kills + number)
-        self._task = msgspec.structs.replace(self._task, status=status)
-        self._report(status)
+        """Report that the kernel's OOM killer has killed more of the task's processes."""
+        self.amend(msgspec.structs.replace(self.status, oom_kills=self.status.oom_kills + number))
 
     async def _stop(self) -> None:
         """Stop the task. Its state becomes SHUTDOWN regardless of its exit code (semantics 18)."""
         untouched = self.status.state <= TaskState.ACCEPTED
-        lines = await self._last_lines() if self.assignment.is_canary and self.status.state is TaskState.RUNNING else ()
+        is_canary = self.assignment.is_canary and self.status.state is TaskState.RUNNING
+        lines = await self._observer.last_lines() if is_canary else self.status.last_lines
         ended = None if untouched else await self.controller.stop()
-        lines = await self._last_lines() if ended is not None and self._is_job else lines  # the run may have timed out
+        if ended is not None and self._is_job:  # the run may have timed out
+            lines = await self._observer.last_lines()
         self._transition(TaskState.SHUTDOWN, "shutdown", exit_code=None if ended is None else ended.code, last_lines=lines)
 
     async def _fence_off(self) -> None:
@@ -439,19 +455,10 @@ class TaskRunner:
     async def _finish(self, ended: ExitStatus, handle: TaskHandle | None = None) -> None:
         has_failed = ended.code != 0 or bool(ended.error)
         state = TaskState.FAILED if has_failed else TaskState.COMPLETE
-        lines = await self._last_lines() if has_failed else ()
+        lines = await self._observer.last_lines() if has_failed or not self._is_job else ()  # only a job is meant to exit
+        if ended.oom and not self.status.oom_kills:
+            self._count_oom_kills(1)
         self._transition(state, "finished", error=ended.error, exit_code=ended.code, handle=handle, last_lines=lines)
-
-    async def _last_lines(self) -> tuple[str, ...]:
-        """Return the task's last log lines, as far as they can be read within LAST_LINES_SECONDS."""
-        lines: deque[str] = deque(maxlen=LINES_SEARCHED)
-        try:
-            async with asyncio.timeout(LAST_LINES_SECONDS):
-                async for block in self.controller.logs(follow=False, tail=LINES_SEARCHED, since=Instant(0)):
-                    lines += (line.line.decode(errors="replace") for line in block)
-        except Exception as exc:  # the task's failure must be reported regardless
-            log.info("failed to read a task's last log lines: task=%s error=%s", self.assignment.name, exc)
-        return failure_excerpt(lines)
 
     async def _fail(self, fault: TaskFault) -> None:
         """Mark the task as rejected or failed after a permanent error."""
@@ -470,10 +477,7 @@ class TaskRunner:
             log.info(
                 "task operation failed, retrying: task=%s code=%s error=%s", self.assignment.name, fault.code, fault.message
             )
-            self._task = msgspec.structs.replace(
-                self._task, status=msgspec.structs.replace(self.status, at=self._clock.now(), error=fault.message)
-            )
-            self._report(self.status)
+            self.amend(msgspec.structs.replace(self.status, at=self._clock.now(), error=fault.message))
 
     def _set_message(self, message: str, *, handle: TaskHandle | None = None) -> None:
         """Update the status message without changing the task's state."""
@@ -532,6 +536,7 @@ class TaskRunner:
             last_lines=last_lines,
             oom_kills=before.oom_kills,
             image_port=handle.image_port if handle and handle.image_port else before.image_port,
+            failed_check=before.failed_check if state in (TaskState.STARTING, TaskState.SHUTDOWN) else "",
         )
         task = msgspec.structs.replace(self._task, status=status)
         try:

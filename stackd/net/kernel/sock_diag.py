@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import socket
 import struct
-from ipaddress import IPv4Address, IPv6Address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.codec import DUMP, HEADER_BYTES, raw_message
@@ -29,8 +29,16 @@ def open_ports(namespace: str) -> set[int]:
     """Return the TCP ports that listen on a non-loopback address in the network namespace at the path `namespace`.
 
     Raises OSError if the kernel lacks sock_diag, or if the namespace can't be entered."""
+    return {port for address, port in listening_sockets(namespace) if not address.is_loopback}
+
+
+def listening_sockets(namespace: str) -> list[tuple[IPv4Address | IPv6Address, int]]:
+    """Return the address and port of each listening TCP socket in a network namespace. Raises OSError like `open_ports`."""
     with namespaces.inside(namespace, lambda: NetlinkSocket(_NETLINK_SOCK_DIAG)) as netlink:
-        return {port for family, port, address in _listeners(netlink) if not _is_loopback(family, address)}
+        return [
+            (unpack_address(packed[:4] if family == socket.AF_INET else packed), port)
+            for family, port, packed in _listeners(netlink)
+        ]
 
 
 def listening_ports() -> set[int]:
@@ -48,8 +56,7 @@ def _request(family: int) -> bytes:
     return raw_message(_SOCK_DIAG_BY_FAMILY, DUMP, _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << _TCP_LISTEN))
 
 
-def _is_loopback(family: int, packed: bytes) -> bool:
-    if family == socket.AF_INET:
-        return IPv4Address(packed[:4]).is_loopback
-    address = IPv6Address(packed)
-    return (address.ipv4_mapped or address).is_loopback
+def unpack_address(packed: bytes) -> IPv4Address | IPv6Address:
+    """Decode a socket's address. An IPv4-mapped one is returned as the IPv4 address that it stands for."""
+    address = ip_address(packed)
+    return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address

@@ -17,7 +17,15 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from stackd.agent.executor.base import AdoptedTask, ExitStatus, TaskContext, TaskExitedError, TaskHandle, check_executor
+from stackd.agent.executor.base import (
+    AdoptedTask,
+    ExitStatus,
+    Startup,
+    TaskContext,
+    TaskExitedError,
+    TaskHandle,
+    check_executor,
+)
 from stackd.agent.executor.docker import start_gate
 from stackd.agent.executor.docker.container import TaskContainer
 from stackd.agent.executor.docker.engine.attach import DockerAttachment
@@ -43,15 +51,18 @@ from stackd.agent.executor.docker.network.attachments import spec_for_docker
 from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart
 from stackd.agent.executor.docker.short_logs import read_short_log
 from stackd.agent.executor.exec import ExecCommand, ExecSession
-from stackd.agent.executor.exit_status import KILLED_CODE, exit_of
+from stackd.agent.executor.exit_status import CHECK_CHARACTERS, KILLED_CODE, describe_failed_check, exit_of
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.log_files import LogFiles, LogFormat
+from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
+from stackd.agent.executor.proc_stats import read_kernel_file
 from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant
 from stackd.base.truncation import truncate_middle
+from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ContainerSpec
 
@@ -59,8 +70,6 @@ T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
-PROBE_CHARACTERS = 500
-"""Maximum length of the health check output that is included in a task's error."""
 OOM_SECONDS = 0.2
 """Time to wait for Docker's `oom` event after a container has exited."""
 
@@ -82,7 +91,7 @@ class DockerController:
         """The reason why stackd stopped the container, which is added to its exit error."""
         self._is_stopping = context.assignment.desired > TaskState.COMPLETE
         self._oom_kills = 0
-        """Number of out-of-memory kills that `wait` has reported."""
+        """Number of out-of-memory kills that have been reported."""
         self._may_prestart = False
         """True if the container may be started early, with its program blocked until the task is due to start."""
         self._prestart_task: asyncio.Task[None] | None = None
@@ -190,7 +199,7 @@ class DockerController:
                 error,
             )
 
-    async def start(self) -> TaskHandle:
+    async def start(self, on_oom_kills: Callable[[int], None] | None = None) -> TaskHandle:
         """Start the task and wait until it is healthy. A container whose program has already run isn't started again, because
         Docker would restart an exited container.
         """
@@ -206,12 +215,27 @@ class DockerController:
             return TaskHandle(container_id=self._container.id)
         await self._host.container_networks.connect_and_release(self._context, container)
         if container.health:
-            await self._wait_healthy(self._host.watch.track(container.id))
+            await self._wait_healthy(self._host.watch.track(container.id), on_oom_kills)
         else:
             await self._host.container_networks.wait_ready(self._context, container.pid)
         await self._host.ports.open(self._context.id, container)
         await self._announce(container)
         return container.handle
+
+    async def startup(self) -> Startup | None:
+        container = await self._container.find()
+        if container is None or not container.running or container.health != "starting":
+            return None
+        code = container.last_probe_code
+        return Startup(container.pid, describe_failed_check(code, container.last_probe) if code else "")
+
+    def listeners(self, pid: int) -> tuple[ListeningSocket, ...] | None:
+        if not self._container.id or self._container.id not in read_kernel_file(f"/proc/{pid}/cgroup"):
+            return None  # the PID is that of another host or PID namespace
+        spec = self._context.spec
+        if any(one.network == "host" for one in spec.networks):
+            return host_sockets({port.target: port.target for port in spec.ports if port.protocol == "tcp"})
+        return own_sockets(pid)
 
     def _waiting_at_gate(self) -> ContainerInfo | None:
         """Return the container if it was started in advance and stackd's entrypoint wrapper is known to be still blocking its
@@ -266,9 +290,7 @@ class DockerController:
         watched = self._host.watch.track(self._container.id)
         while True:
             change = watched.next_change()
-            if on_oom_kills is not None and watched.oom_kills > self._oom_kills:
-                on_oom_kills(watched.oom_kills - self._oom_kills)
-                self._oom_kills = watched.oom_kills
+            self._report_oom_kills(watched, on_oom_kills)
             try:
                 if await self._container.has_ended(watched):
                     await self._wait_for_oom_event(watched)
@@ -279,6 +301,11 @@ class DockerController:
                 if self._engine.available:
                     raise
             await change.wait()
+
+    def _report_oom_kills(self, watched: WatchedContainer, report: Callable[[int], None] | None) -> None:
+        if report is not None and watched.oom_kills > self._oom_kills:
+            report(watched.oom_kills - self._oom_kills)
+            self._oom_kills = watched.oom_kills
 
     async def _wait_for_oom_event(self, watched: WatchedContainer) -> None:
         with contextlib.suppress(TimeoutError):
@@ -485,11 +512,13 @@ class DockerController:
             if error.status != 409 or await self._container.find() is None:
                 raise
 
-    async def _wait_healthy(self, watched: WatchedContainer) -> None:
+    async def _wait_healthy(self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None) -> None:
         """Wait until the health check passes. Raises TaskExitedError if the container exits or becomes unhealthy first."""
         while True:
             change = watched.next_change()
+            self._report_oom_kills(watched, on_oom_kills)
             if await self._container.has_ended(watched):
+                await self._wait_for_oom_event(watched)
                 raise TaskExitedError(await self._exit(watched))
             if watched.health == "unhealthy":
                 raise TaskExitedError(await self._stop_unhealthy(watched))
@@ -507,7 +536,7 @@ class DockerController:
     async def _stop_unhealthy(self, watched: WatchedContainer) -> ExitStatus:
         """Stop an unhealthy container. The exit error includes the last health check output, which would otherwise be lost."""
         container = await self._container.refresh(watched)
-        probe = truncate_middle(container.last_probe, PROBE_CHARACTERS) if container is not None else ""
+        probe = truncate_middle(container.last_probe, CHECK_CHARACTERS) if container is not None else ""
         self._stop_reason = f"unhealthy container: {probe}" if probe else "unhealthy container"
         await self.stop()
         return await self._exit(watched)

@@ -18,6 +18,7 @@ import msgspec
 from stackd.agent.executor.base import (
     AdoptedTask,
     ExitStatus,
+    Startup,
     TaskContext,
     TaskExitedError,
     TaskHandle,
@@ -25,11 +26,12 @@ from stackd.agent.executor.base import (
     with_container,
 )
 from stackd.agent.executor.exec import ExecCommand, ExecSession
-from stackd.agent.executor.exit_status import exit_of, stop_signal
+from stackd.agent.executor.exit_status import describe_failed_check, exit_of, stop_signal
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.monitor.plan import MonitorPlan
 from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
+from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
 from stackd.agent.executor.process.attach import ProcessAttachment
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
 from stackd.agent.executor.process.exec import ProcessExecSession, cgroup_procs_files, environment_of
@@ -54,6 +56,7 @@ from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant
+from stackd.engine.state.status import ListeningSocket
 from stackd.images.model import Image
 from stackd.spec.stack import ContainerSpec
 from stackd.spec.templating import uses_task_port
@@ -80,6 +83,7 @@ class ProcessController:
         self._directory = host.directory(context.id)
         self._cached_monitor: MonitorClient | None = None
         self._cause = ""
+        self._startup: Startup | None = None
         self._is_paused = False
         self._oom_kills = 0
         self._container = context.spec.container
@@ -144,7 +148,7 @@ class ProcessController:
         were set up when it was created.
         """
 
-    async def start(self) -> TaskHandle:
+    async def start(self, on_oom_kills: Callable[[int], None] | None = None) -> TaskHandle:
         monitor = self._monitor()
         if monitor is None:
             ended = self._directory.exit()
@@ -155,7 +159,11 @@ class ProcessController:
         if state != "running":
             pid = await self._start_process(monitor)
         if self._check is not None:
-            await self._until_healthy(monitor, self._check)
+            self._startup = Startup(pid)
+            try:
+                await self._until_healthy(monitor, self._check, on_oom_kills)
+            finally:
+                self._startup = None
         elif self._gets_connections:
             await self._until_ready(pid)
         if self._is_published:
@@ -163,6 +171,17 @@ class ProcessController:
         await in_thread(lambda: self._host.announce(self._context.id))
         image = self._host.images.claimed(self._directory.path)
         return TaskHandle(pid=pid, image_port=image.settings.port if image else 0)
+
+    async def startup(self) -> Startup | None:
+        return self._startup
+
+    def listeners(self, pid: int) -> tuple[ListeningSocket, ...] | None:
+        if self._has_own_network:
+            return own_sockets(pid)
+        assigned = min(self._targets(), default=0) if self._is_published else 0
+        return host_sockets(
+            {port.target: assigned or port.target for port in self._context.spec.ports if port.protocol == "tcp"}
+        )
 
     async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
         monitor = self._monitor()
@@ -393,7 +412,9 @@ class ProcessController:
 
     # Health
 
-    async def _until_healthy(self, monitor: MonitorClient, check: ResolvedHealthCheck) -> None:
+    async def _until_healthy(
+        self, monitor: MonitorClient, check: ResolvedHealthCheck, on_oom_kills: Callable[[int], None] | None
+    ) -> None:
         """Wait for the first successful health check. Raises TaskExitedError if the task exits or becomes unhealthy first."""
         tracker = HealthTracker(check, time.monotonic())
         while monitor.running:
@@ -403,6 +424,7 @@ class ProcessController:
             if state is HealthStatus.UNHEALTHY:
                 break
             await _ended_within(monitor, tracker.next_delay_seconds)
+            self._report_oom_kills(on_oom_kills)
         if monitor.running:
             await self.stop()
         raise TaskExitedError(await self._exit())
@@ -423,9 +445,12 @@ class ProcessController:
             return tracker.state
         _, code, *text = response.split(" ", 2)
         state = tracker.record(code == "0" or self._is_paused, time.monotonic())
-        if state is HealthStatus.UNHEALTHY:
-            reply = f"no answer within {check.timeout:g} s" if code == "-1" else "".join(text)
-            self._cause = f"unhealthy container: {reply}" if reply else "unhealthy container"
+        if code != "0":
+            output = f"no answer within {check.timeout:g} s" if code == "-1" else "".join(text)
+            if self._startup is not None:
+                self._startup = Startup(self._startup.pid, describe_failed_check(int(code), output))
+            if state is HealthStatus.UNHEALTHY:
+                self._cause = f"unhealthy container: {output}" if output else "unhealthy container"
         return state
 
     # Stopping

@@ -5,25 +5,18 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator
 
 import pytest
 
-from stackd.agent.executor.base import TaskContext
-from stackd.agent.tasks.runner import TaskRunner
-from stackd.agent.tasks.state_store import StoredTask
 from stackd.api.agent.messages import LogLine
-from stackd.base.ids import BlobDigest, TaskId
+from stackd.base.ids import TaskId
 from stackd.base.time import Instant
-from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.simulation.executor import FakeExecutor
+from stackd.engine.state.task_state import TaskState
 from stackd.simulation.host import FakeHost
-from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.digest import blob_digest
-from stackd.spec.stack import TaskSpec
-from tests.support.builders.agent import a_host, a_spec, a_status, an_assignment, desiring, until
+from tests.support.builders.agent import a_host, a_spec, until
+from tests.support.builders.task_runner import RunnerHarness, scenario, working
 
 STARTUP_STATES = [
     TaskState.ACCEPTED,
@@ -32,65 +25,6 @@ STARTUP_STATES = [
     TaskState.STARTING,
     TaskState.RUNNING,
 ]
-
-
-class RunnerHarness:
-    """A task runner with its dependencies. `reports` holds the statuses that it has reported."""
-
-    def __init__(self, host: FakeHost, spec: TaskSpec, state: TaskState, desired: TaskState) -> None:
-        self.host = host
-        self.reports: list[TaskStatus] = []
-        self.contents: dict[BlobDigest, bytes] = {}
-        self.assignment = an_assignment(spec=spec, desired=desired)
-        clock = VirtualClock()
-        stored = StoredTask(assignment=self.assignment, spec=spec, status=a_status(state=state))
-        context = TaskContext(assignment=self.assignment, spec=spec, files=self.contents)
-        controller = FakeExecutor(host, clock).controller(context)
-        self.runner = TaskRunner(stored, controller, context, host.states, self._on_status, clock)
-
-    def _on_status(self, status: TaskStatus) -> None:
-        kept = {task.assignment.id: task.status for task in self.host.states.load()}
-        if self.host.states.full and is_terminal(status.state):
-            assert status.id not in kept or kept[status.id].state >= TaskState.STARTING, "the next worker would start it"
-        else:
-            assert kept[status.id].state >= status.state, "a status was reported before it was saved"
-        self.reports.append(status)
-
-    @property
-    def state(self) -> TaskState:
-        return self.runner.status.state
-
-    def states(self) -> list[TaskState]:
-        return [status.state for n, status in enumerate(self.reports) if n == 0 or self.reports[n - 1].state != status.state]
-
-    async def reach(self, state: TaskState) -> None:
-        await until(lambda: self.state == state)
-
-    def set_desired(self, desired: TaskState) -> None:
-        self.runner.assign(desiring(self.assignment, desired))
-
-
-@asynccontextmanager
-async def working(
-    host: FakeHost,
-    image: str = "img:v1",
-    *,
-    secrets: tuple[bytes, ...] = (),
-    state: TaskState = TaskState.ASSIGNED,
-    desired: TaskState = TaskState.RUNNING,
-) -> AsyncIterator[RunnerHarness]:
-    bench = RunnerHarness(host, a_spec(image, secrets=secrets), state, desired)
-    async with asyncio.TaskGroup() as group:
-        running = group.create_task(bench.runner.run())
-        yield bench
-        running.cancel()
-
-
-def scenario(main: Callable[[FakeHost], Awaitable[None]]) -> None:
-    async def whole() -> None:
-        await main(a_host())
-
-    run(whole())
 
 
 def test_agent_moves_a_task_through_every_state_in_order() -> None:
@@ -133,7 +67,7 @@ def test_runner_maps_exit_zero_to_complete_and_other_codes_to_failed() -> None:
         async with working(host, "img:exits-0-after-2s") as bench:
             await bench.reach(TaskState.COMPLETE)
             assert (bench.runner.status.exit_code, bench.runner.status.error) == (0, "")
-            assert bench.runner.status.last_lines == ()
+            assert bench.runner.status.last_lines == ("started",), "a replica is not meant to exit"
         other = a_host()
         async with working(other, "img:exits-3-after-2s") as bench:
             await bench.reach(TaskState.FAILED)

@@ -54,6 +54,7 @@ class ContainerInfo:
     has_start_gate: bool = False
     image_port: int = 0
     json_log: str = ""
+    last_probe_code: int = 0
 
     @property
     def started(self) -> bool:
@@ -97,6 +98,7 @@ def parse_container(inspected: Mapping[str, Any]) -> ContainerInfo:
         finished_at=parse_timestamp(state["FinishedAt"]),
         health="" if status == "none" else status,
         last_probe=str(probes[-1].get("Output", "")).strip(),
+        last_probe_code=probes[-1].get("ExitCode", 0),
         stop_signal=config.get("StopSignal") or "SIGTERM",
         has_shared_ports=own.get(PORTS_LABEL) == SHARED,
         addresses=_addresses(networks),
