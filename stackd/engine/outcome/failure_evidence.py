@@ -1,15 +1,18 @@
-"""Details of the tasks that failed in a deployment. They are copied to the deployment history, because task records are soon
-deleted.
+"""Finds the task that shows why a service doesn't work. After a failed deployment, its details are copied to the history,
+because task records are soon deleted.
 """
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from typing import NamedTuple
 
 from stackd.base.ids import RevisionId
 from stackd.engine.slots.slot_set import task_name
-from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.model import Revision, Service, Task
+from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import FailureEvidence
 from stackd.engine.state.view import View
@@ -19,11 +22,56 @@ SERVICES_MAX = 5
 reason.
 """
 
-_FAILED_STATES = (TaskState.FAILED, TaskState.REJECTED)
+
+class Symptom(enum.IntEnum):
+    """A sign that a task doesn't work. A higher one says more."""
+
+    UNFINISHED = enum.auto()
+    NOT_CHECKED = enum.auto()
+    STOPPED = enum.auto()
+    """It was stopped as a canary, or before it became healthy or completed."""
+    EXITED = enum.auto()
+    """It ended with exit code 0, although it is not a job."""
+    FAILING_CHECK = enum.auto()
+    FAILED = enum.auto()
+
+
+class Witness(NamedTuple):
+    """A task whose status may explain why its service doesn't work."""
+
+    task: Task
+    symptom: Symptom
+
+
+def find_witness(view: View, tasks: Iterable[Task]) -> Witness | None:
+    """Return the newest of the tasks that have the clearest symptom, or None if none has any."""
+    found = (Witness(task, symptom) for task in tasks if (symptom := _symptom(task, view.status_of(task.id))))
+    return max(found, key=lambda one: (one.symptom, one.task.created_at, one.task.version), default=None)
+
+
+def _symptom(task: Task, status: TaskStatus) -> Symptom | None:
+    match status.state:
+        case TaskState.FAILED | TaskState.REJECTED:
+            return Symptom.FAILED
+        case TaskState.STARTING if status.failed_check:
+            return Symptom.FAILING_CHECK
+        case TaskState.STARTING if status.pid:
+            return Symptom.NOT_CHECKED
+        case TaskState.RUNNING if status.last_lines:
+            return Symptom.UNFINISHED
+        case TaskState.COMPLETE if not task.iteration:
+            return Symptom.EXITED
+        case _:
+            return Symptom.STOPPED if output_of(status) else None
+
+
+def output_of(status: TaskStatus) -> tuple[str, ...]:
+    """Return a task's last log lines, followed by the output of its failing health check."""
+    return (*status.last_lines, f"health check: {status.failed_check}") if status.failed_check else status.last_lines
 
 
 def evidence_of(view: View, revision: Revision, failing: Iterable[Service]) -> tuple[FailureEvidence, ...]:
-    """Return the error, exit code and last log lines of the last failed task of each service that a deployment changed, and of
+    """Return the error, exit code and output of one task of each service that a deployment changed, and of
     the `failing` services that it left unchanged.
     """
     changed = filter(None, map(view.services.get, revision.services))
@@ -33,19 +81,20 @@ def evidence_of(view: View, revision: Revision, failing: Iterable[Service]) -> t
 
 
 def _evidence(view: View, sources: Iterable[tuple[Service, RevisionId]]) -> Iterator[FailureEvidence]:
+    found = []
     for service, revision in sources:
         tasks = [task for task in view.tasks_of_service(service.id) if task.revision == revision]
-        failed = [
-            task for task in tasks if view.status_of(task.id).state in _FAILED_STATES or view.status_of(task.id).last_lines
-        ]
-        if failed:
-            task = max(failed, key=lambda one: one.version)
-            status = view.status_of(task.id)
-            yield FailureEvidence(
-                task=task_name(service, task),
-                node=task.node_id,
-                at=status.at,
-                message=status.error or (task.why_stopped if task.is_canary else status.message),
-                exit_code=status.exit_code,
-                last_lines=status.last_lines,
-            )
+        if (witness := find_witness(view, tasks)) is not None:
+            found.append((witness, service))
+    # The other services of a failed deployment may merely be slow, so mild symptoms count only if there is nothing else.
+    clear = [one for one in found if one[0].symptom >= Symptom.STOPPED]
+    for (task, _), service in sorted(clear or found, key=lambda one: -one[0].symptom):
+        status = view.status_of(task.id)
+        yield FailureEvidence(
+            task=task_name(service, task),
+            node=task.node_id,
+            at=status.at,
+            message=status.error or (task.why_stopped if task.is_canary else status.message),
+            exit_code=status.exit_code,
+            last_lines=output_of(status),
+        )

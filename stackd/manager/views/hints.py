@@ -25,6 +25,8 @@ def _advice(pattern: str, text: str) -> Advice:
     return Advice(re.compile(pattern, re.IGNORECASE), text)
 
 
+RAISE_MEMORY_LIMIT = "raise the memory limit (`deploy.resources.limits.memory`), or reduce memory use"
+
 ADVICE = (
     _advice(
         r"disk has no room|no room on the host's disk|no space left|not enough disk space",
@@ -44,7 +46,7 @@ ADVICE = (
     ),
     _advice(
         r"out of memory|memory limit",
-        "raise the memory limit (`deploy.resources.limits.memory`), or reduce memory use",
+        RAISE_MEMORY_LIMIT,
     ),
     _advice(
         r"may (not )?pull |pulling it is not allowed|pull access to \S+ denied|no basic auth credentials|unauthorized: ",

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from stackd.api.views import ProblemView, rfc3339
+from stackd.base.formatting import format_binary_size
 from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.status import TaskStatus
@@ -28,6 +29,9 @@ def oom_kill_problems(view: View, now: Instant) -> Iterator[ProblemView]:
             affected[task.service_id].append(status)
     for service_id, statuses in affected.items():
         if (service := view.services.get(service_id)) is not None and not service.removing:
+            latest = max(statuses, key=lambda status: status.oom_killed_at)
+            row = view.specs.get(task.spec) if (task := view.tasks.get(latest.id)) else None
+            limit = row.spec.limits.memory_bytes if row is not None else 0
             yield ProblemView(
                 level=KNOW,
                 kind="out-of-memory",
@@ -35,6 +39,8 @@ def oom_kill_problems(view: View, now: Instant) -> Iterator[ProblemView]:
                 stack=service.stack,
                 what=f"{service.name} has run out of memory",
                 why=f"the kernel has killed {sum(status.oom_kills for status in statuses)} of its processes",
-                since=rfc3339(max(status.oom_killed_at for status in statuses)),
+                since=rfc3339(latest.oom_killed_at),
+                effect=f"its memory limit is {format_binary_size(limit)}" if limit else "",
+                memory_limit_bytes=limit,
                 next=f"check its usage with `stackd stats {service.name}`, and raise deploy.resources.limits.memory",
             )

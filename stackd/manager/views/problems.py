@@ -17,6 +17,7 @@ from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
 from stackd.base.formatting import describe_principal
 from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
+from stackd.engine.outcome.failure_evidence import find_witness
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.slots import is_live
@@ -29,6 +30,7 @@ from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.canaries import canary_problem
+from stackd.manager.views.evidence import current_witness, pending_witness, symptom_problem, with_evidence
 from stackd.manager.views.hints import advice_on, advice_on_node, format_advice, rollback_command
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
 from stackd.manager.views.nodes import node_state_word
@@ -53,7 +55,6 @@ RECENT_UPDATE_NS = 10 * MINUTE
 _CAUSES_FIRST = {"node": 0, "disk": 0, "waiting": 1, "unavailable": 1}
 """Rank of the kinds of problems that tend to cause others, and are therefore listed above them."""
 
-_ENDED_BADLY = (TaskState.FAILED, TaskState.REJECTED)
 _ROLLED_BACK = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
 
 _NEXT_FOR_NO_NODE = {
@@ -107,9 +108,12 @@ def service_problem(
     if trouble.health == PROGRESSING and trouble.kind is ConditionKind.UNDERWAY:
         trouble = _stuck_task(view, service) or trouble
     if trouble.health == PROGRESSING and trouble.kind is not ConditionKind.PAUSED:
+        witness = pending_witness(view, service)
+        symptom = symptom_problem(view, service, witness) if witness is not None else None
         if shortfall is not None and now - shortfall.since >= SLOW_START_NS:
-            return _shortfall_problem(view, service, trouble, shortfall, now)
-        return canary_problem(view, service) or _drift_problem(view, service)
+            missing = _shortfall_problem(view, service, trouble, shortfall, now)
+            return missing if symptom is None else _explained_by(missing, symptom)
+        return canary_problem(view, service) or symptom or _drift_problem(view, service)
     task = trouble.task
     file, line = change_position(view, service.revision, service.name)
     is_persistent = trouble.kind is ConditionKind.FAILING and task is not None and task.failures + 1 >= PERSISTENT_FAILURES
@@ -118,7 +122,7 @@ def service_problem(
     needs_action = needs_action or (
         shortfall is not None and shortfall.needs_action(now, has_error=trouble.health != PROGRESSING)
     )
-    return ProblemView(
+    problem = ProblemView(
         level=ACT if needs_action else KNOW,
         kind=trouble.kind.value,
         code=view.status_of(task.id).reason if task is not None else "",
@@ -127,7 +131,6 @@ def service_problem(
         since=rfc3339(_since(view, service, trouble)),
         what=_summary(service, trouble),
         why=trouble.why,
-        evidence=_evidence(view, task),
         next=_next_step(view, service, trouble),
         revision=revision_label(view, service.revision),
         file=file,
@@ -135,6 +138,29 @@ def service_problem(
         effect=describe_task_counts(view, service),
         source=source_of(view, service.stack),
         expected=trouble.health == PROGRESSING and not needs_action,  # a user has paused the update
+    )
+    return with_evidence(view, problem, _telling_task(view, service, trouble))
+
+
+def _telling_task(view: View, service: Service, trouble: ServiceCondition) -> Task | None:
+    """Return the task whose output explains a condition. The one that caused it may have been deleted, or not have failed."""
+    if trouble.health != FAILED:
+        return trouble.task
+    witness = find_witness(view, filter(None, [trouble.task])) or current_witness(view, service)
+    return witness.task if witness is not None and trouble.kind is not ConditionKind.TURN else trouble.task
+
+
+def _explained_by(missing: ProblemView, symptom: ProblemView) -> ProblemView:
+    """Combine the problem of missing tasks with the symptom that explains it."""
+    return msgspec.structs.replace(
+        symptom,
+        level=missing.level,
+        kind=missing.kind,
+        since=missing.since,
+        what=missing.what,
+        why=f"{symptom.what}: {symptom.why}",
+        effect=missing.effect,
+        expected=False,
     )
 
 
@@ -182,6 +208,8 @@ def _stuck_task(view: View, service: Service) -> ServiceCondition | None:
         return None
     for task in view.tasks_of_service(service.id):
         status = view.status_of(task.id)
+        if is_live(task) and service.iteration and status.reason:  # the engine reports this only for replicas
+            return ServiceCondition(DEGRADED, ConditionKind.WAITING, task_name(view, service.name, task), status.error, task)
         if is_live(task) and status.error and TaskState.ASSIGNED <= status.state < TaskState.RUNNING:
             return ServiceCondition(
                 DEGRADED, ConditionKind.UNDERWAY, f"{task_name(view, service.name, task)} is stuck", status.error, task
@@ -209,11 +237,6 @@ def _since(view: View, service: Service, trouble: ServiceCondition) -> Instant:
 def _last_event(view: View, kind: str, subject: str) -> Instant:
     found = [event.at for event in view.events_after(0) if (event.kind, event.subject) == (kind, subject)]
     return found[-1] if found else Instant(0)
-
-
-def _evidence(view: View, task: Task | None) -> tuple[str, ...]:
-    """Return the task's last log lines."""
-    return view.status_of(task.id).last_lines if task is not None else ()
 
 
 def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
@@ -245,7 +268,7 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
         case _ if (
             service.previous is not None and _since(view, service, trouble) - _updated_at(view, service) < RECENT_UPDATE_NS
         ):
-            return f"{logs}; run `stackd service rollback {service.name}` to return to the previous version"
+            return f"{logs}; run `{rollback_command(view, service)}` to return to the previous version"
         case _:
             return logs
 
@@ -303,7 +326,7 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
         what, then = "was changed by hand", f"run `stackd sync {stack.owner.source}` to undo the change"
     else:
         return None
-    return ProblemView(
+    problem = ProblemView(
         level=KNOW,
         kind=kind,
         subject=service.name,
@@ -311,20 +334,21 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
         since=rfc3339(since),
         what=f"{service.name} {what}",
         why=why,
-        evidence=_evidence(view, _last_failed(view, service)) if kind == "rolled-back" else (),
         next=then,
         revision=revision_label(view, service.revision),
         effect=describe_task_counts(view, service),
         source=source_of(view, service.stack),
         expected=kind == "by-hand",
     )
+    return with_evidence(view, problem, _last_failed(view, service)) if kind == "rolled-back" else problem
 
 
 def _last_failed(view: View, service: Service) -> Task | None:
-    """Return the most recent failed task, or canary, that ran a spec other than the current one."""
-    failed = [task for task in view.tasks_of_service(service.id) if task.spec != service.spec]
-    failed = [task for task in failed if view.status_of(task.id).state in _ENDED_BADLY or task.is_canary]
-    return max(failed, key=lambda task: task.version, default=None)
+    """Return the task that best shows what was wrong with the newest spec other than the current one."""
+    others = [task for task in view.tasks_of_service(service.id) if task.spec != service.spec]
+    newest = max((task.spec_version for task in others), default=0)
+    witness = find_witness(view, (task for task in others if task.spec_version == newest))
+    return witness.task if witness is not None else None
 
 
 # Nodes, sources and stacks.
