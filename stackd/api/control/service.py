@@ -29,6 +29,7 @@ from stackd.api.control.scopes import (
 from stackd.api.control.sources import SOURCE_METHODS
 from stackd.api.control.stats import STATS_METHODS
 from stackd.api.control.swarm_migration import SWARM_METHODS
+from stackd.api.control.urls import URL_METHODS
 from stackd.api.control.why import WHY_METHODS
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.api.rpc.scope import CHECKED_BY_HANDLER, CHECKED_ON_ADMISSION, FILTERED, NAMED_SERVICE, NAMED_STACK, PUBLIC
@@ -510,6 +511,7 @@ METHODS = (
     *EXEC_METHODS,
     *RUN_METHODS,
     *WHY_METHODS,
+    *URL_METHODS,
     *STATS_METHODS,
     *DASHBOARD_METHODS,
     *BACKUP_METHODS,

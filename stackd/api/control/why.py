@@ -65,7 +65,7 @@ class StepView(View, frozen=True, kw_only=True):
 
 class WhyView(View, frozen=True, kw_only=True):
     """The explanation of a service or task. `sentence` summarizes its state, `waiting` lists the unscheduled tasks, and `steps`
-    is the history, newest first.
+    is the history, newest first. `warnings` are problems that don't keep the service from converging.
     """
 
     name: str
@@ -75,6 +75,7 @@ class WhyView(View, frozen=True, kw_only=True):
     problem: ProblemView | None = None
     waiting: tuple[WaitingView, ...] = ()
     steps: tuple[StepView, ...] = ()
+    warnings: tuple[ProblemView, ...] = ()
 
 
 WHY = Unary("Control.Why", WhyRequest, WhyView, needs=UserRole.VIEWER, scope=NAMED_SERVICE)

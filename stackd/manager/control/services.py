@@ -9,6 +9,7 @@ from contextlib import suppress
 import msgspec
 
 from stackd.api.control import service as control
+from stackd.api.control.urls import URLS, Urls, UrlsRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import ServiceView
@@ -33,6 +34,7 @@ from stackd.manager.core.lookup import find_node, find_service, known_service
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.views.urls import url_views
 from stackd.spec.digest import spec_digest
 
 CANARY_REFRESH_SECONDS = 1.0
@@ -111,6 +113,10 @@ class ServiceHandlers:
             self._view.services_of_stack(request.stack) if request.stack else self._view.services.values()
         )
         return sorted(services, key=lambda service: service.name)
+
+    @handles(URLS)
+    async def urls(self, request: UrlsRequest, caller: Caller) -> Urls:
+        return Urls(items=tuple(url_views(self._show, request.stacks)))
 
     @handles(control.TASKS)
     async def tasks(self, request: control.ListRequest, caller: Caller) -> control.Tasks:

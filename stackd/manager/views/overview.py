@@ -16,6 +16,7 @@ from stackd.engine.state.view import View
 from stackd.manager.ingress.resolve import RouteResolver
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.ingress import route_warnings
+from stackd.manager.views.ports import unserved_ports
 from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.sharing import sharing_warnings
 from stackd.manager.views.stacks import stack_view
@@ -75,7 +76,8 @@ def _summarize(view: View, stack: Stack) -> _Summary | None:
         shown = stack_view(view, stack, list(troubles.values()), alone=True)
         encode((shown, troubles))
         has_problem = any(troubles.values()) or any(
-            service_problem(view, row, None) or label_fault(routes_from_labels(view, row)) for row in services
+            service_problem(view, row, None) or unserved_ports(view, row) or label_fault(routes_from_labels(view, row))
+            for row in services
         )
         has_routes = any(row.settings.routes or _has_proxy_labels(view, row) for row in services)
         has_volumes = any(volume_claims(view, row) for row in services)

@@ -23,6 +23,7 @@ from stackd.manager.views.ingress import name_problems
 from stackd.manager.views.network_problems import network_problems
 from stackd.manager.views.oom_kills import oom_kill_problems
 from stackd.manager.views.overview import Overview, overview_of
+from stackd.manager.views.ports import port_problems
 from stackd.manager.views.problems import (
     Troubles,
     by_urgency,
@@ -61,6 +62,7 @@ def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[So
     found_at = {status.name: rfc3339(status.at) for status in view.source_statuses.values()}
     found = (
         *show.part("the problems of host names", lambda: name_problems(view, show.activity, show.now, services)),
+        *show.part("the problems of ports", lambda: port_problems(view, services, show.now)),
         *(one for name, find in FINDERS for one in show.part(f"the problems of {name}", partial(find, view, show.now))),
         *(
             _with_evidence(view, source, one)

@@ -20,7 +20,9 @@ from stackd.engine.state.view import View
 from stackd.manager.core.canary_counts import CanaryCounts
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.canaries import canary_progress
+from stackd.manager.views.oom_kills import oom_kill_problems
 from stackd.manager.views.placement import easiest_fix, verdict_view, verdicts_on
+from stackd.manager.views.ports import port_problems
 from stackd.manager.views.problems import service_problem
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.revisions import change_position, revision_label
@@ -65,6 +67,10 @@ def why_view(
         health=health,
         sentence=sentence,
         problem=service_problem(view, service, trouble, now),
+        warnings=(
+            *port_problems(view, [service], now or view.now),
+            *(one for one in oom_kill_problems(view, now or view.now) if one.subject == service.name),
+        ),
         waiting=tuple(_waiting(view, service, [one for slot in slots for one in slot.live], is_whole=task is None)),
         steps=tuple(reversed(steps[-STEPS_SHOWN:])),
     )

@@ -41,6 +41,7 @@ def format_why(found: WhyView, now: Instant) -> str:
     rejected each node for pending tasks, then the history of its tasks.
     """
     blocks = [problem_lines(found.problem, now) if found.problem is not None else found.sentence]
+    blocks += [problem_lines(one, now) for one in found.warnings]
     printed_reason = found.problem.why if found.problem is not None else ""
     blocks += ["\n".join(_pending_task_lines(one, now, reason_printed=one.why == printed_reason)) for one in found.waiting]
     if found.steps:

@@ -5,6 +5,7 @@ sync.
 from __future__ import annotations
 
 import click
+import msgspec
 
 from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
@@ -18,6 +19,7 @@ from stackd.cli.render.humanize import ago, count, format_expiry, parse_instant,
 from stackd.cli.render.problems import problem_blocks
 from stackd.cli.render.sources import skipped_files, source_row
 from stackd.cli.wait.sources import wait_for_sources
+from stackd.cli.wait.urls import fetch_urls, url_lines
 
 _REVISION = 12
 _MESSAGE = 80
@@ -73,7 +75,12 @@ def sync(
         if wait:
             wait_for_sources(daemon, invocation, source, earlier, timeout)
             found = daemon.call(STATUS, Empty())
-    click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
+        stacks = (one.name for one in found.stacks if one.source and source in ("", one.source))
+        urls = fetch_urls(daemon, stacks) if wait else ()
+    if invocation.as_json:
+        click.echo(document("Status", msgspec.structs.asdict(found) | {"urls": urls} if wait else found))
+    else:
+        click.echo("\n".join((format_status(found, invocation.now()), *(("", "URLs:", *url_lines(urls)) if urls else ()))))
     for one in found.sources:
         if one.error and source in ("", one.name):
             raise StackdError(one.error_code or "source.error", f"source {one.name}: {one.error}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from contextlib import nullcontext
 
 import click
@@ -19,6 +19,7 @@ from stackd.api.control.service import (
     ListRequest,
     PlanRequest,
 )
+from stackd.api.control.urls import UrlView
 from stackd.api.environments import PreviewView
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView
@@ -46,9 +47,11 @@ from stackd.cli.core.options import (
 from stackd.cli.render.formats import document, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.plan import refusal_error, summary
+from stackd.cli.render.problems import problem_lines
 from stackd.cli.stack_files import StackFile, read_stacks
 from stackd.cli.wait.progress import create_display, wait_for
 from stackd.cli.wait.revert import raise_if_reverted
+from stackd.cli.wait.urls import fetch_urls, url_lines
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 from stackd.spec.key_positions import key_positions
 
@@ -104,7 +107,8 @@ def apply(
         raise click.UsageError("--preview cannot be combined with --adopt or --in-place")
     files = read_stacks(selection, invocation.environment, builds=build)
     files, images = build_images(invocation, files) if build else (files, ())
-    started = time.monotonic()
+    started, stacks = time.monotonic(), {file.spec.name for file in files}
+    urls: Sequence[UrlView] = ()
     with invocation.daemon() as daemon:
         push_images(invocation, daemon, images)
         dry_run = PlanRequest(
@@ -174,9 +178,10 @@ def apply(
                 raise
             if migration is not None:
                 migration.finish()
-            _print_held_back(daemon)
-        previews = previews_of(daemon, {file.spec.name for file in files}) if preview else ()
-    _print_result(invocation, response, previews, waited=None if detach else time.monotonic() - started)
+            urls = fetch_urls(daemon, stacks)
+            _print_warnings(daemon, invocation, stacks, urls)
+        previews = previews_of(daemon, stacks) if preview else ()
+    _print_result(invocation, response, previews, urls, waited=None if detach else time.monotonic() - started)
 
 
 def _plan(daemon: Daemon, files: tuple[StackFile, ...], request: PlanRequest) -> PlanView:
@@ -243,17 +248,27 @@ def _print_summary(response: ApplyResponse, plan: PlanView) -> None:
     click.echo(summary(plan) if response.changed else "No changes: the cluster already has this configuration.", err=True)
 
 
-def _print_held_back(daemon: Daemon) -> None:
-    """Print a notice if a sync would remove stacks and is waiting for the user to approve that. Errors are ignored, because the
-    deployment made by `stackd apply` has already converged.
+def _print_warnings(daemon: Daemon, invocation: Invocation, stacks: Set[str], urls: Sequence[UrlView]) -> None:
+    """Print why converged stacks may still not work, and the removals that a sync holds back. Errors are ignored, because the
+    deployment has succeeded.
     """
     with contextlib.suppress(StackdError):
-        if held_back := daemon.call(STATUS, Empty()).held_back:
-            click.echo(f"Removal held back: {', '.join(held_back)}; run `stackd status` for details.", err=True)
+        status = daemon.call(STATUS, Empty())
+        concerned = stacks if all(one.served for one in urls) else {*stacks, ""}  # such as a missing entry node
+        for problem in status.problems or ():
+            if problem.kind in ("port", "name", "out-of-memory") and problem.stack in concerned:
+                click.echo(problem_lines(problem, invocation.now()), err=True)
+        if status.held_back:
+            click.echo(f"Removal held back: {', '.join(status.held_back)}; run `stackd status` for details.", err=True)
 
 
 def _print_result(
-    invocation: Invocation, response: ApplyResponse, previews: Sequence[PreviewView], *, waited: float | None
+    invocation: Invocation,
+    response: ApplyResponse,
+    previews: Sequence[PreviewView],
+    urls: Sequence[UrlView],
+    *,
+    waited: float | None,
 ) -> None:
     if invocation.as_json:
         result = {
@@ -261,6 +276,7 @@ def _print_result(
             "changed": response.changed,
             "converged": waited is not None,
             "services": list(response.services),
+            "urls": urls,
             **({"previews": previews} if previews else {}),
         }
         click.echo(document("ApplyResult", result))
@@ -270,5 +286,5 @@ def _print_result(
         click.echo(f"Revision {response.revision[:12]}: deploying {services}." if response.changed else "Unchanged.")
     else:
         click.echo(f"Converged: {services} in {format_short_duration(waited)}.")
-    for one in previews:
-        click.echo(preview_line(one))
+    for line in (*url_lines(urls), *map(preview_line, previews)):
+        click.echo(line)

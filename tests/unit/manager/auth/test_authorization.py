@@ -93,7 +93,7 @@ def named_by(peer: Peer) -> Caller:
 VIEWER = """
     Control: Version Status Plan Events Stacks Services Watch Tasks Inspect Nodes Networks NetworkNodes Volumes Configs Secrets
     Control: InspectConfig Logs SearchLogs Stats StatsHistory History FileKeys Sources Diff Registries PushedImages ReadDocker
-    Control: FollowDocker Who Why Picture BackupTargets Snapshots NetworkKeys
+    Control: FollowDocker Who Why Urls Picture BackupTargets Snapshots NetworkKeys
     Control: NamesRoot
     Control: PreviewRollback PlanSource PlanNodeLoss
     Cluster: Info
@@ -109,7 +109,7 @@ DEPLOYER = f"""{VIEWER}
 LIMITED = """
     Control: StartRun StopRun FollowRun
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
-    Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Plan Snapshots
+    Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls Plan Snapshots
     Control: Picture ReadDocker WriteDocker Stats StatsHistory
     Control: Apply Sync Scale Update Pause Rollback RemoveService RemoveStack
     Control: CreateNetwork CreateConfig CreateSecret UpdateContent RemoveObject PushImages UnpushImage

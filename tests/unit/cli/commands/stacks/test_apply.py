@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from stackd.api.control.service import ApplyRequest, ApplyResponse
+from stackd.api.control.urls import URLS, Urls, UrlView
 from stackd.api.views import ViolationView
-from stackd.base.errors import Refused
+from stackd.base.errors import Refused, StackdError
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import (
     a_plan,
@@ -52,6 +53,24 @@ def test_apply_waits_until_all_services_converge(stackd: CliRunner, shop: str) -
         "shop_web  [----------] 0/3 up to date, 0 running",
         "shop_web  [##########] 3/3 up to date, 3 running  converged",
     ]
+
+
+def test_apply_prints_the_first_urls_and_lists_all_in_json(stackd, shop):
+    urls = tuple(UrlView(service="shop_web", stack="shop", url=f"http://{n}.test", message="HTTP only") for n in range(22))
+    stackd.control.handlers[URLS] = lambda asked: Urls(items=urls if asked.stacks == ("shop",) else ())
+    lines = stackd("apply", "-f", shop).out.splitlines()
+    assert (lines[1], lines[-1]) == ("  shop_web  http://0.test  (HTTP only)", "  and 2 more; use `-o json` to list all")
+    assert len(json.loads(stackd("apply", "-f", shop, "-o", "json").out)["urls"]) == 22
+
+
+@pytest.mark.parametrize(("code", "warns"), [("api.method.unknown", False), ("api.call.failed", True)])
+def test_apply_succeeds_although_the_urls_are_unavailable(stackd, shop, code, warns):
+    def refuse(_request):
+        raise StackdError(code, "no")
+
+    stackd.control.handlers[URLS] = refuse
+    ended = stackd("apply", "-f", shop)
+    assert (ended.code, "cannot list the URLs" in ended.err) == (0, warns)
 
 
 def test_apply_sends_the_stack_and_its_file_path(stackd: CliRunner, shop: str) -> None:
@@ -139,6 +158,7 @@ def test_apply_prints_its_result_as_json(stackd: CliRunner, shop: str) -> None:
         "changed": True,
         "converged": True,
         "services": ["shop_web"],
+        "urls": [],
     }
 
 

@@ -1,0 +1,35 @@
+"""The Control service method that lists the addresses at which services can be reached."""
+
+from __future__ import annotations
+
+from stackd.api.rpc.method import Message, Unary, methods_in
+from stackd.api.rpc.scope import FILTERED
+from stackd.api.views import View
+from stackd.engine.state.values import UserRole
+
+
+class UrlsRequest(Message, frozen=True, kw_only=True):
+    """Request for the URLs of the services in `stacks`."""
+
+    stacks: tuple[str, ...]
+
+
+class UrlView(View, frozen=True, kw_only=True):
+    """The URL of a route or a published port. `message` says why it isn't `served`, or why it lacks HTTPS."""
+
+    service: str
+    stack: str
+    url: str
+    served: bool = True
+    message: str = ""
+
+
+class Urls(Message, frozen=True, kw_only=True):
+    """URLs, beginning with those of the most recently changed services."""
+
+    items: tuple[UrlView, ...] = ()
+
+
+URLS = Unary("Control.Urls", UrlsRequest, Urls, needs=UserRole.VIEWER, scope=FILTERED)
+
+URL_METHODS = methods_in(globals())

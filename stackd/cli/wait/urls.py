@@ -1,0 +1,31 @@
+"""Fetches and formats the URLs of a deployment that has converged."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import click
+
+from stackd.api.control.urls import URLS, UrlsRequest, UrlView
+from stackd.base.errors import StackdError
+from stackd.cli.core.invocation import Daemon
+
+MAX_SHOWN = 20
+
+
+def fetch_urls(daemon: Daemon, stacks: Iterable[str]) -> tuple[UrlView, ...]:
+    """Return the URLs of `stacks`. An error is only a warning, because the deployment has succeeded."""
+    try:
+        return daemon.call(URLS, UrlsRequest(stacks=tuple(stacks))).items
+    except StackdError as error:
+        if error.code != "api.method.unknown":
+            click.echo(f"warning: cannot list the URLs: {error.message}", err=True)
+        return ()
+
+
+def url_lines(urls: Sequence[UrlView]) -> list[str]:
+    """Format one aligned line for each of the first URLs."""
+    shown, more = urls[:MAX_SHOWN], len(urls) - MAX_SHOWN
+    width = max((len(one.service) for one in shown), default=0)
+    lines = [f"  {one.service.ljust(width)}  {one.url}" + (f"  ({one.message})" if one.message else "") for one in shown]
+    return [*lines, f"  and {more} more; use `-o json` to list all"] if more > 0 else lines

@@ -1,0 +1,114 @@
+"""Finds the routes and published ports that lead to no listening socket. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from stackd.api.views import KNOW, ProblemView, rfc3339
+from stackd.base.time import SECOND, Instant
+from stackd.engine.slots.slots import is_live
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.routes import has_ingress_node
+from stackd.engine.state.status import ListeningSocket
+from stackd.engine.state.view import View
+from stackd.manager.ingress.resolve import RouteResolver
+from stackd.manager.views.tasks import task_name
+
+UNSERVED_PORT = "port"
+"""Kind of the problem of a port on which nothing listens."""
+
+SLOW_START_NS = 30 * SECOND
+"""Time for which a running task may listen on nothing without a warning."""
+
+OTHER_SOCKET_NS = 4 * SECOND
+"""The same for a task that listens elsewhere. It is below the default monitor period, so that `apply` can show the warning."""
+
+PORTS_NAMED = 4
+
+
+class UnservedPort(NamedTuple):
+    """A port that a running task, which has `sockets`, doesn't serve. `is_routed` is False if the port is only published."""
+
+    port: int
+    is_routed: bool
+    task: Task
+    sockets: tuple[ListeningSocket, ...]
+    running_at: Instant
+
+    def is_overdue(self, now: Instant) -> bool:
+        return now - self.running_at >= (OTHER_SOCKET_NS if self.sockets else SLOW_START_NS)
+
+    def describe(self, now: Instant) -> str:
+        return f"nothing listens on 0.0.0.0:{self.port}{'' if self.is_overdue(now) else ' yet'}"
+
+
+def unserved_ports(view: View, service: Service, routed: Iterable[int] = ()) -> list[UnservedPort]:
+    """Return the `routed` and the published TCP ports that an up-to-date task doesn't serve, with the oldest such task."""
+    row = view.specs.get(service.spec)
+    if row is None or service.removing:
+        return []
+    wanted = {port.target: False for port in row.spec.ports if port.protocol == "tcp"} | dict.fromkeys(routed, True)
+    found: dict[int, UnservedPort] = {}
+    for task in view.tasks_of_service(service.id) if wanted else ():
+        status = view.status_of(task.id)
+        if status.listeners is None or task.spec != service.spec or not is_live(task):
+            continue
+        for port in wanted.keys() - {one.port for one in status.listeners if not _is_loopback(one)}:
+            if port not in found or status.running_at < found[port].running_at:
+                found[port] = UnservedPort(port, wanted[port], task, status.listeners, status.running_at)
+    return [found[port] for port in sorted(found)]
+
+
+def routed_ports(view: View, service: Service, resolver: RouteResolver) -> set[int]:
+    """Return the ports to which a service's routes lead. Labels count only if stackd serves them, and not another proxy."""
+    routes = resolver.routes(service) if service.settings.routes or has_ingress_node(view) else ()
+    return {route.port for route in routes if route.port and route.problem is None}
+
+
+def port_problems(view: View, services: Iterable[Service], now: Instant) -> Iterator[ProblemView]:
+    """Yield up to two warnings for each service: one for its routes, and one for its other published ports."""
+    resolver = RouteResolver(view)
+    for service in services:
+        overdue = [one for one in unserved_ports(view, service, routed_ports(view, service, resolver)) if one.is_overdue(now)]
+        for is_routed in (True, False):
+            if alike := [one for one in overdue if one.is_routed is is_routed]:
+                yield _problem(view, service, alike)
+
+
+def _problem(view: View, service: Service, unserved: Sequence[UnservedPort]) -> ProblemView:
+    first, ports = unserved[0], [one.port for one in unserved]
+    user, key = ("the route", "the route's port") if first.is_routed else ("the published port", "the target in `ports`")
+    if on_loopback := [one for one in first.sockets if one.port in ports and _is_loopback(one)]:
+        has, then = _enumerate([_format(one) for one in on_loopback]), "make the program listen on 0.0.0.0"
+    elif first.sockets:
+        has, then = _enumerate([_format(one) for one in first.sockets]), f"correct {key}, or the port that the program uses"
+    else:
+        has, then = "", f"check {key}, and run `stackd logs {service.name}` to see whether the program has started"
+    needed = _enumerate([f"0.0.0.0:{port}" for port in ports])
+    what = f"listens on {has}, but {user} needs {needed}" if has else f"does not listen on {needed}, which {user} needs"
+    return ProblemView(
+        level=KNOW,
+        kind=UNSERVED_PORT,
+        subject=service.name,
+        stack=service.stack,
+        since=rfc3339(first.running_at),
+        what=f"{service.name} {what}",
+        next=then,
+        task=task_name(view, service.name, first.task),
+        expected=not first.is_routed,  # many files publish ports for features that are turned off
+    )
+
+
+def _is_loopback(socket: ListeningSocket) -> bool:
+    return socket.address.startswith("127.") or socket.address == "::1"
+
+
+def _format(socket: ListeningSocket) -> str:
+    if not socket.address:
+        return f"port {socket.port}"
+    return f"[{socket.address}]:{socket.port}" if ":" in socket.address else f"{socket.address}:{socket.port}"
+
+
+def _enumerate(names: Sequence[str]) -> str:
+    return ", ".join(names[:PORTS_NAMED]) + (f" and {len(names) - PORTS_NAMED} more" if len(names) > PORTS_NAMED else "")
