@@ -44,6 +44,8 @@ class NetworkService(Record):
 
     If `complete`, `members` lists all tasks, sorted by ID. Because a large service changes constantly, a message may instead
     list only the changed `members` and the removed ones in `left`.
+
+    `limited_users` can change the service. They and `is_preview` weaken its right to its aliases (`dns.precedence`).
     """
 
     id: ServiceId
@@ -55,6 +57,13 @@ class NetworkService(Record):
     members: tuple[NetworkMember, ...] = ()
     complete: bool = True
     left: tuple[TaskId, ...] = ()
+    limited_users: tuple[str, ...] = ()
+    is_preview: bool = False
+
+    @property
+    def identity(self) -> object:
+        """Return the fields on which the DNS entries of the service's tasks depend."""
+        return self.name, self.stack, self.limited_users, self.is_preview
 
     def task_name(self, member: NetworkMember) -> str:
         """Return the DNS name of a task: `shop_web.3.<id>`, or `shop_web.<node>.<id>` for a global task (semantics 1.1)."""

@@ -12,7 +12,7 @@ from functools import cached_property
 from stackd.engine.state.model import Config, Network, Secret, Service
 from stackd.engine.state.ownership import Claims, versions_of
 from stackd.engine.state.user_limits import StackLimit
-from stackd.engine.state.values import Principal, PrincipalKind, PushedImage
+from stackd.engine.state.values import Principal, PrincipalKind, PushedImage, UserRole
 from stackd.engine.state.view import View
 
 NamedObject = Network | Config | Secret
@@ -22,6 +22,12 @@ def limit_of(view: View, principal: Principal) -> StackLimit | None:
     """Return the stacks that a user's access is restricted to, or None if the caller may access all stacks."""
     user = view.users.get(principal.name) if principal.kind is PrincipalKind.CERTIFICATE else None
     return user.limit if user is not None else None
+
+
+def limited_deployers(view: View, stack: str) -> tuple[str, ...]:
+    """Return the names of the limited users who can change a stack."""
+    users = (user for user in view.users.values() if user.role is not UserRole.VIEWER)
+    return tuple(sorted(user.name for user in users if user.limit is not None and user.limit.covers(stack)))
 
 
 class LimitedAccess:

@@ -12,8 +12,10 @@ from collections.abc import Callable, Iterable, Mapping, Set
 import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.engine.state.model import AttachedContainer, Network, Service
+from stackd.engine.state.limited_access import limited_deployers
+from stackd.engine.state.model import AttachedContainer, Network, Service, Stack, User
 from stackd.engine.state.networks import has_managed_addresses
+from stackd.engine.state.ownership import is_preview
 from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
@@ -101,10 +103,17 @@ class NetworkDirectory:
         for table, key in changes.deletes:
             if table == "network_statuses":
                 self._networks.pop(NetworkId(key), None)
+        services |= dict.fromkeys(self._with_other_owners(changes))
         for id in services:
             for network in self._update_service(id):
                 changed.setdefault(network, set()).add((id, ITSELF))
         return changed
+
+    def _with_other_owners(self, changes: Changes) -> list[ServiceId]:
+        """Return the services whose limited users, or whose status as a preview, may have changed."""
+        if any(isinstance(row, User) for row in changes.puts) or any(table == "users" for table, _ in changes.deletes):
+            return list(self._networks_by_service)
+        return [one.id for row in changes.puts if isinstance(row, Stack) for one in self._view.services_of_stack(row.name)]
 
     def _update_network(self, id: NetworkId, name: str) -> bool:
         """Update one network in the cluster-wide index, and return True if it changed."""
@@ -168,7 +177,16 @@ class NetworkDirectory:
             v4, v6 = bare_addresses(virtual.get(network.id))
             yield (
                 network.id,
-                NetworkService(id=id, name=service.name, stack=service.stack, aliases=attachment.aliases, v4=v4, v6=v6),
+                NetworkService(
+                    id=id,
+                    name=service.name,
+                    stack=service.stack,
+                    aliases=attachment.aliases,
+                    v4=v4,
+                    v6=v6,
+                    limited_users=limited_deployers(self._view, service.stack),
+                    is_preview=is_preview(self._view, service.stack),
+                ),
             )
 
 

@@ -2,6 +2,7 @@
 
 message       the DNS wire format
 table         the names and addresses on each network
+precedence    chooses between the stacks that answer to one name
 resolver      builds a response from a query and the tables
 sockets       the sockets in a task's namespace
 server        serves those sockets in the agent's event loop

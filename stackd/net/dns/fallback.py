@@ -10,6 +10,8 @@ from __future__ import annotations
 import os
 import socket
 
+from stackd.net.dns.precedence import best_claim, parse_claim
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -95,13 +97,18 @@ class FallbackDnsServer:
         """Look up a name in the DNS records saved on disk and return its addresses, or None if it is unknown. If several stacks
         use the name, prefer the stack of the task that is asking.
         """
-        found: dict[bool, list[str]] = {}
+        found = []
         (stack,), *table_files = _lines(self._names) or [["."]]
         for (path,) in table_files:
-            for owner, addresses, *names in _lines(path):
-                if name in names:
-                    found.setdefault(owner == stack, []).extend(addresses.split(",") if addresses != "-" else [])
-        return found.get(True, found.get(False))
+            unqualified = name
+            for owner, value, *names in _lines(path):
+                if not names:
+                    unqualified = name.removesuffix(f".{value}")
+                elif name in names or unqualified in names:
+                    found.append((owner, parse_claim(names[-1]), value))
+        best = best_claim([claim for _, claim, _ in found])
+        chosen = [value for owner, _, value in found if owner == stack] or [value for _, claim, value in found if claim == best]
+        return [address for value in chosen if value != "-" for address in value.split(",")] if chosen else None
 
     def _send(self, response: bytes, client: Any) -> None:
         try:

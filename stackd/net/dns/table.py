@@ -5,7 +5,7 @@ A service has its full name and its aliases, each also with the prefix `tasks.`.
 in Docker, any name may be qualified with the network's name.
 
 Stacks that share a network may use the same service name. A task then resolves it to its own stack's service, even while that
-has no running tasks, because reaching the wrong service is worse than reaching none.
+has no running tasks, because reaching the wrong service is worse than reaching none. For other tasks, see `precedence`.
 
 Names are in DNS wire format. The cost of updating a service doesn't depend on the number of other services, and only the
 entries of its changed tasks are encoded again.
@@ -22,6 +22,7 @@ from typing import NamedTuple
 from stackd.base.ids import NetworkId, ServiceId
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
 from stackd.net.dns.message import address_record, wire_name
+from stackd.net.dns.precedence import FULL_NAME, Claim, best_claim, claim_to
 
 SERVICE_TTL_SECONDS = 30
 """DNS TTL of a virtual IP, which is stable for the lifetime of its service."""
@@ -55,6 +56,7 @@ class DnsEntry(NamedTuple):
     ttl_seconds: int
     v4: tuple[bytes, ...]
     v6: tuple[bytes, ...]
+    claim: Claim = (FULL_NAME, ())
 
 
 class _TaskNames(NamedTuple):
@@ -80,7 +82,7 @@ class DnsTable:
     def __init__(self, name: str = "") -> None:
         self.version = 0
         """Counter that increases whenever a service in this DNS table changes."""
-        self.suffix = _wire_name_or_empty(name)
+        self.name, self.suffix = name, _wire_name_or_empty(name)
         self._subnets: tuple[IPv4Network | IPv6Network, ...] = ()
         self._entries: dict[bytes, tuple[DnsEntry, ...]] = {}
         self._owners: dict[bytes, DnsTarget] = {}
@@ -88,7 +90,7 @@ class DnsTable:
 
     def apply(self, update: DesiredNetwork) -> None:
         """Apply a full or partial update of the network to its DNS table. Only the entries of changed services are rebuilt."""
-        self.suffix = _wire_name_or_empty(update.name)
+        self.name, self.suffix = update.name, _wire_name_or_empty(update.name)
         self._subnets = tuple(ip_network(subnet.subnet, strict=False) for subnet in update.subnets)
         gone = self._services.keys() - {service.id for service in update.services} if update.complete else update.gone
         for id in gone:
@@ -193,27 +195,21 @@ class TaskDnsView:
         """Look up a DNS name on a task's networks, preferring services in the task's own stack. The result is empty if the name
         is unknown.
         """
-        return self._find(name, self.networks) or self._find_qualified(name)
-
-    def _find(self, name: bytes, networks: Iterable[DnsTable]) -> Sequence[DnsEntry]:
-        others: Sequence[DnsEntry] = ()
-        for network in networks:
-            entries = network.find(name)
-            if not entries:
-                continue
-            if len(entries) == 1 and entries[0].stack == self.stack:
-                return entries
+        others = []
+        for entries in filter(None, self._matches(name)):
             if own := [entry for entry in entries if entry.stack == self.stack]:
                 return own
-            others = others or entries
-        return others
+            others.append(entries)
+        best = best_claim([entry.claim for entries in others for entry in entries])
+        return next(filter(None, ([entry for entry in entries if entry.claim == best] for entries in others)), ())
 
-    def _find_qualified(self, name: bytes) -> Sequence[DnsEntry]:
-        """Look up a name that is qualified with a network, such as `web.shop_default`."""
+    def _matches(self, name: bytes) -> Iterator[Sequence[DnsEntry]]:
+        """Yield each network's entries for a name, and then those for its reading as `NAME.NETWORK`."""
+        for network in self.networks:
+            yield network.find(name)
         for network in self.networks:
             if network.suffix and name.endswith(network.suffix):
-                return self._find(name[: -len(network.suffix)] + b"\0", (network,))
-        return ()
+                yield network.find(name[: -len(network.suffix)] + b"\0")
 
     def owner(self, address: bytes) -> bytes | None:
         """Return the DNS name for an IP address, for a task's reverse lookup: b"" if the address is on one of the task's
@@ -232,7 +228,7 @@ def _service_names(
     in both lists.
     """
     before = known.tasks if known else {}
-    is_same_service = known is not None and (known.service.name, known.service.stack) == (service.name, service.stack)
+    is_same_service = known is not None and known.service.identity == service.identity
     unused = dict(before) if is_same_service else {}
     tasks, added = {}, []
     for member in service.members:
@@ -255,16 +251,19 @@ def _entries(names: _ServiceNames, wanted: Set[bytes]) -> dict[bytes, DnsEntry]:
     """
     service, tasks = names.service, names.tasks.values()
     entries = {task.target.name: task.entry for task in tasks if task.target.name in wanted}
-    by_hostname: dict[bytes, list[DnsEntry]] = {}
+    by_hostname: dict[bytes, list[_TaskNames]] = {}
     for task in tasks:
         if task.hostname in wanted:
-            by_hostname.setdefault(task.hostname, []).append(task.entry)
-    entries |= {name: _combined(service, own) for name, own in by_hostname.items()}
+            by_hostname.setdefault(task.hostname, []).append(task)
+    for hostname, own in by_hostname.items():
+        claim = claim_to(service, own[0].member.hostname)
+        entries[hostname] = _combined(service, [task.entry for task in own])._replace(claim=claim)
     ready = _combined(service, [task.entry for task in tasks if task.member.balanced])
     found = _entry(service, names.virtual, SERVICE_TTL_SECONDS) if names.virtual.addresses else ready
-    for name in (*service.aliases, service.name):
-        entries[_wire_name_or_empty(f"tasks.{name}")] = ready
-        entries[_wire_name_or_empty(name)] = found
+    claims = {name: claim_to(service, name) for name in (*service.aliases, service.name)}
+    for name, claim in sorted(claims.items(), key=lambda item: item[1], reverse=True):
+        entries[_wire_name_or_empty(f"tasks.{name}")] = ready._replace(claim=claim)
+        entries[_wire_name_or_empty(name)] = found._replace(claim=claim)
     return entries
 
 

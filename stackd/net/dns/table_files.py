@@ -1,6 +1,7 @@
 """The DNS tables on disk, one file per network, for the fallback server that runs while the daemon is down.
 
-Each line has a dot and the stack, comma-separated addresses ("-" for none), and the names that resolve to them.
+Each line has a dot and the stack, comma-separated addresses ("-" for none), a name that resolves to them, and the
+service's claim to that name. The first line has only a dot and the network's name.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from urllib.parse import quote
 
 from stackd.base.ids import NetworkId, ServiceId
 from stackd.net.desired_state import NetworkMember, NetworkService
+from stackd.net.dns.precedence import FULL_NAME, Claim, claim_to, format_claim
 from stackd.net.dns.table import DnsTable
 from stackd.util.files import write_atomic
 
@@ -51,7 +53,7 @@ class DnsTableFiles:
         try:
             if text := "".join(one.text for one in texts.values()):
                 self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-                write_atomic(path, text.encode())
+                write_atomic(path, f". {table.name.lower() or '-'}\n{text}".encode())
             else:
                 path.unlink(missing_ok=True)
         except OSError as error:
@@ -66,18 +68,24 @@ def _service_text(service: NetworkService, known: _ServiceText | None) -> _Servi
     """
     if known is not None and known.service is service:
         return known
-    before = known.task_lines if known and (known.service.name, known.service.stack) == (service.name, service.stack) else {}
+    before = known.task_lines if known and known.service.identity == service.identity else {}
     task_lines = {member: before.get(member) or _task_line(service, member) for member in service.members}
     ready = [member.v4 for member in service.members if member.balanced]
-    names = (*service.aliases, service.name)
-    own = _line(service.stack, [service.v4] if service.v4 or service.v6 else ready, *names)
-    own += _line(service.stack, ready, *(f"tasks.{name}" for name in names))
+    own = "".join(
+        _line(service.stack, addresses, prefix + name, claim_to(service, name))
+        for prefix, addresses in (("", [service.v4] if service.v4 or service.v6 else ready), ("tasks.", ready))
+        for name in dict.fromkeys((*service.aliases, service.name))
+    )
     return _ServiceText(service, own + "".join(task_lines.values()), task_lines)
 
 
 def _task_line(service: NetworkService, member: NetworkMember) -> str:
-    return _line(service.stack, [member.v4], service.task_name(member), member.hostname or member.task_id[:12])
+    own = _line(service.stack, [member.v4], service.task_name(member), (FULL_NAME, ()))
+    return own + _line(service.stack, [member.v4], member.hostname or member.task_id[:12], claim_to(service, member.hostname))
 
 
-def _line(stack: str, addresses: list[str], *names: str) -> str:
-    return f".{stack} {','.join(filter(None, addresses)) or '-'} {' '.join(names).lower()}\n"
+def _line(stack: str, addresses: list[str], name: str, claim: Claim) -> str:
+    """Return one line of a table file. The name is quoted, so that a space or a line break in it adds no other name."""
+    return (
+        f".{stack} {','.join(filter(None, addresses)) or '-'} {quote(name.lower().removesuffix('.'))} {format_claim(claim)}\n"
+    )

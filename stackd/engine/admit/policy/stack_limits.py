@@ -109,6 +109,14 @@ class _ServiceCheck:
             for name in sorted(names_of(view, service).difference(*(names_of(view, one) for one in earlier))):
                 if (kind, name) in self._wanted_by_others:
                     yield f'provide the {kind} "{name}", which other stacks refer to', "choose another name", key
+        for name in sorted(_task_names(view, service).difference(*(_task_names(view, one) for one in earlier))):
+            if name.removeprefix("tasks.").partition(".")[0] in self._full_names_of_others:
+                yield f'answer to "{name}", which is the name of another stack\'s service', "choose another name", "networks"
+
+    @cached_property
+    def _full_names_of_others(self) -> set[str]:
+        """Return the names that no alias may have. stackd's resolver would ignore such an alias, but Docker's would not."""
+        return {one.name.lower() for one in self._access.other_services if one.stack not in ("", one.name)}
 
     def _is_held(self, use: Use) -> bool:
         """Return True if the user's stacks already used this object before the command. That does not count for a host name
@@ -172,6 +180,13 @@ class _ServiceCheck:
         uses = [use for one in others for use in uses_of(view, one) if (one.stack, use.kind, use.name) not in provided]
         uses += (use for middleware in cluster_middlewares(view).values() for use in middleware_uses(middleware))
         return {(use.kind, use.name) for use in uses}
+
+
+def _task_names(view: View, service: Service) -> set[str]:
+    """Return the aliases of a service and the host name of its tasks."""
+    if (row := view.specs.get(service.spec)) is None:
+        return set()
+    return {name.lower() for one in row.spec.networks for name in (*one.aliases, row.spec.container.hostname)}
 
 
 def _paths(view: View, service: Service, host: str) -> set[str]:

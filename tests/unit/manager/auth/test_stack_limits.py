@@ -387,3 +387,11 @@ def test_limited_user_cannot_set_a_backup_command_that_could_run_in_another_stac
         assert await scene.apply(shop("blog_data", "other")) == LIMITED
 
     in_scene(scenario)
+
+
+@pytest.mark.parametrize(("alias", "code"), [("blog_web", LIMITED), ("tasks.BLOG_web", LIMITED), ("blog", "")])
+def test_limited_user_cannot_take_the_full_name_of_another_stacks_service_as_an_alias(alias: str, code: str) -> None:
+    async def scenario(scene: Scene) -> None:
+        assert await scene.apply(a_stack("shop-pr-1", networks={"default": {"aliases": [alias]}})) == code
+
+    in_scene(scenario)

@@ -111,7 +111,13 @@ def test_standby_dns_server_imports_no_additional_python_modules() -> None:
     program = f"import __future__, sys, socket; sys.path.insert(0, {root!r}); known = set(sys.modules)\n"
     program += "import stackd.net.dns.fallback; print(*sorted(set(sys.modules) - known))"
     done = subprocess.run([sys.executable, "-I", "-S", "-c", program], capture_output=True, text=True, check=True)
-    assert done.stdout.split() == ["stackd", "stackd.net", "stackd.net.dns", "stackd.net.dns.fallback"]
+    assert done.stdout.split() == [
+        "stackd",
+        "stackd.net",
+        "stackd.net.dns",
+        "stackd.net.dns.fallback",
+        "stackd.net.dns.precedence",
+    ]
 
 
 def test_dns_records_file_is_rewritten_only_on_changes_and_deleted_with_the_last_service(tmp_path: Path) -> None:
@@ -127,7 +133,7 @@ def test_dns_records_file_is_rewritten_only_on_changes_and_deleted_with_the_last
     assert file.read_text() == ""
     table.put(a_service("shop", "web", "10.0.0.3"))
     files.save(front, table)
-    assert file.read_text().startswith(".shop 10.0.0.3 web shop_web\n")
+    assert "\n.shop 10.0.0.3 shop_web " in file.read_text()
     table.remove(a_service("shop", "web").id)
     files.save(front, table)
     assert not file.exists()
