@@ -172,6 +172,25 @@ class RefusalView(View, frozen=True, kw_only=True):
     at: str | None
 
 
+class OutcomeView(View, frozen=True, kw_only=True):
+    """How far a service is with its latest change.
+
+    - `state`: waiting | rolling | paused | converged | failed.
+    - `cause`: for a failure, frozen | update-failed | not-restarted | rejected | deadline | no-node | dependency. `message`
+      describes it.
+    - `rollback`: the description of the completed rollback that has restored the present version, or "".
+    - `has_deadline`: the change will get a result without anybody's decision.
+    - `crashes`: the number of failed tasks of this version, until it has converged.
+    """
+
+    state: str
+    cause: str = ""
+    message: str = ""
+    rollback: str = ""
+    has_deadline: bool = True
+    crashes: int = 0
+
+
 class ServiceView(View, frozen=True, kw_only=True):
     """A service.
 
@@ -184,6 +203,7 @@ class ServiceView(View, frozen=True, kw_only=True):
     - `runs`: set for a job that runs on a schedule or by hand, and for a one-off command.
     - `removing`: the service was removed, and its tasks have yet to stop. A new service may already have its name.
     - `waits_for`: the dependencies that keep the service from starting, or its new version from rolling out.
+    - `outcome`: None for a removed service, and until all managers are upgraded to a version that stores it.
     """
 
     id: str
@@ -216,6 +236,7 @@ class ServiceView(View, frozen=True, kw_only=True):
     removing: bool = False
     runs: RunsView | None = None
     waits_for: tuple[str, ...] = ()
+    outcome: OutcomeView | None = None
 
 
 class WarningView(View, frozen=True, kw_only=True):

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 from greenlet import getcurrent, greenlet
 
-from stackd.api.control.service import WATCH, ListRequest
+from stackd.api.control.service import WATCH
 from stackd.cli import main
 from stackd.cli.core.invocation import Invocation
 from stackd.simulation.loop import VirtualClock
@@ -50,7 +50,7 @@ _TIME = SimpleNamespace(
 REPLACEMENTS = {
     "stackd.cli.wait.poll.time": _TIME,
     "stackd.cli.core.reconnect.time": _TIME,
-    "stackd.cli.wait.progress._watch_once": lambda client, names, *_: client.stream(WATCH, ListRequest(names=names)),
+    "stackd.cli.wait.progress._watch_once": lambda client, request, _: client.stream(WATCH, request),
 }
 """The command's clock, and the thread that enforces `--timeout`."""
 

@@ -161,7 +161,7 @@ class Revisions(Message, frozen=True, kw_only=True):
 class ListRequest(Message, frozen=True, kw_only=True):
     """Request to list services or tasks, filtered by `stack`, `service` and, for tasks, `node` (name or ID); "" matches all.
     `history` includes finished tasks. A non-empty `names` selects only those services, if they exist; an older manager ignores
-    it and lists all.
+    it and lists all. `revisions` asks for the results of these deployments along with the services.
     """
 
     stack: str = ""
@@ -169,6 +169,7 @@ class ListRequest(Message, frozen=True, kw_only=True):
     history: bool = True
     node: str = ""
     names: tuple[str, ...] = ()
+    revisions: tuple[str, ...] = ()
 
 
 class Stacks(Message, frozen=True, kw_only=True):
@@ -177,11 +178,12 @@ class Stacks(Message, frozen=True, kw_only=True):
 
 class Services(Message, frozen=True, kw_only=True):
     """A list of services. `index` is the version of the cluster state that it was read from; the `Watch` RPC sends a new list
-    when that changes.
+    when that changes. `results` has the result of each requested revision, by ID, if the cluster stores outcomes.
     """
 
     items: tuple[ServiceView, ...]
     index: int = 0
+    results: dict[str, str] = msgspec.field(default_factory=dict)
 
 
 class Tasks(Message, frozen=True, kw_only=True):

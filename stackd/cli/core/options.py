@@ -142,13 +142,22 @@ def local_host_option(command: Decorated) -> Decorated:
     )(command)
 
 
+class DefaultTimeout(int):
+    """A `--timeout` that the user didn't give. It yields to the progress deadlines of a deployment."""
+
+
+def _mark_default(context: click.Context, parameter: click.Parameter, value: int) -> int:
+    return DefaultTimeout(value) if context.get_parameter_source("timeout") is click.core.ParameterSource.DEFAULT else value
+
+
 def timeout_option(command: Decorated) -> Decorated:
     """Add `--timeout` to a command that waits for a rollout."""
     return click.option(
         "--timeout",
         type=DURATION,
         default=DEFAULT_WAIT,
-        show_default=True,
+        show_default=f"a deployment's progress deadline, otherwise {DEFAULT_WAIT}",
+        callback=_mark_default,
         help="Maximum time to wait (0 for no limit). On timeout, exits with 4 and the rollout continues.",
     )(command)
 

@@ -7,24 +7,34 @@ so.
 from __future__ import annotations
 
 import queue
-import re
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import closing
+from types import MappingProxyType
 from typing import Protocol
 
 import click
 
-from stackd.api.control.service import EVENTS, WATCH, EventsRequest, ListRequest, Services
+from stackd.api.control.service import EVENTS, HISTORY, WATCH, EventsRequest, HistoryRequest, ListRequest, Services
 from stackd.base.control_characters import escape_controls
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import RolledBack, RolloutFailed, RolloutTimedOut, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.core.options import DefaultTimeout
 from stackd.cli.core.output import raw_stream
 from stackd.cli.core.reconnect import stream_with_reconnect
-from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, Verdict, latest_change, outcome, progress_lines, verdicts
+from stackd.cli.wait.results import command_result, verdicts, will_end
+from stackd.cli.wait.verdict import (
+    RolloutExpectation,
+    RolloutResult,
+    Verdict,
+    canary_phases,
+    describe_result,
+    latest_change,
+    progress_lines,
+)
 
 READER_SECONDS = 2.0
 """Maximum time to wait for the thread that reads rollout updates after closing its stream. It normally exits within
@@ -41,15 +51,17 @@ AUDIT_EVENT_LIMIT = 1000
 
 COUNTS_SECONDS = 15.0
 
-_CANARY_COUNTS = re.compile(r"(?<=canary )[\d:]+(?= of )|; new: \d+ of \d+ requests failed, old: \d+ of \d+")
+_NO_PHASES: Mapping[str, str] = MappingProxyType({})
 
 _FOLLOW_UP_HINT = "the rollout continues; run `stackd status` to check its progress"
 
 
 class ProgressDisplay(Protocol):
-    """A progress display. Each call to `show` passes the current lines of all services, by service name."""
+    """A progress display. Each call to `show` passes the current lines of all services, by service name. A line with an entry
+    in `phases` has running counts, and is news only when that entry changes.
+    """
 
-    def show(self, lines: Mapping[str, str]) -> None: ...
+    def show(self, lines: Mapping[str, str], phases: Mapping[str, str] = _NO_PHASES) -> None: ...
     def close(self) -> None: ...
 
 
@@ -60,16 +72,15 @@ class PlainProgress:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._shown: dict[str, tuple[str, float]] = {}
+        self._shown: dict[str, tuple[str, str, float]] = {}
 
-    def show(self, lines: Mapping[str, str]) -> None:
+    def show(self, lines: Mapping[str, str], phases: Mapping[str, str] = _NO_PHASES) -> None:
         now = self._clock()
         for service, line in lines.items():
-            shown, at = self._shown.get(service, ("", now))
-            is_news = _CANARY_COUNTS.sub("", shown) != _CANARY_COUNTS.sub("", line)
-            if is_news or (shown != line and now - at >= COUNTS_SECONDS):
+            shown, phase, at = self._shown.get(service, ("", "", now))
+            if shown != line and (phases.get(service) != phase or now - at >= COUNTS_SECONDS):
                 click.echo(line, err=True)
-                self._shown[service] = line, now
+                self._shown[service] = line, phases.get(service, ""), now
 
     def close(self) -> None:
         pass
@@ -78,7 +89,7 @@ class PlainProgress:
 class NullProgress:
     """Progress display that prints nothing, for quiet mode or when another process shows the progress."""
 
-    def show(self, lines: Mapping[str, str]) -> None:
+    def show(self, lines: Mapping[str, str], phases: Mapping[str, str] = _NO_PHASES) -> None:
         pass
 
     def close(self) -> None:
@@ -96,7 +107,7 @@ class LiveProgress:
         self._live = Live(console=console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
         self._live.start()
 
-    def show(self, lines: Mapping[str, str]) -> None:
+    def show(self, lines: Mapping[str, str], phases: Mapping[str, str] = _NO_PHASES) -> None:
         from rich.console import Group
         from rich.text import Text
 
@@ -113,53 +124,80 @@ def create_display(invocation: Invocation) -> ProgressDisplay:
     return LiveProgress() if invocation.live else PlainProgress()
 
 
+class _TimeLimit:
+    """The time (`time.monotonic`) at which a wait times out, or None. The default timeout doesn't run while the cluster's
+    progress deadlines limit the wait.
+    """
+
+    def __init__(self, timeout: Duration) -> None:
+        self._timeout = timeout
+        self.is_fixed = not isinstance(timeout, DefaultTimeout)
+        self.at = self._from_now()
+
+    def suspend_if(self, is_limited: bool) -> None:
+        if not self.is_fixed:
+            self.at = None if is_limited else self.at or self._from_now()
+
+    def _from_now(self) -> float | None:
+        return time.monotonic() + self._timeout / SECOND if self._timeout else None
+
+
 def wait_for(client: Daemon, display: ProgressDisplay, expectation: RolloutExpectation, timeout: Duration) -> None:
     """Wait until the expected services converge, showing their progress. `display` is always closed.
 
     Raises RolloutFailed, RolledBack, Superseded, RolloutTimedOut (a `timeout` of 0 means no limit), or Unavailable if the
     connection to the daemon is lost.
     """
+    request = ListRequest(names=(*expectation.services, *expectation.gone), revisions=expectation.revisions)
+    limit = _TimeLimit(timeout)
     try:
-        with closing(_snapshots(client, (*expectation.services, *expectation.gone), timeout)) as snapshots:
-            results = _follow(snapshots, expectation, display)
+        with closing(_snapshots(client, request, limit)) as snapshots:
+            result, evaluated = _follow(snapshots, expectation, display, limit)
     except KeyboardInterrupt:
         display.close()
         click.echo(f"interrupted: {_FOLLOW_UP_HINT}", err=True)
         raise
     finally:
         display.close()
-    _raise_unless_converged(results)
-    if superseded := [verdict for verdict in results if verdict.result is RolloutResult.SUPERSEDED]:
-        raise Superseded(
-            "rollout.superseded",
-            _describe_superseding_changes(client, superseded),
-            hint="run `stackd events --audit` to see who made the change",
-        )
+    if result is not RolloutResult.CONVERGED:
+        raise _error_of(client, expectation, result, evaluated)
 
 
-def _follow(snapshots: Iterable[Services], expectation: RolloutExpectation, display: ProgressDisplay) -> tuple[Verdict, ...]:
-    results: tuple[Verdict, ...] = ()
+def _follow(
+    snapshots: Iterable[Services], expectation: RolloutExpectation, display: ProgressDisplay, limit: _TimeLimit
+) -> tuple[RolloutResult, tuple[Verdict, ...]]:
+    evaluated: tuple[Verdict, ...] = ()
     try:
         for snapshot in snapshots:
-            results = verdicts(snapshot.items, expectation)
-            display.show(progress_lines(results, snapshot.items))
-            if outcome(results) is not RolloutResult.WAITING:
-                return results
+            evaluated = verdicts(snapshot.items, expectation)
+            display.show(progress_lines(evaluated, snapshot.items), canary_phases(snapshot.items))
+            if (result := command_result(snapshot, expectation)) is not RolloutResult.WAITING:
+                return result, evaluated
+            limit.suspend_if(will_end(snapshot, expectation))
     except RolloutTimedOut as error:
-        error.message += "".join(f"; {_format_reason(one)}" for one in results if one.result is RolloutResult.WAITING)
+        error.message += "".join(f"; {_format_reason(one)}" for one in evaluated if one.result is RolloutResult.WAITING)
         raise
     raise Unavailable("cli.watch.ended", "the daemon closed the connection", hint=_FOLLOW_UP_HINT)
 
 
-def _raise_unless_converged(results: tuple[Verdict, ...]) -> None:
-    for standing, kind, code in (
-        (RolloutResult.FAILED, RolloutFailed, "rollout.failed"),
-        (RolloutResult.ROLLED_BACK, RolledBack, "rollout.rolled_back"),
-    ):
-        ended = sorted((one for one in results if one.result is standing), key=lambda one: one.problem is None)
-        if ended:
-            sentences = "; ".join(f"{_format_reason(one)}{_last_log_line(one)}" for one in ended)
-            raise kind(code, sentences, hint=_next_step(ended[0]))
+def _error_of(
+    client: Daemon, expectation: RolloutExpectation, result: RolloutResult, evaluated: tuple[Verdict, ...]
+) -> StackdError:
+    """Describe a result other than convergence by the services that have it, or from the history if they have moved on."""
+    ended = sorted((one for one in evaluated if one.result is result), key=lambda one: one.problem is None)
+    if not ended:
+        ours = [one for one in client.call(HISTORY, HistoryRequest()).items if one.id in expectation.revisions]
+        message = "; ".join(describe_result(one) for one in ours if one.result != "converged")
+        hint = "run `stackd history` to see the result of each deployment"
+    elif result is RolloutResult.SUPERSEDED:
+        message, hint = _describe_superseding_changes(client, ended), "run `stackd events --audit` to see who made the change"
+    else:
+        message, hint = "; ".join(f"{_format_reason(one)}{_last_log_line(one)}" for one in ended), _next_step(ended[0])
+    if result is RolloutResult.SUPERSEDED:
+        return Superseded("rollout.superseded", message, hint=hint)
+    if result is RolloutResult.ROLLED_BACK:
+        return RolledBack("rollout.rolled_back", message, hint=hint)
+    return RolloutFailed("rollout.failed", message, hint=hint)
 
 
 def _describe_superseding_changes(client: Daemon, superseded: list[Verdict]) -> str:
@@ -187,23 +225,22 @@ def _last_log_line(verdict: Verdict) -> str:
     return f' (its log ends with "{lines[-1]}")' if lines else ""
 
 
-def _snapshots(client: Daemon, names: tuple[str, ...], timeout: Duration) -> Generator[Services]:
+def _snapshots(client: Daemon, request: ListRequest, limit: _TimeLimit) -> Generator[Services]:
     """Stream the status of the named services as it changes, until the timeout, reconnecting to the daemon as needed.
 
     A rollout survives daemon restarts and leader changes, and each message has the full status of all these services, so a
     reconnect loses nothing.
     """
-    deadline = time.monotonic() + timeout / SECOND if timeout else None
-    return stream_with_reconnect(lambda: _watch_once(client, names, deadline), deadline=deadline)
+    return stream_with_reconnect(lambda: _watch_once(client, request, limit), deadline=limit.at if limit.is_fixed else None)
 
 
-def _watch_once(client: Daemon, names: tuple[str, ...], deadline: float | None) -> Generator[Services]:
+def _watch_once(client: Daemon, request: ListRequest, limit: _TimeLimit) -> Generator[Services]:
     """Stream status snapshots of the watched services over one connection to the daemon.
 
     A separate thread reads the stream, so that the timeout works while the daemon is silent and Ctrl-C never interrupts gRPC's
     own code. The thread is joined when the generator finishes.
     """
-    stream = client.stream(WATCH, ListRequest(names=names))
+    stream = client.stream(WATCH, request)
     inbox: queue.SimpleQueue[Services | StackdError | None] = queue.SimpleQueue()
 
     def read() -> None:
@@ -217,21 +254,19 @@ def _watch_once(client: Daemon, names: tuple[str, ...], deadline: float | None) 
     reader = threading.Thread(target=read, name="watch", daemon=True)
     reader.start()
     try:
-        yield from _read_until_deadline(inbox, deadline)
+        yield from _read_until_deadline(inbox, limit)
     finally:
         stream.close()
         reader.join(READER_SECONDS)
 
 
-def _read_until_deadline(
-    inbox: queue.SimpleQueue[Services | StackdError | None], deadline: float | None
-) -> Generator[Services]:
+def _read_until_deadline(inbox: queue.SimpleQueue[Services | StackdError | None], limit: _TimeLimit) -> Generator[Services]:
     while True:
-        left = MAX_BLOCK_SECONDS if deadline is None else deadline - time.monotonic()
+        left = MAX_BLOCK_SECONDS if limit.at is None else limit.at - time.monotonic()
         try:
             item = inbox.get(timeout=min(max(0.0, left), MAX_BLOCK_SECONDS))
         except queue.Empty:
-            if left > MAX_BLOCK_SECONDS or deadline is None:
+            if left > MAX_BLOCK_SECONDS or limit.at is None:
                 continue
             raise RolloutTimedOut("cli.wait.timeout", "timed out waiting for convergence", hint=_FOLLOW_UP_HINT) from None
         if isinstance(item, StackdError):

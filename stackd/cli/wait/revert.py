@@ -9,6 +9,7 @@ from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.cli.core.errors import RolledBack
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until
+from stackd.cli.wait.verdict import describe_result
 
 REVERT_SECONDS = 3.0
 """Maximum time to wait for a failed deployment to be reverted to the previous version, if there is one."""
@@ -40,4 +41,4 @@ def _find_revert(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> Rol
     if failed.source:
         summary = f"source {failed.source} was reverted to {revert.commit[:_COMMIT]}"
     hint = "run `stackd history` to see both revisions, then deploy a fixed version"
-    return RolledBack("rollout.rolled_back", f"{summary}: {failed.message}", hint=hint)
+    return RolledBack("rollout.rolled_back", f"{summary}: {describe_result(failed)}", hint=hint)

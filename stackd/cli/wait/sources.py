@@ -51,15 +51,21 @@ def _expectation(
 ) -> RolloutExpectation:
     """Return the service rollouts to wait for after a git sync. If a commit has already failed, tasks that a node rejected
     before the sync also count as failures.
+
+    A commit that had ended before is judged by what its services do now: they may have failed since, or be recovering.
     """
     owned = {stack.name for stack in status.stacks if stack.source and source in ("", stack.source)}
     submissions = {one.name: one.spec_version for one in services if one.stack in owned and not one.removing}
-    has_failed = any(one.state == "failed" for one in _selected(status, source))
+    states = {one.revision: one.state for one in _selected(status, source) if one.revision}
+    is_resumed = any(one.outcome and one.outcome.state == "rolling" for one in earlier if one.name in submissions)
+    has_failed = "failed" in states.values()
+    reports_revisions = not {"rolling", "rolled_back"}.isdisjoint(states.values()) or (has_failed and not is_resumed)
     return RolloutExpectation(
         services=tuple(submissions),
         earlier_rollouts=rollouts_of(earlier),
         earlier_refusals={} if has_failed else refusals_of(earlier),
         submissions=submissions,
+        revisions=tuple(states) if reports_revisions else (),
     )
 
 

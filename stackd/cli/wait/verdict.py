@@ -1,14 +1,12 @@
-"""Determines the result of a rollout from service snapshots. No I/O.
-
-A rollout that was paused or rolled back never counts as a success, even if its tasks are running.
-"""
+"""What a command waits for, and the progress line of each service. No I/O."""
 
 from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
+from stackd.api.control.revisions import RevisionView
 from stackd.api.views import EventView, ProblemView, ServiceView
 from stackd.base.formatting import describe_principal
 
@@ -34,6 +32,9 @@ class RolloutExpectation:
     for the result of the new change. `earlier_refusals` does the same for tasks that a node rejected. `rollback` is True if the
     command requested a rollback. `submissions` has the `spec_version` that the change gave each service; a higher version means
     that another change superseded it.
+
+    `revisions` has the IDs of the deployments whose stored results decide. Without any, the services' outcomes do.
+    `fails_fast` ends the wait when a service keeps crashing.
     """
 
     services: tuple[str, ...]
@@ -42,6 +43,8 @@ class RolloutExpectation:
     rollback: bool = False
     earlier_refusals: Mapping[str, str | None] = field(default_factory=dict)
     submissions: Mapping[str, int] = field(default_factory=dict)
+    revisions: tuple[str, ...] = ()
+    fails_fast: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,59 +71,6 @@ def refusals_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
     return {service.name: service.refused.at for service in services if service.refused}
 
 
-def verdicts(services: Iterable[ServiceView], expectation: RolloutExpectation) -> tuple[Verdict, ...]:
-    """Return the current rollout result of each service that the command waits for, in the order of `expectation`."""
-    present = {service.name: service for service in services}
-    waited = [
-        _with_problem(_evaluate_service(name, present.get(name), expectation), present.get(name))
-        for name in expectation.services
-    ]
-    leaving = [_evaluate_removal(name, present.get(name)) for name in expectation.gone]
-    return (*_with_failed_dependents(waited, present), *leaving)
-
-
-def _with_failed_dependents(evaluated: list[Verdict], services: Mapping[str, ServiceView]) -> list[Verdict]:
-    """Mark a service's rollout as failed if it depends, directly or indirectly, on a service that has failed. Otherwise the
-    command would wait for it until the timeout.
-    """
-    by_name = {verdict.name: verdict for verdict in evaluated}
-    dependents: dict[str, list[str]] = {}
-    for service in services.values():
-        for name in service.waits_for:
-            dependents.setdefault(name, []).append(service.name)
-    failed = [verdict.name for verdict in evaluated if verdict.result is RolloutResult.FAILED]
-    for name in failed:  # the list grows
-        for dependent in filter(None, map(by_name.get, dependents.get(name, ()))):
-            if dependent.result is RolloutResult.WAITING:
-                by_name[dependent.name] = Verdict(dependent.name, RolloutResult.FAILED, f"waits for {name}, which has failed")
-                failed.append(dependent.name)
-    return list(by_name.values())
-
-
-def outcome(evaluated: Iterable[Verdict]) -> RolloutResult:
-    """Combine the services' rollout results into one: WAITING while any service is waiting, otherwise the worst result."""
-    results = {verdict.result for verdict in evaluated}
-    for standing in (RolloutResult.WAITING, RolloutResult.FAILED, RolloutResult.ROLLED_BACK, RolloutResult.SUPERSEDED):
-        if standing in results:
-            return standing
-    return RolloutResult.CONVERGED
-
-
-def _with_problem(verdict: Verdict, service: ServiceView | None) -> Verdict:
-    return replace(verdict, problem=service.problem if service else None)
-
-
-def _evaluate_removal(name: str, service: ServiceView | None) -> Verdict:
-    if service is None:
-        return Verdict(name, RolloutResult.CONVERGED, "removed")
-    return Verdict(name, RolloutResult.WAITING, "being removed")
-
-
-_NOT_YET = RolloutResult.WAITING, "not created yet"
-_REMOVED = RolloutResult.SUPERSEDED, "removed during the rollout"
-_CHANGED = RolloutResult.SUPERSEDED, "changed again before it converged"
-
-
 def latest_change(name: str, events: Iterable[EventView]) -> str:
     """Describe the latest change to a service and who made it, from audit `events` in order. Return "" if there is no such
     event.
@@ -129,51 +79,30 @@ def latest_change(name: str, events: Iterable[EventView]) -> str:
     return f"by {describe_principal(ours[-1].principal)}: {ours[-1].message}" if ours else ""
 
 
-def _evaluate_service(name: str, service: ServiceView | None, expectation: RolloutExpectation) -> Verdict:
-    submission = expectation.submissions.get(name)
-    if service is None:
-        return Verdict(name, *(_NOT_YET if submission is None else _REMOVED))
-    if submission is not None and service.spec_version > submission:
-        return Verdict(name, *_CHANGED)
-    if service.frozen:
-        return Verdict(name, RolloutResult.FAILED, f"frozen: {service.frozen}")
-    if (ended := _evaluate_rollout(service, expectation)) is not None:
-        return ended
-    if service.converged:
-        return Verdict(name, RolloutResult.CONVERGED, _canary_result(service, expectation))
-    if service.health == "failed":
-        return Verdict(name, RolloutResult.FAILED, service.message or "failed")
-    if service.refused and service.refused.at != expectation.earlier_refusals.get(name):
-        return Verdict(name, RolloutResult.FAILED, service.refused.reason)
-    if service.problem is not None and service.problem.kind == "canary":
-        return Verdict(name, RolloutResult.WAITING, f"{service.message}\n  {service.problem.why}\n  {service.problem.next}")
-    return Verdict(name, RolloutResult.WAITING, service.message)
-
-
-def _canary_result(service: ServiceView, expectation: RolloutExpectation) -> str:
-    """Return the result of the canary test in the update that the command waits for, or "" if the update had no canary."""
+def converged_verdict(service: ServiceView, expectation: RolloutExpectation) -> Verdict:
+    """Describe a converged service, with the result of its canary if the awaited update had one."""
     rollout = service.rollout
     if rollout is None or rollout.canary is None or expectation.earlier_rollouts.get(service.name) == rollout.started_at:
-        return ""
-    return rollout.canary.result
+        return Verdict(service.name, RolloutResult.CONVERGED)
+    return Verdict(service.name, RolloutResult.CONVERGED, rollout.canary.result)
 
 
-def _evaluate_rollout(service: ServiceView, expectation: RolloutExpectation) -> Verdict | None:
-    """Return a failure result if the service's rolling update is paused, or if it was rolled back unexpectedly. Return None if
-    the update is still running or succeeded, or if the rollback was requested or predates the change that the CLI is waiting
-    for.
-    """
-    rollout = service.rollout
-    if rollout is None:
-        return None
-    if rollout.state in ("paused", "rollback_paused"):
-        return Verdict(service.name, RolloutResult.FAILED, rollout.message or "the rollout is paused")
-    if rollout.state != "rollback_completed" or expectation.rollback:
-        return None
-    if expectation.earlier_rollouts.get(service.name) == rollout.started_at:
-        return None
-    # The result is final whether or not the previous spec is healthy, so there is no reason to keep waiting.
-    return Verdict(service.name, RolloutResult.ROLLED_BACK, rollout.message or "rolled back to the previous spec")
+def waiting_verdict(service: ServiceView) -> Verdict:
+    """Describe a service that has no result yet, with instructions if its canary waits for a decision."""
+    if (problem := service.problem) is not None and problem.kind == "canary":
+        return Verdict(service.name, RolloutResult.WAITING, f"{service.message}\n  {problem.why}\n  {problem.next}")
+    return Verdict(service.name, RolloutResult.WAITING, service.message)
+
+
+def canary_phases(services: Iterable[ServiceView]) -> dict[str, str]:
+    """Return the phase of each service whose progress line changes with every request, by name."""
+    return {service.name: phase for service in services if (phase := _canary_phase(service))}
+
+
+def _canary_phase(service: ServiceView) -> str:
+    """Return the phase of a canary whose time and request counts are the service's message, or ""."""
+    canary = service.rollout.canary if service.rollout and service.health == "progressing" else None
+    return canary.phase if canary is not None and canary.phase in ("observing", "waiting") else ""
 
 
 def progress_lines(evaluated: Iterable[Verdict], services: Iterable[ServiceView]) -> dict[str, str]:
@@ -210,8 +139,14 @@ def _bar(service: ServiceView) -> str:
 def _state_text(verdict: Verdict, service: ServiceView) -> str:
     if verdict.result is RolloutResult.WAITING:
         state = service.rollout.state.replace("_", " ") if service.rollout and not service.rollout.completed_at else ""
-        if verdict.reason.startswith("canary "):
+        if _canary_phase(service):
             return verdict.reason
         return "  ".join(filter(None, (state, verdict.reason)))
     word = verdict.result.value.replace("-", " ")
     return f"{word}: {verdict.reason}" if verdict.reason else word
+
+
+def describe_result(revision: RevisionView) -> str:
+    """Return the stored explanation of a revision's result, with the last log line of a task that failed."""
+    lines = next((one.last_lines for one in revision.evidence if one.last_lines), ())
+    return f'{revision.message} (its log ends with "{lines[-1]}")' if lines else revision.message

@@ -136,6 +136,13 @@ def failures_of(view: View, revision: Revision) -> list[tuple[Service, Cause]]:
     return [(service, cause) for service, cause in pairs if service is not None and cause is not None]
 
 
+def has_rolled_back_service(view: View, revision: Revision) -> bool:
+    """Return True if a revision was rolled back, or one of its services was while the failure of another gave the result."""
+    if revision.state is not RevisionState.FAILED:
+        return revision.state is RevisionState.ROLLED_BACK
+    return any(cause.kind is CauseKind.ROLLED_BACK for _, cause in failures_of(view, revision))
+
+
 def has_converged_now(view: View, revision: Revision) -> bool:
     """Return True if all services of a revision run as it defines them."""
     return revision_result(view, revision) == _CONVERGED

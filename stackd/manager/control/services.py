@@ -89,7 +89,7 @@ class ServiceHandlers:
             began = time()
             services = self._services(request)
             took = time() - began
-            if last is None or services.items != last.items:
+            if last is None or (services.items, services.results) != (last.items, last.results):
                 yield services
                 last = services
             await asyncio.sleep(watch_pause_seconds(took))
@@ -100,7 +100,9 @@ class ServiceHandlers:
 
     def _services(self, request: control.ListRequest) -> control.Services:
         items = tuple(map(self._show.service, self._select(request)))
-        return control.Services(items=items, index=self._writer.applied.index)
+        revisions = filter(None, map(self._view.revisions.get, request.revisions))
+        results: dict[str, str] = {row.id: row.state.value for row in revisions if row.has_outcomes}
+        return control.Services(items=items, index=self._writer.applied.index, results=results)
 
     def _select(self, request: control.ListRequest) -> list[Service]:
         if request.service:

@@ -5,16 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from stackd.api.views import CanaryView, PortView, RefusalView, RolloutView, ServiceView, rfc3339
+from stackd.api.views import CanaryView, OutcomeView, PortView, RefusalView, RolloutView, ServiceView, rfc3339
 from stackd.base.ids import SpecDigest
 from stackd.base.time import Instant
+from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
+from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.dependencies import startup_blockers
 from stackd.engine.slots.health import PROGRESSING, service_condition
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.update_order import update_blockers
+from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
@@ -79,6 +83,23 @@ def service_view(
         waits_for=_awaited_dependencies(view, service) if trouble else (),
         has_previous=service.previous is not None,
         runs=runs_view(view, service),
+        outcome=_outcome_view(view, service, live),
+    )
+
+
+def _outcome_view(view: View, service: Service, live: list[Task]) -> OutcomeView | None:
+    if service.id not in view.outcomes:
+        return None
+    outcome, canary = outcome_of(view, service), unfinished_canary(view, service)
+    awaits_decision = canary is not None and canary.phase is CanaryPhase.WAITING
+    own = (task for task in live if task.spec == service.submitted.spec and task.created_at >= outcome.since)
+    return OutcomeView(
+        state=outcome.state.value,
+        cause=outcome.cause.kind.value if outcome.cause else "",
+        message=outcome.cause.detail if outcome.cause else "",
+        rollback=outcome.rollback.detail if outcome.rollback else "",
+        has_deadline=bool(service.submitted.settings.update.progress_deadline_ns) and not awaits_decision,
+        crashes=0 if outcome.state is OutcomeState.CONVERGED else sum(task.failures for task in own),
     )
 
 

@@ -9,11 +9,13 @@ from msgspec.structs import replace
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import RaiseLevel, RemoveService, ScaleService
+from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveService, ScaleService
 from stackd.engine.check.outcomes import check_outcomes
 from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.state.model import Source
 from stackd.engine.state.outcomes import CauseKind, OutcomeState
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import SourceKind
 from stackd.spec.stack import (
     FailureAction,
     Healthcheck,
@@ -26,6 +28,7 @@ from stackd.spec.stack import (
 )
 from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_spec, after
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
+from tests.unit.engine.test_moved_sources import INFRA
 from tests.unit.engine.test_revision_results import states
 
 BRIEF = UpdateConfig(monitor_ns=3 * SECOND, progress_deadline_ns=20 * SECOND)
@@ -289,3 +292,15 @@ def test_upgrade_alone_reverts_nothing(story):
     cluster.new_leader()
     wait(cluster, 10)
     assert (states(cluster), cluster.images()) == (["converged", "failed"], ["v2"])
+
+
+def test_source_does_not_retry_a_rolled_back_service_whose_dependent_has_failed_the_commit():
+    cluster, careful = ToyCluster(), settings(update=replace(BRIEF, failure_action=FailureAction.ROLLBACK))
+    cluster.submit(
+        PutSource(source=Source(name="infra", kind=SourceKind.GIT, location="https://git.test/a"), principal=TEST_USER)
+    )
+    for image in ("v1", FLAPPING, FLAPPING):
+        services = ("db", a_spec(image), careful), ("web", a_spec(image), after("db"))
+        reply = cluster.deploy(*services, source="infra", principal=INFRA, label=image)
+        wait(cluster, 20)
+    assert (states(cluster), reply.changed) == (["converged", "failed"], False)

@@ -16,7 +16,8 @@ from stackd.api.control.service import WATCH, ListRequest
 from stackd.base.errors import StackdError
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.progress import PlainProgress
-from stackd.cli.wait.verdict import RolloutExpectation, progress_lines, verdicts
+from stackd.cli.wait.results import verdicts
+from stackd.cli.wait.verdict import RolloutExpectation, canary_phases, progress_lines
 
 
 class DaemonProgressPrinter:
@@ -66,6 +67,6 @@ class DaemonProgressPrinter:
         try:
             for snapshot in client.stream(WATCH, ListRequest()):
                 everything = RolloutExpectation(services=tuple(service.name for service in snapshot.items))
-                lines.show(progress_lines(verdicts(snapshot.items, everything), snapshot.items))
+                lines.show(progress_lines(verdicts(snapshot.items, everything), snapshot.items), canary_phases(snapshot.items))
         except StackdError:
             return  # the daemon is shutting down, and reports that itself

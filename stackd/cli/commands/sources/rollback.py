@@ -125,6 +125,7 @@ def rollback(
                 earlier_rollouts=rollouts_of(earlier),
                 earlier_refusals=refusals_of(earlier),
                 submissions=dict(zip(done.services, done.submissions, strict=True)),
+                revisions=(done.revision.id,) if done.changed else (),
             )
             wait_for(daemon, create_display(invocation), expectation, timeout)
     if invocation.as_json:

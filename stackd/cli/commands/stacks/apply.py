@@ -78,6 +78,7 @@ from stackd.spec.key_positions import key_positions
     default="keep",
     help="Keep a failed deployment (default), or revert each stack to its last successfully deployed version.",
 )
+@click.option("--fail-fast", is_flag=True, help="Exit with 5 at a service's third crash. The deployment continues.")
 @preview_option
 @resolve_option
 @click.option("--yes", is_flag=True, help="Don't ask for confirmation of removals and takeovers (required in scripts).")
@@ -92,6 +93,7 @@ def apply(
     build: bool,
     in_place: bool,
     on_failure: str,
+    fail_fast: bool,
     preview: Duration,
     resolve_image: str,
     yes: bool,
@@ -105,6 +107,8 @@ def apply(
     """
     if preview and (adopt or in_place):
         raise click.UsageError("--preview cannot be combined with --adopt or --in-place")
+    if fail_fast and detach:
+        raise click.UsageError("--fail-fast cannot be combined with --detach, which doesn't wait")
     files = read_stacks(selection, invocation.environment, builds=build)
     files, images = build_images(invocation, files) if build else (files, ())
     started, stacks = time.monotonic(), {file.spec.name for file in files}
@@ -168,6 +172,8 @@ def apply(
                 earlier_rollouts=rollouts_of(earlier),
                 earlier_refusals=refusals_of(earlier),
                 submissions=dict(zip(response.services, response.submissions, strict=False)),
+                revisions=(response.revision,) if response.changed else (),
+                fails_fast=fail_fast,
             )
             try:
                 with migration.handing_over(invocation) if migration else nullcontext():

@@ -32,6 +32,7 @@ from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.outcome.revision_results import has_rolled_back_service
 from stackd.engine.outcome.revisions import has_converged, keep_manifests, latest_revision
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
 from stackd.engine.state.base_version import base_version
@@ -140,7 +141,7 @@ def _rolled_back_before(view: View, given: DeployRevision) -> Revision | None:
     if given.principal.kind is not PrincipalKind.SOURCE:
         return None
     latest = latest_revision(view, given.source)
-    again = latest is not None and latest.label == given.label and latest.state is RevisionState.ROLLED_BACK
+    again = latest is not None and latest.label == given.label and has_rolled_back_service(view, latest)
     return latest if again else None
 
 

@@ -5,15 +5,14 @@ from __future__ import annotations
 import pytest
 
 from stackd.api.views import RefusalView, ServiceView
+from stackd.cli.wait.results import outcome, verdicts
 from stackd.cli.wait.verdict import (
     RolloutExpectation,
     RolloutResult,
     latest_change,
-    outcome,
     progress_lines,
     refusals_of,
     rollouts_of,
-    verdicts,
 )
 from tests.support.fakes.control_service import a_rollout, a_service, an_event
 

@@ -168,6 +168,8 @@ def test_plain_progress_output_prints_a_canarys_request_counts_only_occasionally
     seconds = iter(range(100))
     display = PlainProgress(lambda: next(seconds))
     for second in range(20):
-        display.show({"web": f"canary 0:{second:02} of 2:00; new: 0 of {second} requests failed, old: 0 of 9"})
+        display.show(
+            {"web": f"canary 0:{second:02} of 2:00; new: 0 of {second} requests failed, old: 0 of 9"}, {"web": "observing"}
+        )
     display.show({"web": "rollback started"})
     assert [line[:11] for line in capsys.readouterr().err.splitlines()] == ["canary 0:00", "canary 0:15", "rollback st"]
