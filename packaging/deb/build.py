@@ -64,7 +64,7 @@ def build(scratch: Path, out: Path, pythons: Sequence[int]) -> Path:
     _install_stackd(packages, scratch / "source")
     _add_environment(packages.parent, pythons)
     _add_system_files(root, packages)
-    version = runpy.run_path(str(CHECKOUT / "stackd/__init__.py"))["__version__"]
+    version = debian_version(runpy.run_path(str(CHECKOUT / "stackd/__init__.py"))["__version__"])
     architecture = _output("dpkg", "--print-architecture").strip()
     _add_control_files(root, version=version, architecture=architecture, pythons=pythons)
     for old in out.glob("stackd_*.deb"):
@@ -72,6 +72,11 @@ def build(scratch: Path, out: Path, pythons: Sequence[int]) -> Path:
     package = out / f"stackd_{version}_{architecture}.deb"
     _output("dpkg-deb", "--root-owner-group", "-Zzstd", "-z9", "--build", root, package)
     return package
+
+
+def debian_version(version: str) -> str:
+    """Convert a version such as 1.1.0.dev0 to Debian's form, in which only a tilde sorts before the release."""
+    return version.replace(".dev", "~dev")
 
 
 def _install_libraries(packages: Path, pythons: Sequence[int], scratch: Path) -> None:
@@ -96,6 +101,8 @@ def _install_stackd(packages: Path, source: Path) -> None:
     shutil.copytree(CHECKOUT / "stackd", source / "stackd", ignore=shutil.ignore_patterns("__pycache__"))
     for name in _SOURCES:
         shutil.copy(CHECKOUT / name, source)
+    commit = runpy.run_path(str(CHECKOUT / "stackd/util/build_commit.py"))["build_commit"]()
+    _write(source / "stackd/commit.txt", f"{commit}\n")
     shutil.rmtree(packages / "bin")  # the libraries' own commands
     _pip_install(packages, str(source))
     shutil.rmtree(packages / "bin")

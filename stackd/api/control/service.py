@@ -450,6 +450,7 @@ class VersionResponse(Message, frozen=True, kw_only=True):
     data_dir: str
     pid: int
     node_id: str = ""
+    commit: str = ""
 
 
 VIEWER, DEPLOYER = UserRole.VIEWER, UserRole.DEPLOYER

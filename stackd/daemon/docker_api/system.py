@@ -18,6 +18,9 @@ version.
 
 _OLDEST = ".".join(map(str, OLDEST_API_VERSION))
 
+_SEMANTIC_VERSION = __version__.replace(".dev", "-dev")
+"""Reported in place of Docker Engine's version on a node without one, in the same syntax."""
+
 
 class SystemHandlers:
     """Describes this node to Docker clients. `engine` returns the proxy to its Docker Engine, or None if it has none."""
@@ -61,7 +64,7 @@ class SystemHandlers:
         machine = os.uname()
         own = {"Name": "stackd", "Version": __version__, "Details": {}}
         if not data:
-            data = {"Version": __version__, "ApiVersion": MAX_API_VERSION, "Os": "linux", "Arch": machine.machine}
+            data = {"Version": _SEMANTIC_VERSION, "ApiVersion": MAX_API_VERSION, "Os": "linux", "Arch": machine.machine}
             data |= {"KernelVersion": machine.release, "Platform": {"Name": "stackd"}}
         return {**data, "MinAPIVersion": _OLDEST, "Components": [*(data.get("Components") or ()), own]}
 
@@ -73,7 +76,7 @@ class SystemHandlers:
         return {
             "ID": "",
             "Name": machine.nodename,
-            "ServerVersion": __version__,
+            "ServerVersion": _SEMANTIC_VERSION,
             "OperatingSystem": machine.sysname,
             "OSType": "linux",
             "Architecture": machine.machine,

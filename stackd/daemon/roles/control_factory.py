@@ -22,6 +22,7 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.manager import Manager
 from stackd.security.keyring import NodeKeys
+from stackd.util.build_commit import build_commit
 
 if TYPE_CHECKING:
     from stackd.daemon.metrics import Metrics  # prometheus_client is loaded only if metrics are enabled
@@ -82,7 +83,11 @@ class ControlFactory:
         """Build a manager's handlers for the Control gRPC service, which the CLI calls."""
         return NodeControl(
             identity=ManagerIdentity(
-                node_id=manager.managers.me, version=__version__, data_dir=str(self.options.data_dir), pid=os.getpid()
+                node_id=manager.managers.me,
+                version=__version__,
+                commit=build_commit(),
+                data_dir=str(self.options.data_dir),
+                pid=os.getpid(),
             ),
             writer=manager.writer,
             sealer=keys.cluster,

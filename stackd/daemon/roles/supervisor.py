@@ -60,6 +60,7 @@ from stackd.engine.state.values import Role as NodeRole
 from stackd.manager.core.watermark import Watermark
 from stackd.net.constants import use_vxlan_port
 from stackd.security.keyring import NodeKeys
+from stackd.util.build_commit import build_commit
 
 if TYPE_CHECKING:
     from stackd.daemon.metrics import Metrics
@@ -339,7 +340,9 @@ class Supervisor:
 
     def _non_manager_router(self, why: Refused, node_id: str = "") -> RpcRouter:
         """Build the router of a node that isn't a manager, which rejects cluster calls with `why`."""
-        version = VersionResponse(version=__version__, data_dir=str(self.options.data_dir), pid=os.getpid(), node_id=node_id)
+        version = VersionResponse(
+            version=__version__, commit=build_commit(), data_dir=str(self.options.data_dir), pid=os.getpid(), node_id=node_id
+        )
         called = self._metrics.called if self._metrics is not None else None
         return RpcRouter(handlers_of(NonManagerHandlers(why, version, self._stop_daemon)), otherwise=why, called=called)
 

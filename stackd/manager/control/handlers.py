@@ -47,6 +47,7 @@ class ManagerIdentity:
     version: str
     data_dir: str
     pid: int
+    commit: str = ""
 
 
 class DaemonHandlers:
@@ -74,7 +75,11 @@ class DaemonHandlers:
     async def version(self, request: Empty, caller: Caller) -> service.VersionResponse:
         identity = self._identity
         return service.VersionResponse(
-            version=identity.version, data_dir=identity.data_dir, pid=identity.pid, node_id=identity.node_id
+            version=identity.version,
+            commit=identity.commit,
+            data_dir=identity.data_dir,
+            pid=identity.pid,
+            node_id=identity.node_id,
         )
 
     @handles(service.WHO)

@@ -26,7 +26,7 @@ IMAGE = "chaos:1"
 DISK = "size=64m"
 WRONG_CLOCK = Path(__file__).parents[2] / "support" / "wrong_clock"
 BASELINE_SECONDS = 0.6
-"""Duration of `stackd version` on a machine of normal speed while all daemons run. It is the reference for `slowness`."""
+"""Duration of a help command on a machine of normal speed while all daemons run. It is the reference for `slowness`."""
 SLOWNESS_MAX = 5.0
 
 
@@ -60,9 +60,9 @@ class ChaosTestbed:
         return rng.choice([node for node in self.nodes if node.name in names])
 
     async def measure_slowness(self) -> None:
-        """Update `slowness` by timing `stackd version`, which contacts no daemon."""
+        """Update `slowness` by timing a help command, which contacts no daemon."""
         began = time.monotonic()
-        await command(self.nodes[0], "version", seconds=COMMAND_SECONDS * SLOWNESS_MAX)
+        await command(self.nodes[0], "version", "--help", seconds=COMMAND_SECONDS * SLOWNESS_MAX)
         now = (time.monotonic() - began) / BASELINE_SECONDS
         self.slowness = min(max((self.slowness + now) / 2, 1.0), SLOWNESS_MAX)
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from stackd.util.build_commit import build_commit
 from tests.support.hosts.debian_tree import DebianTree
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("root", "debootstrap"), pytest.mark.timeout(1800)]
@@ -50,8 +51,9 @@ def test_package_installs_beside_docker_ce_and_a_purge_leaves_only_the_data(debi
     assert "linux-image" not in debian.run("dpkg --get-selections")
     debian.run(f"/usr/lib/stackd/bin/python3 -I -c 'import {LIBRARIES}'")
     debian.run("cd /tmp; stackd new web; stackd validate -f web", PYTHONHOME="/nonexistent")
-    version = json.loads(debian.run("stackd version -o json"))["version"]
-    assert debian.run("dpkg-query --show --showformat '${Version}' stackd") == version
+    version = json.loads(debian.run("stackd version -o json"))
+    assert version["commit"] == build_commit()
+    assert debian.run("dpkg-query --show --showformat '${Version}' stackd") == version["version"].replace(".dev", "~dev")
 
     debian.run("mkdir -p /var/lib/stackd/process/volumes/data; touch /etc/default/stackd; apt-get purge -y stackd")
     left = debian.run("find /etc /usr /var/lib/stackd -name '*stackd*' -o -path '*/volumes/data'")

@@ -23,18 +23,30 @@ def _package(programs: Path) -> Path:
     return Path(run(programs / "python", "-c", "import stackd; print(stackd.__path__[0])").strip())
 
 
-def test_pip_install_from_a_git_url_includes_all_package_files(repository: Path, programs: Path) -> None:
+def _commit(programs: Path) -> str:
+    return json.loads(run(programs / "stackd", "version", "-o", "json"))["commit"]
+
+
+def _head(repository: Path) -> str:
+    return run("git", "-C", repository, "rev-parse", "HEAD").strip()
+
+
+def test_pip_install_from_a_git_url_includes_all_package_files_and_the_commit(repository: Path, programs: Path) -> None:
     assert programs.parent in _package(programs).parents
     assert _files(_package(programs)) == _files(repository / "stackd")
+    assert _commit(programs) == _head(repository)
 
 
-def test_pip_install_from_an_sdist_includes_all_package_files(
+def test_pip_install_from_an_sdist_includes_all_package_files_and_the_commit(
     repository: Path, install: Callable[[str], Path], tmp_path: Path
 ) -> None:
     build = "import sys; from setuptools.build_meta import build_sdist; build_sdist(sys.argv[1])"
     run(sys.executable, "-c", build, tmp_path, cwd=repository)
     (package,) = tmp_path.glob("stackd-*.tar.gz")
-    assert _files(_package(install(str(package)))) == _files(repository / "stackd")
+    programs = install(str(package))
+    assert _files(_package(programs)) == _files(repository / "stackd")
+    assert _commit(programs) == _head(repository)
+    assert run("git", "-C", repository, "status", "--porcelain") == ""
 
 
 def test_installed_package_runs_the_demo(programs: Path, tmp_path: Path) -> None:

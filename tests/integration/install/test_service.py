@@ -53,6 +53,7 @@ def test_service_unit_keeps_tasks_and_options_across_reinstall_and_removal(home:
     (home.folder / "stack.yaml").write_text("name: s\nservices: {a: {image: none, command: [sleep, '1000']}}\n")
     home("apply", "-f", "stack.yaml", *socket)
     first, task = home("version", "--daemon", *socket), home("service", "ps", "s_a", "-o", "name", *socket)
+    assert first.count("(commit ") == 2, "both the command and the daemon know their commit"
 
     home("service-unit", "install", "--user")
     assert home("version", "--daemon", *socket) == first

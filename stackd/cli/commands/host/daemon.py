@@ -15,6 +15,7 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option, normalize_host_paths, output_option, reject_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
+from stackd.util.build_commit import build_commit
 
 _NO_DAEMON = "api.no_daemon"
 _DOWN = "Everything is down."
@@ -312,21 +313,30 @@ def _stop_daemon(invocation: Invocation, *, remove: bool) -> None:
 @host_option
 @pass_invocation
 def version(invocation: Invocation, ask_daemon: bool) -> None:
-    """Show the stackd version."""
-    fields: dict[str, object] = {"version": __version__}
+    """Show the stackd version.
+
+    Also shows the commit that it was built from, if that is known. A commit that ends in -dirty had uncommitted changes.
+    """
+    fields: dict[str, object] = {"version": __version__, "commit": build_commit()}
     if ask_daemon:
         from stackd.api.control.service import VERSION
         from stackd.api.rpc.method import Empty
 
         with invocation.daemon() as daemon:
             response = daemon.call(VERSION, Empty())
-        fields["daemon"] = {"version": response.version, "data_dir": response.data_dir, "pid": response.pid}
+        fields["daemon"] = {
+            "version": response.version,
+            "commit": response.commit,
+            "data_dir": response.data_dir,
+            "pid": response.pid,
+        }
     if invocation.as_json:
         click.echo(document("Version", fields))
         return
-    click.echo(f"stackd {__version__}")
+    click.echo(f"stackd {__version__}" + (f" (commit {build_commit()})" if build_commit() else ""))
     if ask_daemon:
-        click.echo(f"daemon {response.version} (pid {response.pid}, data in {response.data_dir})")
+        commit = f"commit {response.commit}, " if response.commit else ""
+        click.echo(f"daemon {response.version} ({commit}pid {response.pid}, data in {response.data_dir})")
 
 
 @click.command(

@@ -107,7 +107,7 @@ def test_broken_stdout_pipe_exits_with_0(stackd: CliRunner, monkeypatch: pytest.
 
 
 def test_version_does_not_connect_to_the_daemon(stackd: CliRunner) -> None:
-    assert stackd("version").out == f"stackd {__version__}\n"
+    assert stackd("version").out.split()[:2] == ["stackd", __version__]
     assert stackd.control.hosts == []
 
 

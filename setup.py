@@ -1,0 +1,32 @@
+"""Records the commit in wheels and source distributions, for `stackd version`. All other settings are in pyproject.toml."""
+
+import runpy
+from pathlib import Path
+
+from setuptools import setup
+from setuptools.command.build_py import build_py
+from setuptools.command.sdist import sdist
+
+
+def record_commit(tree: str) -> None:
+    """Write the source's commit into the copy of the package in `tree`."""
+    commit = runpy.run_path("stackd/util/build_commit.py")["build_commit"]()
+    file = Path(tree, "stackd/commit.txt")
+    file.unlink()  # it may be a hard link to the checkout's file
+    file.write_text(f"{commit}\n")
+
+
+class BuildWithCommit(build_py):
+    def run(self) -> None:
+        super().run()
+        if not self.editable_mode:
+            record_commit(self.build_lib)
+
+
+class SdistWithCommit(sdist):
+    def make_release_tree(self, base_dir: str, files: list[str]) -> None:
+        super().make_release_tree(base_dir, files)
+        record_commit(base_dir)
+
+
+setup(cmdclass={"build_py": BuildWithCommit, "sdist": SdistWithCommit})
