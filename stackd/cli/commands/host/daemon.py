@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
 
 import click
@@ -11,6 +10,7 @@ from stackd import __version__
 from stackd.api.transport.paths import default_data_dir, socket_path
 from stackd.base.errors import Unavailable
 from stackd.base.time import Duration
+from stackd.cli.core.confirm import confirm, yes_option
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option, normalize_host_paths, output_option, reject_option
 from stackd.cli.render.formats import document
@@ -253,18 +253,24 @@ def daemon(
     ctx.exit(run_up(options, DaemonProgressPrinter(invocation.connect, watches=False)))
 
 
-@click.command(epilog=example("stackd down", "stackd down --keep-tasks"))
+@click.command(epilog=example("stackd down", "stackd down --yes", "stackd down --keep-tasks"))
 @DATA_DIR
 @DOCKER_HOST
 @click.option("--keep-tasks", is_flag=True, help="Only stop the daemon; keep tasks and state.")
+@yes_option
 @pass_invocation
 @click.pass_context
-def down(ctx: click.Context, invocation: Invocation, data_dir: Path | None, docker_host: str, keep_tasks: bool) -> None:
+def down(
+    ctx: click.Context, invocation: Invocation, data_dir: Path | None, docker_host: str, keep_tasks: bool, yes: bool
+) -> None:
     """Remove all stacks and tasks, and stop the daemon.
 
-    Also works if the daemon isn't running. Volumes are kept.
+    Acts only on a node of this host, and also works if its daemon isn't running. Volumes are kept. Unless --data-dir names the
+    node, you are asked to confirm on a terminal, and the command is refused while a remote cluster is selected.
     """
-    directory = data_dir or _data_dir_from_host(invocation.environment) or default_data_dir(invocation.environment)
+    directory = data_dir or _selected_data_dir(invocation)
+    if data_dir is None and not keep_tasks:
+        confirm(invocation, f"Remove all stacks and tasks of the node in {directory}?", yes=yes)
     invocation.host = f"unix://{socket_path(directory)}"
     try:
         _stop_daemon(invocation, remove=not keep_tasks)
@@ -284,12 +290,23 @@ def down(ctx: click.Context, invocation: Invocation, data_dir: Path | None, dock
         ctx.exit(code)
 
 
-def _data_dir_from_host(environment: Mapping[str, str]) -> Path | None:
-    """Return the daemon's data directory, inferred from the API socket path in $STACKD_HOST. Return None if that path isn't
-    where a daemon puts the socket inside its data directory.
+def _selected_data_dir(invocation: Invocation) -> Path:
+    """Return the data directory of the daemon that other commands talk to.
+
+    Raises click.UsageError if that daemon is remote, or if its socket isn't in a data directory, as with a forwarded socket.
     """
-    path = Path(environment.get("STACKD_HOST", "").removeprefix("unix://"))
-    return path.parent if path.is_absolute() and path == socket_path(path.parent) else None
+    default, host = default_data_dir(invocation.environment), invocation.environment.get("STACKD_HOST")
+    if invocation.is_local:
+        if not host:
+            return default
+        named = Path(host.removeprefix("unix://"))
+        for socket in (named, named.resolve()):
+            if socket == socket_path(socket.parent):
+                return socket.parent.absolute()
+    raise click.UsageError(
+        f"`down` only works on a node of this host, but ${'STACKD_HOST' if host else 'STACKD_CONTEXT'} selects another daemon: "
+        f"unset it, or name the local node with --data-dir {default}"
+    )
 
 
 def _stop_daemon(invocation: Invocation, *, remove: bool) -> None:
