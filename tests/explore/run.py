@@ -169,4 +169,4 @@ class Run:
         for step in steps:
             await (self.wait(step.delay) if step.delay else self.settle())
             await self.perform(step)
-        await self.finish()
+        await self.settle()

@@ -69,6 +69,7 @@ def replay(scenario, seed=1, trace=None):
     shape, steps = parse_scenario(scenario)
     with simulation(shape, seed, trace, checks_invariants=True) as (run, advance):
         advance(run.play(steps))
+        advance(run.finish())
         return dict(run.violations)
 
 

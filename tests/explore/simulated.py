@@ -109,6 +109,7 @@ class SimulatedWorld:
 
     @asynccontextmanager
     async def running(self):
+        self._loop = asyncio.get_running_loop()
         replacements = virtual_cli.REPLACEMENTS | {
             "stackd.daemon.roles.sources.GitSource": self._git.reader,
             "stackd.daemon.roles.sources._remove_stale_mirrors": lambda *_: None,
@@ -127,7 +128,7 @@ class SimulatedWorld:
                     task.cancel()
 
     def now(self):
-        return asyncio.get_running_loop().time()
+        return self._loop.time()
 
     # The manager
 
