@@ -1,0 +1,138 @@
+"""The real world: three daemons in network namespaces, a git repository, and shell programs that are observed in /proc."""
+
+import asyncio
+import math
+import os
+import signal
+import time
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRequest
+from tests.explore.shapes import Build
+from tests.explore.world import HEALTHY_SECONDS, MIGRATION_SECONDS, NODES, UNHEALTHY_SECONDS, Command, Process
+from tests.support.builders.sources import Repository
+from tests.support.hosts.cluster import cluster_of
+
+_UNKNOWN_EXIT_CODE = -1
+_HEALTHY = "dev/shm/healthy"
+_MISSING_MOUNT = {"type": "bind", "source": "/nonexistent/image", "target": "/mnt", "read_only": True}
+"""These tasks run without images. A node rejects this mount at the same step as an image that it can't pull."""
+
+
+@contextmanager
+def real_world(directory):
+    with cluster_of(len(NODES)) as cluster, ExitStack() as commands:
+        cluster.form(managers=1)
+        yield RealWorld(cluster, directory, commands)
+
+
+class RealWorld:
+    """Implements `World`, without deployment windows and without requests to routes."""
+
+    def __init__(self, cluster, directory, commands):
+        self.repository = str(directory)
+        self._cluster, self._manager, self._commands = cluster, cluster[0], commands
+        self._began = time.monotonic()
+        self._processes, self._pids, self._followers = {}, {}, []
+        self._git = Repository(directory)
+        self._must("cluster", "update", "--allow-add", "host")
+        self._must("node", "update", "--label-add", "disk=true", self._manager.name)
+
+    def _must(self, *arguments):
+        result = self._manager.cli(*arguments)
+        assert result.code == 0, result
+
+    def now(self):
+        return time.monotonic() - self._began
+
+    def program(self, role, build):
+        page = "" if build.kind == "wrong" else "/dev/shm/page"
+        serves = f"sleep {HEALTHY_SECONDS}; touch /{_HEALTHY} {page}; exec busybox httpd -f -p {build.port} -h /dev/shm"
+        jobs = {
+            "migrate": f"sleep {MIGRATION_SECONDS}; exit {int(build.kind == 'bad-migration')}",
+            "smoke": f"sleep 1; busybox wget -qO- http://web:{build.port}/page",
+            "cron": "sleep 1",
+        }
+        script = jobs.get(role) or {"crash": "sleep 1; exit 1", "sick": "exec sleep 9999"}.get(build.kind, serves)
+        check = {"test": f"test -e /{_HEALTHY}", "start_period": f"{UNHEALTHY_SECONDS}s", "start_interval": "1s", "retries": 1}
+        return ({} if role in jobs else {"healthcheck": check}) | {
+            "image": "sample",
+            "volumes": [_MISSING_MOUNT] if build.kind == "unpullable" else [],
+            "command": ["sh", "-c", script],
+            "init": True,
+            "environment": {"EXPLORED": f"{self.repository} {build} " + "{{.Task.Name}} {{.Node.Hostname}}"},
+        }
+
+    def push(self, files):
+        return self._git.commit(files)
+
+    async def start(self, *arguments):
+        command, process = Command(arguments), self._commands.enter_context(self._manager.cli_in_background(*arguments))
+
+        async def follow():
+            os.set_blocking(process.stderr.fileno(), False)
+            while command.exit_code is None:
+                await asyncio.sleep(0.1)
+                command.exit_code = process.poll()
+                command.output += (process.stderr.buffer.read() or b"").decode()
+
+        self._followers.append(asyncio.create_task(follow()))
+        while command.exit_code is None and " up to date, " not in command.output:
+            await asyncio.sleep(0.1)
+        return command
+
+    def _call(self, method, request):
+        with self._manager.client() as client:
+            return client.call(method, request)
+
+    async def call(self, method, request):
+        return self._call(method, request)
+
+    def is_deploying(self):
+        rollouts = (one.rollout for one in self._call(SERVICES, ListRequest()).items if one.rollout)
+        return any(one.state in ("updating", "rollback_started") for one in rollouts) or any(
+            one.result == "rolling" for one in self._call(HISTORY, HistoryRequest()).items
+        )
+
+    def processes(self):
+        self._pids, marker = {}, f"EXPLORED={self.repository} ".encode()
+        for pid in filter(str.isdigit, os.listdir("/proc")):
+            with suppress(OSError):  # the process has ended
+                if found := Path(f"/proc/{pid}/environ").read_bytes().partition(marker)[2]:
+                    self._observe(int(pid), *found.partition(b"\0")[0].decode().split())
+        for task in self._processes.keys() - self._pids.keys():
+            self._processes[task].exit_code = _UNKNOWN_EXIT_CODE
+        return list(self._processes.values())
+
+    def _observe(self, pid, build, task, hostname):
+        stack, role = task.partition(".")[0].split("_")
+        node = self._cluster.nodes.index(self._cluster.named(hostname))
+        process = self._processes.setdefault(task, Process(stack, role, Build.parse(build), node, math.inf))
+        process.exit_code = None
+        self._pids.setdefault(task, []).append(pid)
+        if os.path.exists(f"/proc/{pid}/root/{_HEALTHY}"):
+            process.healthy_at = min(process.healthy_at, self.now())
+
+    def kill(self, process):
+        for pid in (pid for task, pids in self._pids.items() if self._processes[task] is process for pid in pids):
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+
+    async def set_drained(self, node, is_drained):
+        availability = "drain" if is_drained else "active"
+        self._must("node", "update", "--availability", availability, "--yes", "--detach", self._cluster[node].name)
+
+    async def set_powered(self, node, is_powered):
+        if is_powered:
+            self._cluster[node].start()
+            return
+        self._cluster[node].kill()
+        for process in self.processes():
+            if process.node == node:
+                self.kill(process)
+
+    async def change_leader(self):
+        self._manager.kill()
+        self._manager.start()
+        self._cluster.leader()
