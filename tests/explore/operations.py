@@ -86,10 +86,10 @@ async def correct(run):
 async def _pass_gate(run):
     if not run.shape.gate or is_window_open(run):
         return
-    for _ in range(90):
-        await run.wait(1)
-        if await _waiting_commit(run) == next(reversed(run.commits)):
-            await approve(run, *("--now",) * (run.shape.gate == "window"))
+    for _ in range(30):
+        await run.wait(3)
+        if (waiting := await _waiting_commit(run)) == next(reversed(run.commits)):
+            await _approve(run, waiting, *("--now",) * (run.shape.gate == "window"))
             return
 
 
@@ -177,12 +177,16 @@ async def _waiting_commit(run):
 
 
 @operation("approve", lambda run: run.shape.gate == "approval")
-async def approve(run, *options):
+async def approve(run):
     if not (waiting := await _waiting_commit(run)):
         raise NotApplicable("no commit is waiting")
     plan = await run.world.call(PLAN_SOURCE, PlanSourceRequest(source=SOURCE, commit=waiting))
-    run.notify("approved", run.commits[waiting])
     run.notify("previewed", {one.name for one in plan.services if one.action != "unchanged"})
+    await _approve(run, waiting)
+
+
+async def _approve(run, waiting, *options):
+    run.notify("approved", run.commits[waiting])
     await run.stackd("approve", SOURCE, waiting, "--yes", *options, *NO_TIMEOUT, deploys_to=SOURCE)
     run.is_paused = False
 

@@ -130,7 +130,7 @@ SHAPES = {
         Shape("scheduled", replicas=1, has_schedule=True),
         Shape("canary", replicas=2, order="start-first", has_route=True, has_canary=True),
         Shape("approval", replicas=1, has_migration=True, has_staging=True, gate="approval", prelude=("good", "approve")),
-        Shape("window", replicas=1, has_migration=True, gate="window", prelude=("good", "open-window", "close-window")),
+        Shape("window", replicas=1, has_migration=True, gate="window", prelude=("good", "open-window")),
     )
 }
 
