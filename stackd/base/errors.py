@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 class Retry(enum.Enum):
@@ -52,6 +52,7 @@ class StackdError(Exception):
         position: Position | None = None,
         hint: str | None = None,
         retry: Retry = Retry.NEVER,
+        subject: str = "",
     ) -> None:
         super().__init__(message)
         self.code = code
@@ -59,6 +60,8 @@ class StackdError(Exception):
         self.position = position
         self.hint = hint
         self.retry = retry
+        self.subject = subject
+        """The name of the missing file or variable, for callers that act on it."""
 
     def __str__(self) -> str:
         location = f"{self.position}: " if self.position else ""
@@ -67,13 +70,19 @@ class StackdError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """An error or warning about a stack file. `severity` is "error" or "warning"."""
+    """An error or warning about a stack file. `severity` is "error" or "warning".
+
+    Code that acts on a problem reads these instead of the message: `key` is a path such as `services.web.build`, and `subject`
+    is the name of the missing file, variable or image.
+    """
 
     code: str
     message: str
     position: Position | None = None
     hint: str | None = None
     severity: str = "error"
+    key: str = field(default="", compare=False)
+    subject: str = field(default="", compare=False)
 
 
 class SpecErrors(StackdError):

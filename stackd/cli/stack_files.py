@@ -90,7 +90,7 @@ def read_stacks(selection: StackSelection, environment: Mapping[str, str], *, bu
         raise SpecErrors(findings.problems)
     _check_environment_has_stacks(bool(findings.stacks), findings.skipped)
     if warnings := [
-        one for one in findings.warnings if not (builds and one.code == "spec.key.ignored" and ".build " in one.message)
+        one for one in findings.warnings if not (builds and one.code == "spec.key.ignored" and one.key.endswith(".build"))
     ]:
         click.echo(format_summarized(warnings), err=True)
     for line in findings.skipped_lines():

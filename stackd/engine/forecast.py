@@ -235,7 +235,7 @@ class ForecastRun:
         self._count(task_events)
         for row in transaction.puts:
             if isinstance(row, Service) and not row.removing and (found := update_blockers(view, row)):
-                self.result.waits.setdefault(row.id, found[0].why)
+                self.result.waits.setdefault(row.id, found[0].condition)
             if isinstance(row, Rollout):
                 self._expect_verdict(row, now)
             task_id = row.id if isinstance(row, Task | TaskStatus) else None

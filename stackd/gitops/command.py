@@ -169,11 +169,15 @@ def _failure(verb: str, status: int, stderr: str, file_limit_bytes: int | None) 
     lines = [line for line in lines if line and not line.startswith("warning:")]
     fatal = [line for line in lines if line.startswith("fatal:")]
     detail = "; ".join(dict.fromkeys(line.removeprefix("fatal: ").rstrip(".") for line in (*lines[:1], *fatal[:1])))
-    return StackdError(
+    return (SilentGitFailure if status == 1 and not detail else StackdError)(
         "source.git.failed",
         f"git {verb}: {truncate_middle(printable(detail), 300) or f'exit status {status}'}",
         retry=Retry.LATER,
     )
+
+
+class SilentGitFailure(StackdError):
+    """git exited with 1 and gave no reason, which is how some of its commands say no."""
 
 
 def printable(text: str) -> str:

@@ -196,7 +196,7 @@ def _read(real: str, display_path: str, limit: int) -> bytes:
         descriptor = os.open(real, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-                raise StackdError("spec.file.missing", f'"{display_path}" is not a file')
+                raise StackdError("spec.file.missing", f'"{display_path}" is not a file', subject=display_path)
             with open(descriptor, "rb", closefd=False) as file:
                 return file.read(limit)
         finally:
@@ -209,7 +209,7 @@ def _read(real: str, display_path: str, limit: int) -> bytes:
 
 def _missing(path: str) -> StackdError:
     return StackdError(
-        "spec.file.missing", f'file "{path}" not found', hint="use a path relative to the stack file's directory"
+        "spec.file.missing", f'file "{path}" not found', hint="use a path relative to the stack file's directory", subject=path
     )
 
 

@@ -226,10 +226,11 @@ class GitTreeFiles:
             if (module := _submodule_of(self._entries, resolved)) is not None:
                 hint = "commit the file directly, or add the submodule's repository as a source"
                 message = f'"{path}" is in the submodule "{module}", and submodules are not supported'
-                raise StackdError("spec.file.missing", message, hint=hint)
+                raise StackdError("spec.file.missing", message, hint=hint, subject=path)
             raise StackdError(
                 "spec.file.missing",
                 f'file "{path}" not found in the commit',
+                subject=path,
                 hint="use a path relative to the stack file's directory",
             )
         return found

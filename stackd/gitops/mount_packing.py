@@ -114,7 +114,7 @@ def _list_entries(commit: CommitTree, folder: str, path: str) -> list[_MountEntr
             raise StackdError("spec.mount.too_large", f'"{path}" has more than {MAX_MOUNT_FILES} files', hint=_TOO_LARGE)
     if not found:
         hint = "commit the file, or mount it from an absolute path on the nodes; paths are relative to the stack file"
-        raise StackdError("spec.file.missing", f'file or directory "{path}" not found in the commit', hint=hint)
+        raise StackdError("spec.file.missing", f'file or directory "{path}" not found in the commit', hint=hint, subject=path)
     return sorted(found)
 
 
@@ -132,7 +132,12 @@ def _walk(commit: CommitTree, top: str, prefix: str, links: int) -> Iterator[_Mo
         path = posixpath.join(prefix, inner) if inner else prefix
         if entry.mode == SUBMODULE:
             message = f'"{commit_path}" is a submodule, and submodules are not supported'
-            raise StackdError("spec.file.missing", message, hint="commit the files to this repository instead of a submodule")
+            raise StackdError(
+                "spec.file.missing",
+                message,
+                hint="commit the files to this repository instead of a submodule",
+                subject=commit_path,
+            )
         if entry.mode != LINK:
             yield _MountEntry(path, commit_path, entry)
             continue

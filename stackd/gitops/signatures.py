@@ -10,6 +10,7 @@ import subprocess
 from pathlib import Path
 
 from stackd.base.errors import Problem, Retry, StackdError
+from stackd.gitops.command import SilentGitFailure
 
 UNSIGNED = "source.unsigned"
 
@@ -67,7 +68,7 @@ def install_signers(home: Path, signers: str) -> tuple[str, ...]:
 
 def unsigned_problem(commit: str, error: StackdError) -> Problem:
     """Return the problem to report for a commit that failed `git verify-commit` with `error`."""
-    has_no_signature = error.message.endswith("exit status 1")  # git prints nothing for an unsigned commit
+    has_no_signature = isinstance(error, SilentGitFailure)  # git prints nothing for an unsigned commit
     cause = "it has no signature" if has_no_signature else error.message
     message = f"commit {commit[:12]} is not signed by an allowed signer: {cause}"
     hint = "sign the commit (`git commit --amend -S`), or allow its signer: `stackd source update NAME --signers FILE`"

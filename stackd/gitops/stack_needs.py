@@ -24,9 +24,8 @@ from stackd.spec.resolve.stack import resolve
 from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import ExternalKind, StackSpec
 
-_UNSET = ("spec.variable.unset", "spec.variable.required")
+_UNSET = ("spec.variable.unset", "spec.variable.required", "spec.mount.home")
 _SECRET_KEY = re.compile(r"secrets\.|\S+\.env_file\b")
-_QUOTED = re.compile(r'"([^"]+)"')
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,17 +123,17 @@ def _needs_of(file: StackFile, files: TreeFiles, settings: SourceSettings, ignor
         return StackNeeds(LoadedStack(StackSpec(name=file.name), SourceMap(), (), file.path, ()), errors=own)
     spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
     errors, warnings = loaded.problems.errors(), loaded.problems.warnings()
-    missing = {one: name for one in errors if one.code == "spec.file.missing" and (name := _quoted(one))}
+    missing = {one: one.subject for one in errors if one.code == "spec.file.missing" and one.subject}
     stack = LoadedStack(spec, loaded.sources, (), file.path, (), env_file_format=loaded.around.env_file_format)
-    unset = {one: name for one in (*errors, *warnings) if (name := _unset_variable(one))}
+    unset = {one: one.subject for one in (*errors, *warnings) if one.code in _UNSET and one.subject}
     return StackNeeds(
         stack=stack,
         host_access=allowlist_entries(denied_host_access(spec, DATA_FOLDERS)),
         variables=tuple(sorted({*unset.values(), *(looked_up.names & ignored_variables.keys() - {PROJECT_NAME})})),
         files=tuple(sorted({_from_root(file, name) for name in missing.values()})),
-        secret_files=tuple(_from_root(file, name) for one, name in missing.items() if _SECRET_KEY.match(one.message)),
+        secret_files=tuple(_from_root(file, name) for one, name in missing.items() if _SECRET_KEY.match(one.key)),
         volumes=_seeded_volumes(file, spec),
-        images=tuple(_quoted(one) for one in warnings if one.code == NEEDS_BUILD),
+        images=tuple(one.subject for one in warnings if one.code == NEEDS_BUILD),
         errors=(*(one for one in errors if one not in unset and one not in missing), *stack.unsupported_keys()),
     )
 
@@ -172,16 +171,3 @@ def _seeded_volumes(file: StackFile, spec: StackSpec) -> tuple[SeededVolume, ...
 
 def _from_root(file: StackFile, path: str) -> str:
     return posixpath.normpath(posixpath.join(file.folder, path))
-
-
-def _unset_variable(problem: Problem) -> str:
-    """Return the name of the variable whose absence caused `problem`, or ""."""
-    if problem.code == "spec.mount.home" and _quoted(problem)[1:2] in ("", "/"):
-        return "HOME"
-    return _quoted(problem) if problem.code in _UNSET else ""
-
-
-def _quoted(problem: Problem) -> str:
-    """Return the name of the variable or file that a loader's message is about, which it puts in quotes."""
-    found = _QUOTED.search(problem.message)
-    return found[1] if found else ""

@@ -238,7 +238,7 @@ class _Assembler:
             try:
                 self._contents[path] = self._files.read(path)
             except StackdError as error:
-                self._error(error.code, f"{located.path}: {error.message}", located, error.hint)
+                self._error(error.code, f"{located.path}: {error.message}", located, error.hint, error.subject)
         return self._contents[path]
 
     # Includes
@@ -497,8 +497,8 @@ class _Assembler:
                 self._problems.error("spec.yaml.tag", message, key.position(), "remove the tag")
         return lower
 
-    def _error(self, code: str, message: str, located: Located[object], hint: str | None = None) -> None:
-        self._problems.error(code, message, located.node.position(), hint)
+    def _error(self, code: str, message: str, located: Located[object], hint: str | None = None, subject: str = "") -> None:
+        self._problems.error(code, message, located.node.position(), hint, key=located.path, subject=subject)
 
 
 def _service_node(root: Node, name: str) -> Node | None:

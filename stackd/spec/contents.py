@@ -101,6 +101,7 @@ class Contents:
                 message,
                 f"{path}.environment",
                 "set the variable in the environment that deploys the file",
+                subject=name,
             )
             return None
         return value.encode(errors="surrogateescape")
@@ -122,7 +123,7 @@ class Contents:
             try:
                 self._known[path] = self._read(path)
             except StackdError as error:
-                self._problems.error(error.code, f"{at}: {error.message}", at, error.hint)
+                self._problems.error(error.code, f"{at}: {error.message}", at, error.hint, subject=error.subject)
         return self._known[path]
 
     def _read(self, path: str) -> bytes:
@@ -140,5 +141,7 @@ class Contents:
         data = self._files.read(file)
         if not is_encrypted(data):
             hint = f"remove the part after #, or encrypt the file: `stackd secret encrypt {file}`"
-            raise StackdError("spec.file.missing", f'file "{path}" not found, and "{file}" is not encrypted', hint=hint)
+            raise StackdError(
+                "spec.file.missing", f'file "{path}" not found, and "{file}" is not encrypted', hint=hint, subject=path
+            )
         return data

@@ -83,7 +83,10 @@ class DictFiles:
         data = self._contents.get(path_inside(path))
         if data is None:
             raise StackdError(
-                "spec.file.missing", f'file "{path}" not found', hint="use a path relative to the stack file's directory"
+                "spec.file.missing",
+                f'file "{path}" not found',
+                hint="use a path relative to the stack file's directory",
+                subject=path,
             )
         return checked_size(path, data)
 

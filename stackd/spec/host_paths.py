@@ -22,8 +22,10 @@ def host_path(source: str, directory: str | None, environment: Mapping[str, str]
     """
     if source.startswith("~"):
         home = environment.get("HOME", "")
-        if not home or source[1:2] not in ("", "/"):
-            raise StackdError("spec.mount.home", f'cannot expand the home directory in "{source}"', hint="use an absolute path")
+        is_own = source[1:2] in ("", "/")
+        if not (home and is_own):
+            message = f'cannot expand the home directory in "{source}"'
+            raise StackdError("spec.mount.home", message, hint="use an absolute path", subject="HOME" if is_own else "")
         return home + source[1:]
     if not is_relative(source):
         return source

@@ -165,13 +165,15 @@ class Interpolation:
         message = f'the variable "{shortened(reference.name)}" is not set; defaulting to an empty string'
         name = shortened(reference.name)
         hint = f"add a default with ${{{name}:-value}}, or write $${name} to pass it to the container unexpanded"
-        self._problems.warning("spec.variable.unset", message, _expression_position(scalar, reference.text), hint)
+        self._problems.warning("spec.variable.unset", message, _expression_position(scalar, reference.text), hint, subject=name)
 
     def _required(self, reference: _Reference, scalar: Scalar) -> None:
         detail = self._expand(reference.word, scalar).strip()
         message = f'the variable "{shortened(reference.name)}" must be set' + (f": {shortened(detail)}" if detail else "")
         scalar.broken = True  # not raised, so that the value's other variables are reported too
-        self._problems.error("spec.variable.required", message, _expression_position(scalar, reference.text))
+        self._problems.error(
+            "spec.variable.required", message, _expression_position(scalar, reference.text), subject=shortened(reference.name)
+        )
 
     def _inserted(self, value: str, reference: _Reference) -> str:
         if not is_text(value):

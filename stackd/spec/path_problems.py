@@ -20,8 +20,8 @@ class PathProblems:
     def form_is_wrong(self) -> bool:
         return self._problems.form_is_wrong
 
-    def error(self, code: str, message: str, path: str, hint: str | None = None) -> None:
-        self._problems.meaning_error(code, message, self._sources.position(path), hint)
+    def error(self, code: str, message: str, path: str, hint: str | None = None, *, subject: str = "") -> None:
+        self._problems.meaning_error(code, message, self._sources.position(path), hint, key=path, subject=subject)
 
     def key_error(self, code: str, message: str, path: str, hint: str | None = None) -> None:
         """Report an error that underlines the YAML key at `path` rather than its value, for a key that is not allowed or lacks
@@ -29,14 +29,14 @@ class PathProblems:
         """
         self._problems.meaning_error(code, message, self._sources.key(path) or self._sources.start(), hint)
 
-    def error_at(self, code: str, message: str, said: Located[object], hint: str | None = None) -> None:
-        self._problems.meaning_error(code, message, said.node.position(), hint)
+    def error_at(self, code: str, message: str, said: Located[object], hint: str | None = None, *, subject: str = "") -> None:
+        self._problems.meaning_error(code, message, said.node.position(), hint, key=said.path, subject=subject)
 
     def warning(self, code: str, message: str, path: str, hint: str | None = None) -> None:
-        self._problems.warning(code, message, self._sources.position(path), hint)
+        self._problems.warning(code, message, self._sources.position(path), hint, key=path)
 
-    def key_warning(self, code: str, message: str, path: str, hint: str | None = None) -> None:
-        self._problems.warning(code, message, self._sources.key(path), hint)
+    def key_warning(self, code: str, message: str, path: str, hint: str | None = None, *, subject: str = "") -> None:
+        self._problems.warning(code, message, self._sources.key(path), hint, key=path, subject=subject)
 
     def place(self, path: str) -> tuple[str, int]:
         """Return the file and line of a stack file key such as `services.web`, for sorting items in the order in which they

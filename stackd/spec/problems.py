@@ -32,22 +32,49 @@ class Problems:
         self._semantic: set[object] = set()
         self._left_out = 0
 
-    def error(self, code: str, message: str, position: Position | None = None, hint: str | None = None) -> None:
+    def error(
+        self,
+        code: str,
+        message: str,
+        position: Position | None = None,
+        hint: str | None = None,
+        *,
+        key: str = "",
+        subject: str = "",
+    ) -> None:
         """Record an error in the structure of a stack file, such as a value that cannot be parsed. After such an error the
         stack can be neither deployed nor printed.
         """
-        self._add(Problem(code, message, position, hint))
+        self._add(Problem(code, message, position, hint, key=key, subject=subject))
 
-    def meaning_error(self, code: str, message: str, position: Position | None = None, hint: str | None = None) -> None:
+    def meaning_error(
+        self,
+        code: str,
+        message: str,
+        position: Position | None = None,
+        hint: str | None = None,
+        *,
+        key: str = "",
+        subject: str = "",
+    ) -> None:
         """Record an error for a stack file value that parses but is not allowed. After such an error the stack can still be
         printed, but not deployed.
         """
-        identity = self._add(Problem(code, message, position, hint))
+        identity = self._add(Problem(code, message, position, hint, key=key, subject=subject))
         if identity is not None:
             self._semantic.add(identity)
 
-    def warning(self, code: str, message: str, position: Position | None = None, hint: str | None = None) -> None:
-        self._add(Problem(code, message, position, hint, severity="warning"))
+    def warning(
+        self,
+        code: str,
+        message: str,
+        position: Position | None = None,
+        hint: str | None = None,
+        *,
+        key: str = "",
+        subject: str = "",
+    ) -> None:
+        self._add(Problem(code, message, position, hint, severity="warning", key=key, subject=subject))
 
     def caught(self, error: StackdError, position: Position | None) -> None:
         """Add an error raised by a value parser, using `position` if the error has none."""

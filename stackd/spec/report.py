@@ -38,13 +38,13 @@ def format_summarized(problems: Iterable[Problem]) -> str:
 
 
 def _is_harmless(problem: Problem) -> bool:
-    is_mount_option = problem.code == "spec.value.ignored" and ".volumes." in problem.message
+    is_mount_option = problem.code == "spec.value.ignored" and ".volumes." in problem.key
     return is_mount_option or problem.code in ("spec.key.ignored", "spec.reference.unused")
 
 
 def _subject(problem: Problem) -> str:
     if problem.code == "spec.key.ignored":
-        return problem.message.partition(" ")[0].rpartition(".")[2]  # the message starts with the key's path
+        return problem.key.rpartition(".")[2]
     return "unused definitions" if problem.code == "spec.reference.unused" else "mount options"
 
 

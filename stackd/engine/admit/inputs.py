@@ -805,6 +805,8 @@ class Rejected(Record):
     message: str
     hint: str = ""
     violations: tuple[Violation, ...] = ()
+    fault: str = ""
+    """The unexpected exception that caused the rejection, if any."""
 
 
 Reply = Applied | Rejected

@@ -32,9 +32,15 @@ class UpdateBlocker(NamedTuple):
     """
 
     service: Service
-    why: str
+    condition: str
     at: Instant = Instant(0)
     is_lost: bool = False
+    progress: tuple[int, int] | None = None
+    """The numbers of tasks that meet the condition, and that must."""
+
+    @property
+    def why(self) -> str:
+        return f"{self.condition} ({self.progress[0]} of {self.progress[1]})" if self.progress else self.condition
 
 
 def has_ordered_updates(settings: ServiceSettings) -> bool:
@@ -121,22 +127,22 @@ def _blockers_of(view: View, other: Service, condition: DependencyCondition, sub
     if condition is DependencyCondition.COMPLETED:
         done = _completed(view, other)
         if done < wanted:
-            yield UpdateBlocker(other, f"waits until {other.name} has completed ({done} of {wanted})")
+            yield UpdateBlocker(other, f"waits until {other.name} has completed", progress=(done, wanted))
         return
     rollout = view.rollouts.get(other.id)
     if rollout is not None and (rollout.state in ACTIVE or rollout.state in PAUSED):
-        yield UpdateBlocker(other, f"waits until {other.name} is updated ({rollout.done} of {rollout.total})")
+        yield UpdateBlocker(other, f"waits until {other.name} is updated", progress=(rollout.done, rollout.total))
     elif rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED and rollout.started_at >= submitted:
         yield UpdateBlocker(other, f"waits for a working version of {other.name}", is_lost=True)
     elif other.created_at >= submitted and (running := view.ledger.running.count(other.id)) < wanted:
         # The dependency is new, so its running count is enough and its task history need not be scanned.
-        yield UpdateBlocker(other, f"waits until {other.name} runs ({running} of {wanted})")
+        yield UpdateBlocker(other, f"waits until {other.name} runs", progress=(running, wanted))
     else:
         healthy_times = _healthy_times(view, other)
         done = sum(at <= view.now for at in healthy_times)
         if done < wanted:
             later = min((at for at in healthy_times if at > view.now), default=Instant(0))
-            yield UpdateBlocker(other, f"waits until {other.name} is healthy ({done} of {wanted})", later)
+            yield UpdateBlocker(other, f"waits until {other.name} is healthy", later, progress=(done, wanted))
 
 
 def _completed(view: View, service: Service) -> int:

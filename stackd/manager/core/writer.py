@@ -327,7 +327,7 @@ class Writer:
             self.faults.record(Work("engine", f'run the engine stage "{stage}"', "cluster"), error)
         for reply in decision.replies:
             if isinstance(reply, Rejected) and reply.code == FAULT:
-                self.faults.record(_REQUEST, reply.message.partition(": ")[2])
+                self.faults.record(_REQUEST, reply.fault or reply.message)
         for row in decision.transaction.puts if decision.transaction is not None else ():
             if isinstance(row, Service) and row.frozen:
                 work = Work("engine", f"reconcile service {row.name}", row.name)

@@ -229,7 +229,7 @@ def _service_plan(
         duration_seconds=round(max((result.settled_after.get(service, 0) for service in services), default=0) / SECOND, 1),
         placement=_placement(result.view, new.id) if new else {},
         blocked=_blocked(result, new) if new and not options.brief else "",
-        waits=next((why.partition(" (")[0] for one in services if (why := result.waits.get(one))), ""),
+        waits=next((why for one in services if (why := result.waits.get(one))), ""),
         next_runs=planned_times(new, options.now or before.now) if new else (),
         on_node_files=_on_node_files(result.view, new) if new else (),
         canary=describe_planned_canary(result.view, named, [one.task for one in seen if one.action == CREATED]),

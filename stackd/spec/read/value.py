@@ -116,10 +116,10 @@ class Value:
         self.problems.meaning_error(code, message, (self.key or self.node).position(), hint)
 
     def warning(self, code: str, message: str, hint: str | None = None) -> None:
-        self.problems.warning(code, message, self.position(), hint)
+        self.problems.warning(code, message, self.position(), hint, key=self.path)
 
     def key_warning(self, code: str, message: str, hint: str | None = None) -> None:
-        self.problems.warning(code, message, (self.key or self.node).position(), hint)
+        self.problems.warning(code, message, (self.key or self.node).position(), hint, key=self.path)
 
     def expected(self, what: str, hint: str | None = None) -> None:
         """Report that this YAML value has the wrong type. `what` describes the right one, such as "a list"."""

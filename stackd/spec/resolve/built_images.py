@@ -31,5 +31,7 @@ def with_prebuilt_images(document: StackDocument, stack: str, problems: PathProb
             image, path = service.image or built_image_name(stack, name), f"{service.path}.build"
             services[name] = replace(service, image=image, pull_policy="never")
             hint = f"run `docker compose -p {stack} build {name}` and `stackd image push {image}`, or `stackd apply --build`"
-            problems.key_warning(NEEDS_BUILD, f'{path}: the image "{image}" must be built beforehand', path, hint)
+            problems.key_warning(
+                NEEDS_BUILD, f'{path}: the image "{image}" must be built beforehand', path, hint, subject=image
+            )
     return replace(document, services=services)

@@ -74,7 +74,7 @@ class GitMounts:
                 return with_packed_content(mount, path, self._pack(mount.source))
             return self._volume(mount, path, top)
         except StackdError as error:
-            self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
+            self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint, subject=error.subject)
             return mount
 
     def _written_top(self, path: str) -> str | None:

@@ -145,7 +145,7 @@ class ReferenceResolver:
         try:
             return host_path(said.value.source, self._directory, self._environment)
         except StackdError as error:
-            self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
+            self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint, subject=error.subject)
             return said.value.source
 
     def _of_volume(self, mount: Mount, said: Located[MountDocument]) -> Mount:

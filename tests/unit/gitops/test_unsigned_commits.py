@@ -5,16 +5,17 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import StackdError
+from stackd.gitops.command import SilentGitFailure
 from stackd.gitops.signatures import UNSIGNED, unsigned_problem
 
 
 @pytest.mark.parametrize(
-    ("said", "why"),
+    ("kind", "said", "why"),
     [
-        ("git verify-commit: exit status 1", "it has no signature"),
-        ("git verify-commit: bad signature", "git verify-commit: bad signature"),
+        (SilentGitFailure, "git verify-commit: exit status 1", "it has no signature"),
+        (StackdError, "git verify-commit: bad signature", "git verify-commit: bad signature"),
     ],
 )
-def test_unsigned_commit_message_includes_the_reason_from_git(said: str, why: str) -> None:
-    problem = unsigned_problem("8c0d2e1f9a7b4c5d", StackdError("source.git.failed", said))
+def test_unsigned_commit_message_includes_the_reason_from_git(kind: type, said: str, why: str) -> None:
+    problem = unsigned_problem("8c0d2e1f9a7b4c5d", kind("source.git.failed", said))
     assert (problem.code, problem.message) == (UNSIGNED, f"commit 8c0d2e1f9a7b is not signed by an allowed signer: {why}")
