@@ -62,7 +62,7 @@ class ProblemView(View, frozen=True, kw_only=True):
       otherwise node | source | held-back | warning. `code` is the error code.
     - `evidence`: what a task printed: the end of its log, then the output of its failing health check.
     - `task`: the name of that task. `exit_code` and `failed_check` are its own, and `memory_limit_bytes` is the limit at which
-      it ran out of memory.
+      it ran out of memory. `follows_update`: it began to fail soon after an update, so a rollback may help.
     - `effect`: what still works and what doesn't. `next` is the suggested action.
     - `revision`: the subject's current commit. `file` and `line` locate that commit's change to the subject.
     - `source`: the git source that the subject is deployed from, if any.
@@ -90,6 +90,7 @@ class ProblemView(View, frozen=True, kw_only=True):
     exit_code: int | None = None
     failed_check: str = ""
     memory_limit_bytes: int = 0
+    follows_update: bool = False
 
 
 class TaskView(View, frozen=True, kw_only=True):

@@ -70,7 +70,7 @@ def with_evidence(view: View, problem: ProblemView, task: Task | None) -> Proble
 
 
 def symptom_problem(view: View, service: Service, witness: Witness) -> ProblemView | None:
-    """Return the problem of a service that seems to make progress, but has a task that may never work."""
+    """Describe a task that hasn't failed but may never work, without its evidence."""
     status, logs = view.status_of(witness.task.id), f"run `stackd logs {service.name}` to see the log"
     name, kind = task_name(view, service.name, witness.task), STARTING
     match witness.symptom:
@@ -86,7 +86,7 @@ def symptom_problem(view: View, service: Service, witness: Witness) -> ProblemVi
             then = "keep the program in the foreground, or set `deploy.mode: replicated-job` if it should run once"
         case _:
             return None
-    problem = ProblemView(
+    return ProblemView(
         level=KNOW,
         kind=kind,
         subject=service.name,
@@ -99,4 +99,3 @@ def symptom_problem(view: View, service: Service, witness: Witness) -> ProblemVi
         source=source_of(view, service.stack),
         expected=True,  # healthy programs do all this too; tasks that stay missing become a problem of their own
     )
-    return with_evidence(view, problem, witness.task)

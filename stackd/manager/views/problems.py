@@ -17,14 +17,16 @@ from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
 from stackd.base.formatting import describe_principal
 from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
+from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.failure_evidence import find_witness
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SYSTEM, NodeState, RolloutState, WaitReason
+from stackd.engine.state.values import SYSTEM, NodeState, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.gitops.git_hints import hint_for_git_error
@@ -37,7 +39,7 @@ from stackd.manager.views.nodes import node_state_word
 from stackd.manager.views.placement import change_for
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.revisions import change_position, revision_label
-from stackd.manager.views.service_health import has_no_node, unavailable_nodes
+from stackd.manager.views.service_health import failure_cause, has_no_node, unavailable_nodes
 from stackd.manager.views.tasks import task_name
 
 Troubles = Mapping[ServiceId, ServiceCondition | None]
@@ -55,7 +57,6 @@ RECENT_UPDATE_NS = 10 * MINUTE
 _CAUSES_FIRST = {"node": 0, "disk": 0, "waiting": 1, "unavailable": 1}
 """Rank of the kinds of problems that tend to cause others, and are therefore listed above them."""
 
-_ROLLED_BACK = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
 
 _NEXT_FOR_NO_NODE = {
     "schedule.constraints": "change the constraints, or label a node with `stackd node update --label-add KEY=VALUE NODE`",
@@ -108,16 +109,12 @@ def service_problem(
     if trouble.health == PROGRESSING and trouble.kind is ConditionKind.UNDERWAY:
         trouble = _stuck_task(view, service) or trouble
     if trouble.health == PROGRESSING and trouble.kind is not ConditionKind.PAUSED:
-        witness = pending_witness(view, service)
-        symptom = symptom_problem(view, service, witness) if witness is not None else None
-        if shortfall is not None and now - shortfall.since >= SLOW_START_NS:
-            missing = _shortfall_problem(view, service, trouble, shortfall, now)
-            return missing if symptom is None else _explained_by(missing, symptom)
-        return canary_problem(view, service) or symptom or _drift_problem(view, service)
+        return _progress_problem(view, service, trouble, shortfall, now)
     task = trouble.task
     file, line = change_position(view, service.revision, service.name)
     is_persistent = trouble.kind is ConditionKind.FAILING and task is not None and task.failures + 1 >= PERSISTENT_FAILURES
     needs_action = is_persistent or trouble.health == FAILED or find_stuck_task(view, service) is not None
+    needs_action = needs_action or failure_cause(view, service) is not None
     needs_action = needs_action or (trouble.kind is ConditionKind.UNDERWAY and advice_on(trouble.why) is not None)
     needs_action = needs_action or (
         shortfall is not None and shortfall.needs_action(now, has_error=trouble.health != PROGRESSING)
@@ -137,6 +134,7 @@ def service_problem(
         line=line,
         effect=describe_task_counts(view, service),
         source=source_of(view, service.stack),
+        follows_update=_follows_update(view, service, trouble),
         expected=trouble.health == PROGRESSING and not needs_action,  # a user has paused the update
     )
     return with_evidence(view, problem, _telling_task(view, service, trouble))
@@ -150,37 +148,39 @@ def _telling_task(view: View, service: Service, trouble: ServiceCondition) -> Ta
     return witness.task if witness is not None and trouble.kind is not ConditionKind.TURN else trouble.task
 
 
-def _explained_by(missing: ProblemView, symptom: ProblemView) -> ProblemView:
-    """Combine the problem of missing tasks with the symptom that explains it."""
-    return msgspec.structs.replace(
-        symptom,
-        level=missing.level,
-        kind=missing.kind,
-        since=missing.since,
-        what=missing.what,
-        why=f"{symptom.what}: {symptom.why}",
-        effect=missing.effect,
-        expected=False,
-    )
-
-
-def _shortfall_problem(
-    view: View, service: Service, trouble: ServiceCondition, shortfall: Shortfall, now: Instant
-) -> ProblemView:
-    """Return the problem of a service whose tasks have been missing for a while although nothing has failed."""
-    return ProblemView(
-        level=ACT if shortfall.needs_action(now, has_error=False) else KNOW,
+def _progress_problem(
+    view: View, service: Service, trouble: ServiceCondition, shortfall: Shortfall | None, now: Instant
+) -> ProblemView | None:
+    """Return the problem of a service that hasn't converged although no task has failed. A task's symptom is shown at once,
+    and is notified when tasks have been missing for a while or the change has failed.
+    """
+    witness, cause = pending_witness(view, service), failure_cause(view, service)
+    task = witness.task if witness is not None else None
+    symptom = symptom_problem(view, service, witness) if witness is not None else None
+    if cause is not None:
+        since, needs_action = service.updated_at if shortfall is None else shortfall.since, True
+        what = "has missed its progress deadline" if cause.kind is CauseKind.DEADLINE else "cannot make progress"
+    elif shortfall is not None and now - shortfall.since >= SLOW_START_NS:
+        since, needs_action = shortfall.since, shortfall.needs_action(now, has_error=False)
+        what = "has no running task" if shortfall.is_outage else "has too few running tasks"
+    elif symptom is None or rollback_cause(view, service):
+        return canary_problem(view, service) or _drift_problem(view, service)
+    else:
+        return canary_problem(view, service) or with_evidence(view, symptom, task)
+    problem = ProblemView(
+        level=ACT if needs_action else KNOW,
         kind="unavailable",
         subject=service.name,
         stack=service.stack,
-        since=rfc3339(shortfall.since),
-        what=f"{service.name} has {'no running task' if shortfall.is_outage else 'too few running tasks'}",
-        why=trouble.message,
-        next=f"run `stackd why {service.name}` to see what its tasks are waiting for",
+        since=rfc3339(since),
+        what=f"{service.name} {what}",
+        why=": ".join(filter(None, (symptom.what, symptom.why))) if symptom else trouble.message,
+        next=symptom.next if symptom else f"run `stackd why {service.name}` to see what its tasks are waiting for",
         revision=revision_label(view, service.revision),
         effect=describe_task_counts(view, service),
         source=source_of(view, service.stack),
     )
+    return with_evidence(view, problem, task)
 
 
 def _no_node_problem(view: View, service: Service) -> ProblemView:
@@ -221,7 +221,8 @@ def _summary(service: Service, trouble: ServiceCondition) -> str:
     """Return the headline of a service's problem report, prefixed with the service name unless it already names a task."""
     if trouble.kind is ConditionKind.WAITING:
         return f"{trouble.what} can't be placed"
-    return trouble.what if trouble.what.startswith(f"{service.name}.") else f"{service.name}: {trouble.what}"
+    names_task = trouble.task is not None and trouble.kind is not ConditionKind.PAUSED
+    return trouble.what if names_task else f"{service.name}: {trouble.what}"
 
 
 def _since(view: View, service: Service, trouble: ServiceCondition) -> Instant:
@@ -265,9 +266,7 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
             return f"fix the reported error; run `stackd service ps {service.name}` to see which nodes were tried"
         case _ if (other := _stopped_neighbor(view, service)) is not None:
             return f"check {other.name} first, which has no running task either; {logs}"
-        case _ if (
-            service.previous is not None and _since(view, service, trouble) - _updated_at(view, service) < RECENT_UPDATE_NS
-        ):
+        case _ if _follows_update(view, service, trouble):
             return f"{logs}; run `{rollback_command(view, service)}` to return to the previous version"
         case _:
             return logs
@@ -285,6 +284,13 @@ def _stopped_neighbor(view: View, service: Service) -> Service | None:
     return None
 
 
+def _follows_update(view: View, service: Service, trouble: ServiceCondition) -> bool:
+    """Return True if tasks began to fail so soon after an update that a rollback may help."""
+    if service.previous is None or trouble.task is None:
+        return False
+    return _since(view, service, trouble) - _updated_at(view, service) < RECENT_UPDATE_NS
+
+
 def _updated_at(view: View, service: Service) -> Instant:
     """Return when the service's tasks last got a new spec, which is now while an update is in progress."""
     rollout = view.rollouts.get(service.id)
@@ -300,16 +306,10 @@ def _next_for_no_node(view: View, service: Service, task: Task) -> str:
     return f"{told}; {all_nodes}" if (told := _NEXT_FOR_NO_NODE.get(code)) else all_nodes
 
 
-def is_rolled_back(view: View, service: Service) -> bool:
-    """Return True if the service has been or is being rolled back from its most recently submitted spec."""
-    rollout = view.rollouts.get(service.id)
-    return rollout is not None and rollout.state in _ROLLED_BACK and rollout.spec_version == service.spec_version
-
-
 def rollback_cause(view: View, service: Service) -> str:
     """Return the failure because of which the service was rolled back automatically, or ""."""
-    rollout = view.rollouts.get(service.id)
-    return rollout.cause if rollout is not None and is_rolled_back(view, service) else ""
+    rollout = current_rollback(view, service)
+    return rollout.cause if rollout is not None else ""
 
 
 def _drift_problem(view: View, service: Service) -> ProblemView | None:

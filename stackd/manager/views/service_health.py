@@ -5,9 +5,10 @@ has nothing left to do for it.
 from __future__ import annotations
 
 from stackd.base.ids import NodeId
-from stackd.engine.slots.health import DEGRADED, HEALTHY, ServiceCondition
+from stackd.engine.slots.health import DEGRADED, HEALTHY, PROGRESSING, ServiceCondition
 from stackd.engine.slots.slots import accepts_tasks, node_matches
 from stackd.engine.state.model import Service
+from stackd.engine.state.outcomes import Cause
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
@@ -18,7 +19,8 @@ from stackd.spec.stack import ServiceMode
 def reported_health(view: View, service: Service, trouble: ServiceCondition | None) -> tuple[str, str]:
     """Return a service's health and its explanation. `trouble` is the engine's diagnosis, which is None if it has converged."""
     if trouble is not None:
-        return trouble.health, trouble.message
+        is_overdue = trouble.health == PROGRESSING and failure_cause(view, service) is not None
+        return DEGRADED if is_overdue else trouble.health, trouble.message
     for problem in problems_of_job(view, service, view.now) if service.runs is not None else ():
         if not problem.expected:
             return DEGRADED, f"{problem.what}: {problem.why}"
@@ -29,6 +31,12 @@ def reported_health(view: View, service: Service, trouble: ServiceCondition | No
             if status.state is NodeState.DOWN:
                 return DEGRADED, f"a task is on node {node_name(view, status.id)}, which is down"
     return HEALTHY, ""
+
+
+def failure_cause(view: View, service: Service) -> Cause | None:
+    """Return the stored reason why a service's latest change has failed, or None."""
+    outcome = view.outcomes.get(service.id)
+    return outcome.cause if outcome is not None else None
 
 
 def has_no_node(view: View, service: Service) -> bool:

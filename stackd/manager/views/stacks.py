@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from stackd.api.views import HoldView, SkippedFileView, SourceView, StackView, SuspensionView, WaitView, rfc3339
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.commands.sources import UNAPPROVED, deferral_code
+from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.model import Revision, Source, Stack
@@ -16,7 +17,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.previews import preview_view
-from stackd.manager.views.problems import is_rolled_back, rollback_cause
+from stackd.manager.views.problems import rollback_cause
 from stackd.manager.views.promotion import promotion_view
 from stackd.manager.views.revisions import revision_label
 from stackd.manager.views.service_health import reported_health
@@ -81,7 +82,7 @@ def _stack_sync(view: View, stack: Stack, status: SourceStatus | None) -> str:
     """Return whether a stack matches its files: `synced`, `out-of-sync` (a service was changed by hand or rolled back) or
     `error` (its git repository or directory cannot be synced).
     """
-    if any(service.override or is_rolled_back(view, service) for service in view.services_of_stack(stack.name)):
+    if any(service.override or current_rollback(view, service) for service in view.services_of_stack(stack.name)):
         return "out-of-sync"
     if status is not None and status.error_code == STACKS_SKIPPED and status.skipped:
         is_skipped = any(one.stack and (one.stack == stack.name or one.path == stack.owner.file) for one in status.skipped)

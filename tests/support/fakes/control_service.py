@@ -141,6 +141,7 @@ def a_problem(**fields: Any) -> ProblemView:
     problem = ProblemView(
         level="act",
         kind="failing",
+        follows_update=True,
         subject="shop_web",
         stack="shop",
         since="2026-05-01T11:59:00.000Z",

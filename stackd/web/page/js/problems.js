@@ -89,7 +89,7 @@ export function problemCard(problem, inServiceView = false) {
   const fields = change ? change.changes.filter((each) => each.service === problem.subject && each.before) : [];
   const params = { service: service?.name, source: source?.name, commit: source?.awaits };
   const severity = problem.level === 'act' ? 'bad' : 'warn';
-  const actions = problem.kind === 'failing' && !problem.next.includes('rollback') ? [] : (PROBLEM_ACTIONS[problem.kind] ?? []);
+  const actions = problem.kind === 'failing' && !problem.follows_update ? [] : (PROBLEM_ACTIONS[problem.kind] ?? []);
   return h(
     'article.problem.' + problem.level,
     { key: `${problem.kind} ${problem.subject} ${problem.what}` },

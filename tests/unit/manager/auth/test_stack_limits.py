@@ -14,6 +14,7 @@ from stackd.api.control import backups, images, runs, sources, stats
 from stackd.api.control import service as control
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
+from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Caller, Empty, Streaming
 from stackd.api.rpc.router import handlers_of
@@ -187,6 +188,7 @@ def test_lists_show_a_restricted_user_only_objects_of_its_own_stacks() -> None:
         requests: list[tuple[Any, Any]] = [(method, Empty()) for method in (*lists, images.PUSHED_IMAGES, WATCH_DASHBOARD)]
         requests += [(method, control.ListRequest()) for method in (control.SERVICES, control.TASKS, control.WATCH)]
         requests += [(control.SERVICES, control.ListRequest(names=("shop_web", "blog_web")))]
+        requests += [(URLS, UrlsRequest(stacks=("shop", "blog")))]
         requests += [(control.HISTORY, control.HistoryRequest(limit=1)), (control.EVENTS, control.EventsRequest(limit=1))]
         requests += [docker("GET", table) for table in ("services", "tasks", "networks", "configs", "secrets")]
         for method, request in requests:

@@ -50,6 +50,17 @@ def test_failing_check_is_shown_at_once_and_notified_only_when_it_lasts():
         assert "404" not in one.what + one.why, "these are posted to chats"
 
 
+@pytest.mark.parametrize(("fields", "evidence"), [({}, ()), (CHECK, CHECK_EVIDENCE)])
+def test_new_service_that_misses_its_deadline_is_degraded_and_needs_action(fields, evidence):
+    cluster = ToyCluster()
+    cluster.run(wanted=settings(update=UpdateConfig(progress_deadline_ns=20 * SECOND)))
+    cluster.report(next_task(cluster), TaskState.STARTING, **fields)
+    cluster.alive.clear()
+    cluster.round(30 * SECOND)
+    shown = views.service_view(cluster.view, cluster.service())
+    assert (shown.health, shown.problem.level, shown.problem.evidence) == ("degraded", "act", evidence)
+
+
 def test_earlier_crash_does_not_hide_the_failing_check_of_the_next_task():
     cluster = ToyCluster()
     cluster.run()
