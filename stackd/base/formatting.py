@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import re
+
+_NUMBER = re.compile(r"(?<!\S)([45]\d\d)\b(?! ?ms)|\d+|\s+")
+
 
 def format_binary_size(size: int) -> str:
     """Format a byte count with a binary unit, such as "7.8GiB". Return "" for 0, which means unknown."""
@@ -31,3 +35,8 @@ def describe_principal(principal: str) -> str:
     """Return the name of an identity for use in a sentence: `certificate:ann` becomes `user ann`."""
     kind, _, name = principal.partition(":")
     return f"user {name}" if kind == "certificate" else principal
+
+
+def without_numbers(text: str) -> str:
+    """Reduce a program's output to what stays the same when it repeats: no times, counts or padding, but HTTP error codes."""
+    return _NUMBER.sub(r"\1", text)

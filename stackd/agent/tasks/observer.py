@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -18,6 +17,7 @@ from msgspec.structs import replace
 from stackd.agent.executor.base import Controller
 from stackd.agent.tasks.log_excerpt import LINES_SEARCHED, failure_excerpt
 from stackd.base.errors import TaskFault
+from stackd.base.formatting import without_numbers
 from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus
 
@@ -39,8 +39,6 @@ REPORT_BURST, REPORT_REFILL_SECONDS = 10, 60.0
 
 REPORTS_RESERVED = 5
 """The part of the budget that only a new finding may use, so that a busy log can't delay it."""
-
-_NUMBERS = re.compile(r"[\d\s]+")
 
 
 class ObservedTask(Protocol):
@@ -110,8 +108,7 @@ class TaskObserver:
     async def _look_at_startup(self) -> None:
         if (found := await self._controller.startup()) is None:
             return
-        # Outputs that differ only in numbers, such as times and durations, are the same finding.
-        is_new = _NUMBERS.sub("", found.failed_check) != _NUMBERS.sub("", self._task.status.failed_check)
+        is_new = without_numbers(found.failed_check) != without_numbers(self._task.status.failed_check)
         if self._may_report(is_new=is_new):
             lines = await self.last_lines()
             self._report(replace(self._task.status, pid=found.pid, failed_check=found.failed_check, last_lines=lines))

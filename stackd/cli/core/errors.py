@@ -10,7 +10,7 @@ from __future__ import annotations
 import click
 import msgspec
 
-from stackd.api.views import API_VERSION
+from stackd.api.views import API_VERSION, ProblemView
 from stackd.base.errors import Position, Refused, SpecErrors, StackdError
 
 EXIT_CHANGES = 2
@@ -26,19 +26,25 @@ class NoSuchCommand(click.UsageError):
         self.hint = hint
 
 
-class RolloutTimedOut(StackdError):
+class RolloutError(StackdError):
+    """A wait that has ended without convergence. `problems` are those of the services concerned, with their evidence."""
+
+    problems: tuple[ProblemView, ...] = ()
+
+
+class RolloutTimedOut(RolloutError):
     """Raised when waiting for a rollout times out. The rollout itself continues."""
 
 
-class RolloutFailed(StackdError):
+class RolloutFailed(RolloutError):
     """Raised when a rollout is paused or has failed."""
 
 
-class RolledBack(StackdError):
+class RolledBack(RolloutError):
     """Raised when a rollout failed and the service was rolled back to its previous spec."""
 
 
-class Superseded(StackdError):
+class Superseded(RolloutError):
     """Raised when another change to the same service arrives before the rollout converges."""
 
 
@@ -113,7 +119,8 @@ def _document(code: str, message: str, *, hint: str | None = None, position: Pos
 
 
 def _error_document(error: StackdError) -> dict[str, object]:
-    return _document(error.code, error.message, hint=error.hint, position=error.position)
+    document = _document(error.code, error.message, hint=error.hint, position=error.position)
+    return document | {"problems": error.problems} if isinstance(error, RolloutError) and error.problems else document
 
 
 def _spec_document(error: SpecErrors) -> dict[str, object]:

@@ -31,12 +31,16 @@ def _severity(problem: ProblemView) -> str:
 def problem_lines(problem: ProblemView, now: Instant) -> str:
     since = f" ({ago(problem.since, now)})" if problem.since else ""
     code = f"[{problem.code}]" if problem.code else ""
-    lines = [f"{_severity(problem)}{code}: {sentence(problem)}{since}", *(f"  | {line}" for line in problem.evidence)]
+    lines = [f"{_severity(problem)}{code}: {sentence(problem)}{since}", *evidence_lines(problem.evidence)]
     if problem.effect:
         lines.append(f"  now: {problem.effect}")
     if problem.file:
         lines.append(f"  last changed by {problem.revision[:SHORT_ID]}: {problem.file}:{problem.line}")
     return "\n".join([*lines, f"  hint: {problem.next}"] if problem.next else lines)
+
+
+def evidence_lines(evidence: Sequence[str]) -> list[str]:
+    return [f"  | {line}" for line in evidence]
 
 
 def sentence(problem: ProblemView) -> str:

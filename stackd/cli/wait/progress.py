@@ -20,11 +20,12 @@ from stackd.api.control.service import EVENTS, HISTORY, WATCH, EventsRequest, Hi
 from stackd.base.control_characters import escape_controls
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import SECOND, Duration
-from stackd.cli.core.errors import RolledBack, RolloutFailed, RolloutTimedOut, Superseded
+from stackd.cli.core.errors import RolledBack, RolloutError, RolloutFailed, RolloutTimedOut, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.core.options import DefaultTimeout
 from stackd.cli.core.output import raw_stream
 from stackd.cli.core.reconnect import stream_with_reconnect
+from stackd.cli.wait.causes import CauseReporter, quote_evidence, restart_phases, without_causes
 from stackd.cli.wait.results import command_result, verdicts, will_end
 from stackd.cli.wait.verdict import (
     RolloutExpectation,
@@ -58,10 +59,11 @@ _FOLLOW_UP_HINT = "the rollout continues; run `stackd status` to check its progr
 
 class ProgressDisplay(Protocol):
     """A progress display. Each call to `show` passes the current lines of all services, by service name. A line with an entry
-    in `phases` has running counts, and is news only when that entry changes.
+    in `phases` has running counts, and is news only when that entry changes. `note` prints text that stays on the screen.
     """
 
     def show(self, lines: Mapping[str, str], phases: Mapping[str, str] = _NO_PHASES) -> None: ...
+    def note(self, text: str) -> None: ...
     def close(self) -> None: ...
 
 
@@ -82,6 +84,9 @@ class PlainProgress:
                 click.echo(line, err=True)
                 self._shown[service] = line, phases.get(service, ""), now
 
+    def note(self, text: str) -> None:
+        click.echo(text, err=True)
+
     def close(self) -> None:
         pass
 
@@ -90,6 +95,9 @@ class NullProgress:
     """Progress display that prints nothing, for quiet mode or when another process shows the progress."""
 
     def show(self, lines: Mapping[str, str], phases: Mapping[str, str] = _NO_PHASES) -> None:
+        pass
+
+    def note(self, text: str) -> None:
         pass
 
     def close(self) -> None:
@@ -114,6 +122,9 @@ class LiveProgress:
         rows = escape_controls("\n".join(lines.values())).splitlines()
         texts = (Text(row) if row.startswith(" ") else Text(row, no_wrap=True, overflow="ellipsis") for row in rows)
         self._live.update(Group(*texts), refresh=True)  # an indented row has instructions, which must not be cut off
+
+    def note(self, text: str) -> None:
+        self._live.console.out(escape_controls(text))
 
     def close(self) -> None:
         self._live.stop()
@@ -160,29 +171,37 @@ def wait_for(client: Daemon, display: ProgressDisplay, expectation: RolloutExpec
     finally:
         display.close()
     if result is not RolloutResult.CONVERGED:
-        raise _error_of(client, expectation, result, evaluated)
+        error = _error_of(client, expectation, result, evaluated)
+        error.problems = tuple(one.problem for one in evaluated if one.problem and one.result is result)
+        raise error
 
 
 def _follow(
     snapshots: Iterable[Services], expectation: RolloutExpectation, display: ProgressDisplay, limit: _TimeLimit
 ) -> tuple[RolloutResult, tuple[Verdict, ...]]:
     evaluated: tuple[Verdict, ...] = ()
+    causes = CauseReporter()
     try:
         for snapshot in snapshots:
             evaluated = verdicts(snapshot.items, expectation)
-            display.show(progress_lines(evaluated, snapshot.items), canary_phases(snapshot.items))
+            phases = canary_phases(snapshot.items) | restart_phases(evaluated)
+            display.show(progress_lines(without_causes(evaluated), snapshot.items), phases)
+            for text in causes.news(evaluated):
+                display.note(text)
             if (result := command_result(snapshot, expectation)) is not RolloutResult.WAITING:
                 return result, evaluated
             limit.suspend_if(will_end(snapshot, expectation))
     except RolloutTimedOut as error:
-        error.message += "".join(f"; {_format_reason(one)}" for one in evaluated if one.result is RolloutResult.WAITING)
+        waiting = [one for one in evaluated if one.result is RolloutResult.WAITING]
+        error.message += "".join(f"; {_format_reason(one)}{quote_evidence(one.problem)}" for one in waiting)
+        error.problems = tuple(one.problem for one in waiting if one.problem)
         raise
     raise Unavailable("cli.watch.ended", "the daemon closed the connection", hint=_FOLLOW_UP_HINT)
 
 
 def _error_of(
     client: Daemon, expectation: RolloutExpectation, result: RolloutResult, evaluated: tuple[Verdict, ...]
-) -> StackdError:
+) -> RolloutError:
     """Describe a result other than convergence by the services that have it, or from the history if they have moved on."""
     ended = sorted((one for one in evaluated if one.result is result), key=lambda one: one.problem is None)
     if not ended:
@@ -192,7 +211,7 @@ def _error_of(
     elif result is RolloutResult.SUPERSEDED:
         message, hint = _describe_superseding_changes(client, ended), "run `stackd events --audit` to see who made the change"
     else:
-        message, hint = "; ".join(f"{_format_reason(one)}{_last_log_line(one)}" for one in ended), _next_step(ended[0])
+        message, hint = "; ".join(f"{_format_reason(one)}{quote_evidence(one.problem)}" for one in ended), _next_step(ended[0])
     if result is RolloutResult.SUPERSEDED:
         return Superseded("rollout.superseded", message, hint=hint)
     if result is RolloutResult.ROLLED_BACK:
@@ -215,14 +234,6 @@ def _format_reason(verdict: Verdict) -> str:
 def _next_step(verdict: Verdict) -> str:
     shown = f"run `stackd service ps {verdict.name}` to see the tasks and their errors"
     return verdict.problem.next if verdict.problem and verdict.problem.next else shown
-
-
-def _last_log_line(verdict: Verdict) -> str:
-    """Format the last log line of the task that made a rollout fail, as a suffix for the error message. Return "" if there is
-    no log.
-    """
-    lines = verdict.problem.evidence if verdict.problem else ()
-    return f' (its log ends with "{lines[-1]}")' if lines else ""
 
 
 def _snapshots(client: Daemon, request: ListRequest, limit: _TimeLimit) -> Generator[Services]:

@@ -170,13 +170,13 @@ class RunningNode:
         return CommandResult(done.returncode, done.stdout, done.stderr)
 
     @contextlib.contextmanager
-    def cli_in_background(self, *arguments: str | Path) -> Iterator[subprocess.Popen[str]]:
+    def cli_in_background(self, *arguments: str | Path, stderr: int = subprocess.PIPE) -> Iterator[subprocess.Popen[str]]:
         """Run a real `stackd` command in the background for the duration of the block."""
         process = subprocess.Popen(
             [*self.where, *self.program, *map(str, arguments)],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
+            stderr=stderr,
             text=True,
             **self._account(),
         )

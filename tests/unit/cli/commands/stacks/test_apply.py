@@ -10,7 +10,7 @@ import pytest
 
 from stackd.api.control.service import ApplyRequest, ApplyResponse
 from stackd.api.control.urls import URLS, Urls, UrlView
-from stackd.api.views import ViolationView
+from stackd.api.views import ProblemView, ViolationView
 from stackd.base.errors import Refused, StackdError
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import (
@@ -71,6 +71,19 @@ def test_apply_succeeds_although_the_urls_are_unavailable(stackd, shop, code, wa
     stackd.control.handlers[URLS] = refuse
     ended = stackd("apply", "-f", shop)
     assert (ended.code, "cannot list the URLs" in ended.err) == (0, warns)
+
+
+def test_timeout_has_the_evidence_as_text_and_as_data(stackd, shop):
+    problem = ProblemView(
+        level="know", kind="failing", subject="shop_web", what="failed", task="shop_web.1", evidence=("no db\x1b[2J",)
+    )
+    stackd.control.pushed = ([a_service(converged=False, problem=problem)],)
+    stackd.control.silent = True
+    ended = stackd("apply", "-f", shop, "--timeout", "1s", "-o", "json")
+    error = json.loads(ended.err.splitlines()[-1])
+    assert (ended.code, ended.err.count("| no db"), "\x1b" in ended.err) == (4, 1, False)
+    assert 'its log ends with "no db' in error["message"]
+    assert error["problems"][0]["evidence"] == list(problem.evidence)
 
 
 def test_apply_sends_the_stack_and_its_file_path(stackd: CliRunner, shop: str) -> None:

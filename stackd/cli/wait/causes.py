@@ -1,0 +1,70 @@
+"""Chooses what a waiting command prints about the problems of its services, so that each cause appears once. No I/O."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from stackd.api.views import ProblemView
+from stackd.base.formatting import format_binary_size, without_numbers
+from stackd.cli.render.problems import evidence_lines, sentence
+from stackd.cli.wait.verdict import RolloutResult, Verdict
+
+REPORTS_PER_CAUSE = 3
+"""Number of times that one cause is printed with new log lines. More would be a copy of the log."""
+
+
+class CauseReporter:
+    """Remembers the causes and the lines of evidence that have been printed for each service."""
+
+    def __init__(self) -> None:
+        self._reports: Counter[tuple[object, ...]] = Counter()
+        self._lines: defaultdict[str, set[str]] = defaultdict(set)
+
+    def news(self, verdicts: Iterable[Verdict]) -> Iterator[str]:
+        """Yield a block of text for each service whose problem has a new cause or new evidence."""
+        for verdict in verdicts:
+            problem, seen = verdict.problem, self._lines[verdict.name]
+            if problem is None or verdict.result in (RolloutResult.CONVERGED, RolloutResult.SUPERSEDED):
+                continue
+            cause = verdict.name, problem.exit_code, without_numbers(problem.why), without_numbers(problem.failed_check)
+            lines = [line for line in problem.evidence if without_numbers(line) not in seen]
+            is_new = _is_explained(verdict) and not self._reports[cause]
+            if not (is_new or (lines and self._reports[cause] < REPORTS_PER_CAUSE)):
+                continue
+            self._reports[cause] += 1
+            seen.update(map(without_numbers, lines))
+            hint = [f"  hint: {problem.next}"] if is_new and problem.next else []
+            yield "\n".join(
+                (sentence(problem) if is_new else f"{problem.task or verdict.name}:", *evidence_lines(lines), *hint)
+            )
+
+
+def without_causes(verdicts: Iterable[Verdict]) -> list[Verdict]:
+    """Shorten the reasons that `CauseReporter` prints, so that progress lines don't repeat them."""
+    return [replace(one, reason=one.problem.what) if one.problem and _is_explained(one) else one for one in verdicts]
+
+
+def restart_phases(verdicts: Iterable[Verdict]) -> dict[str, str]:
+    """Return a phase for each service in a restart loop, whose progress line changes all the time without any news."""
+    return {one.name: "restarting" for one in verdicts if one.problem and _is_explained(one) and one.problem.kind == "failing"}
+
+
+def quote_evidence(problem: ProblemView | None) -> str:
+    """Format the end of a problem's evidence as a suffix for an error message, or return "" if there is none."""
+    if problem is None:
+        return ""
+    log = problem.evidence[:-1] if problem.failed_check else problem.evidence
+    parts = [f'its log ends with "{log[-1]}"'] if log else []
+    parts += [f'its health check says "{problem.failed_check}"'] if problem.failed_check else []
+    parts += [f"its memory limit is {format_binary_size(problem.memory_limit_bytes)}"] if problem.memory_limit_bytes else []
+    return f" ({'; '.join(parts)})" if parts else ""
+
+
+def _is_explained(verdict: Verdict) -> bool:
+    """Return True if a service is still awaited, and one of its tasks shows why."""
+    problem = verdict.problem
+    if verdict.result is not RolloutResult.WAITING or problem is None or not problem.task or problem.kind == "rolled-back":
+        return False
+    return problem.kind != "starting" or bool(problem.evidence)
