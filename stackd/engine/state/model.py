@@ -18,6 +18,7 @@ from stackd.base.ids import BlobDigest, ManifestDigest, NetworkId, NodeId, Revis
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import DAY, SECOND, Duration, Instant
+from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, DataHistory
 from stackd.engine.state.environments import Preview
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.log_retention import LogRetention
@@ -152,6 +153,7 @@ class Cluster(Record, tag="cluster"):
     certificate_expiries: Annotated[tuple[tuple[str, Instant], ...], since(6)] = ()
     log_retention: Annotated[LogRetention, since(6)] = LogRetention()
     docker_ingress: Annotated[NetworkSpec | None, since(DOCKER_API_LEVEL)] = None
+    data_history: Annotated[DataHistory, since(DATA_IDENTITY_LEVEL)] = DataHistory()
 
 
 ENTRY_LABEL = "stackd.entry"

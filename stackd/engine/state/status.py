@@ -13,6 +13,7 @@ from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.canary import Canary
+from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, AgentHost, Candidacy, DataIdentity, FoundCopy
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
@@ -46,6 +47,7 @@ class NodeStatus(Record, tag="node-status"):
       yet running.
     - `next_key`: an announced WireGuard key that is already active (`network_keys`).
     - `is_unhealthy`: the agent is connected, but reports that the node can't run tasks.
+    - `duplicates`: the other live hosts that have this node's identity, and are refused.
     """
 
     id: NodeId
@@ -60,6 +62,7 @@ class NodeStatus(Record, tag="node-status"):
     trouble: Annotated[str, since(NODE_CONDITION_LEVEL)] = ""
     next_key: Annotated[str, since(5)] = ""
     is_unhealthy: Annotated[bool, since(6)] = False
+    duplicates: Annotated[tuple[AgentHost, ...], since(DATA_IDENTITY_LEVEL)] = ()
 
     @property
     def key(self) -> str:
@@ -186,6 +189,9 @@ class Volume(Record, tag="volume"):
     - `backup`: None before the first backup.
     - `left_by`: the GitOps source of the last removed service that used it. It owns the data while no service mounts it.
     - `discarded`: its preview was removed, so it is deleted once the preview's tasks have stopped.
+    - `identity`, `confirmed`: the identity of its data, and the last mark on its disk that agreed with it (`data_identity`).
+    - `found`, `found_at`: its node's last report, or None if there is none, and the time at which that changed.
+    - `candidacy`: set if it has no holders, but is not stale.
     """
 
     needs_level: ClassVar[int] = 2
@@ -199,6 +205,11 @@ class Volume(Record, tag="volume"):
     backup: Annotated[VolumeBackup | None, since(BACKUPS_LEVEL)] = None
     left_by: Annotated[str, since(6)] = ""
     discarded: Annotated[bool, since(6)] = False
+    identity: Annotated[DataIdentity | None, since(DATA_IDENTITY_LEVEL)] = None
+    confirmed: Annotated[DataIdentity | None, since(DATA_IDENTITY_LEVEL)] = None
+    found: Annotated[FoundCopy | None, since(DATA_IDENTITY_LEVEL)] = None
+    found_at: Annotated[Instant, since(DATA_IDENTITY_LEVEL)] = Instant(0)
+    candidacy: Annotated[Candidacy | None, since(DATA_IDENTITY_LEVEL)] = None
 
     @property
     def key(self) -> str:

@@ -10,7 +10,7 @@ import enum
 from typing import Annotated, ClassVar
 
 from stackd.base.ids import NetworkId, NodeId, SpecDigest, TaskId
-from stackd.base.levels import since
+from stackd.base.levels import members_since, since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
 from stackd.engine.state.disks import DiskUsage
@@ -454,6 +454,10 @@ class PauseReason(enum.StrEnum):
     RESTORING = "restoring"
     RESTORED = "restored"
     RELEASED = "released"
+    FOREIGN = "foreign"
+
+
+members_since(7, PauseReason.FOREIGN)
 
 
 class BackupPause(Record):

@@ -1,0 +1,159 @@
+"""The records that identify data and hosts beyond their names, and the rule that compares a disk with them.
+
+Managers and nodes both use `find_mismatch`: a manager on the node's last report, and a node just before it mounts a volume.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import ClassVar
+
+from stackd.base.ids import NodeId
+from stackd.base.records import Record
+from stackd.base.time import Instant
+
+DATA_IDENTITY_LEVEL = 7
+"""Cluster feature level from which the identity of data is stored, and written to the nodes' disks."""
+
+
+class DataIdentity(Record):
+    """The identity of one copy of a volume. Its node keeps it as a *mark* beside the volume's directory.
+
+    - `lineage`: chosen when a volume starts empty. Moves, snapshots and restores inherit it.
+    - `generation`: increases whenever a copy takes the place of another.
+    - `backups`: the number of backups in this generation, which reveals a disk that was reset to an earlier state.
+    - `is_retired`: another copy has taken this one's place, or it was released.
+    """
+
+    needs_level: ClassVar[int] = DATA_IDENTITY_LEVEL
+
+    lineage: str
+    generation: int = 1
+    backups: int = 0
+    is_retired: bool = False
+
+    def follows(self, other: DataIdentity) -> bool:
+        """Return True if this is a later state of the same data."""
+        mine, theirs = ((one.generation, one.backups, one.is_retired) for one in (self, other))
+        return self.lineage == other.lineage and mine > theirs
+
+
+class DiskState(enum.StrEnum):
+    ABSENT = "absent"
+    EMPTY = "empty"
+    FILLED = "filled"
+    OPAQUE = "opaque"
+    """The volume exists, but the daemon can't reach its files, so it has no mark."""
+    EXTERNAL = "external"
+    """The volume only refers to a directory or device, whose data outlives it. It is never checked."""
+
+
+class FoundCopy(Record):
+    """What a node has found on its disk under a volume's name. `written_at` is the latest change of its top directories."""
+
+    needs_level: ClassVar[int] = DATA_IDENTITY_LEVEL
+
+    name: str
+    state: DiskState
+    mark: DataIdentity | None = None
+    written_at: Instant = Instant(0)
+    is_in_use: bool = False
+
+
+class Mismatch(enum.StrEnum):
+    """The ways in which a disk can contradict the cluster's record. Each value completes "volume NAME on NODE"."""
+
+    MISSING = "is missing from the disk"
+    REPLACED = "holds other data than the cluster has recorded"
+    OLDER = "is older than the data that the cluster has recorded there"
+    RETIRED = "was moved away or released, which the cluster has no record of"
+
+
+class ExpectedCopy(Record):
+    """What the cluster expects of a node's copy of a volume.
+
+    - `mark`: the mark that the node should write, or None while the copy has no identity yet.
+    - `confirmed`: the mark that the disk is known to have had. If there is a `mark` but none is confirmed, the copy is new, or
+      a user has just chosen it, so anything on the disk is accepted.
+    - `is_disputed`: a user must choose between copies. Until then, the node keeps the tasks that run on this one.
+    """
+
+    name: str
+    mark: DataIdentity | None = None
+    confirmed: DataIdentity | None = None
+    is_disputed: bool = False
+
+
+def find_mismatch(expected: ExpectedCopy, found: FoundCopy) -> Mismatch | None:
+    """Return how a disk contradicts the cluster's record, or None if tasks may use the copy."""
+    confirmed, mark = expected.confirmed, found.mark
+    if expected.mark is not None and confirmed is None:
+        return None
+    if found.state is DiskState.ABSENT:
+        return Mismatch.MISSING
+    if confirmed is not None and found.state is not DiskState.OPAQUE:
+        if mark is None and found.state is DiskState.EMPTY:
+            return Mismatch.MISSING
+        if mark is None or mark.lineage != confirmed.lineage:
+            return Mismatch.REPLACED
+        if confirmed.follows(mark):
+            return Mismatch.OLDER
+    is_wanted = expected.mark is None or not expected.mark.is_retired
+    return Mismatch.RETIRED if is_wanted and mark is not None and mark.is_retired else None
+
+
+class Candidacy(enum.StrEnum):
+    """The reason why a copy that no replica holds is not stale."""
+
+    RESTORED = "restored"
+    """It was restored from a backup, and goes to the first replica that needs the volume."""
+    FOUND = "found"
+    """Its node reported it without the cluster having a record. It also goes to the first replica that needs the volume."""
+    DISPUTED = "disputed"
+    """It is of a later generation than the copy that the cluster has recorded as current."""
+
+
+class ForeignBackup(Record):
+    """The snapshots that other clusters have stored under a volume's name: the latest time, and the number of nodes that had
+    their own copy.
+    """
+
+    volume: str
+    at: Instant
+    copies: int = 1
+
+
+class TargetSurvey(Record):
+    """What a backup target held of other clusters when it was last listed. `at` is the start of the last attempt, and `error`
+    the reason why it failed.
+    """
+
+    target: str
+    at: Instant
+    foreign: tuple[ForeignBackup, ...] = ()
+    error: str = ""
+
+
+class DataHistory(Record):
+    """The cluster's knowledge about its own and other clusters' data.
+
+    - `tagged_since`: the time from which the cluster has stored the identity of data.
+    - `restores`: an ID for each `cluster restore` that led to this state. The last one tags new snapshots.
+    - `restored_at`, `awaited`: the time of the last restore, and the nodes that haven't reported since.
+    - `decided`: the volume names about whose data a user has decided, so that other clusters' backups no longer matter.
+    """
+
+    tagged_since: Instant = Instant(0)
+    restores: tuple[str, ...] = ()
+    restored_at: Instant = Instant(0)
+    awaited: tuple[NodeId, ...] = ()
+    decided: tuple[str, ...] = ()
+    surveys: tuple[TargetSurvey, ...] = ()
+
+
+class AgentHost(Record):
+    """One boot of a machine that runs a node's agent. `boot` is "" for an agent of stackd 1.0."""
+
+    boot: str
+    address: str
+    hostname: str
