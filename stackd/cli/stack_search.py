@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import posixpath
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -62,6 +62,12 @@ def find_stacks(
     return _in_environment(FoundStacks(candidates, problems, skipped, {}), selection, environment)
 
 
+def listed_environments(paths: Iterable[str]) -> list[str]:
+    """Return the environments that `.stackd.yaml` lists for these stack files and directories."""
+    folders = (path if path.is_dir() else path.parent for path in map(Path, paths))
+    return list(dict.fromkeys(name for folder in folders for name in enclosing_source(folder)[1].environments))
+
+
 def _in_environment(found: FoundStacks, selection: StackSelection, environment: Mapping[str, str]) -> FoundStacks:
     """Check that the selected environment, and those that override files are named after, are known. Drop the stacks that exist
     only in other environments.
@@ -112,15 +118,14 @@ def _in_directory(
         stack, problems = load_candidate(candidate, selection, environment)
         candidates[file] = replace(candidate, result=(stack, problems))
         reads = {posixpath.normpath(posixpath.join(file.folder, path)) for path in files.paths}
-        outcomes[file] = LoadOutcome(any(one.severity == "error" for one in problems), reads)
+        outcomes[file] = LoadOutcome.of(stack is not None, problems, reads)
     skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: _text(candidates[file]), new_names=new_names)}
     severity = "error" if is_strict else "warning"  # `apply` has always worked without valid settings
+    kept = {file: candidate for file, candidate in candidates.items() if file.path not in skipped}
     return FoundStacks(
-        [candidate for file, candidate in candidates.items() if file.path not in skipped],
-        [
-            relative_to_root(root, problem)
-            for problem in (*(replace(one, severity=severity) for one in errors), *found.problems)
-        ],
+        [candidate for file, candidate in kept.items() if outcomes[file].is_stack],
+        [relative_to_root(root, problem) for problem in (*(replace(one, severity=severity) for one in errors), *found.problems)]
+        + [problem for file, one in kept.items() if one.result and not outcomes[file].is_stack for problem in one.result[1]],
         {_display_path(root / path): reason for path, reason in sorted(skipped.items())},
         {},
     )

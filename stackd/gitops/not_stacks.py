@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass
 
-from stackd.base.errors import SpecErrors
+from stackd.base.errors import Problem, SpecErrors
 from stackd.gitops.discovery import StackFile, is_conventional
 from stackd.gitops.layout import NEEDS_INCLUDE, is_variant
 from stackd.spec import nodes
@@ -31,6 +31,13 @@ class LoadOutcome:
 
     failed: bool
     reads: Set[str]
+    is_stack: bool = True
+    """False for a file that yields neither a stack nor an error: an encrypted file, or an override file that is ignored."""
+
+    @classmethod
+    def of(cls, has_loaded: bool, problems: Iterable[Problem], reads: Set[str]) -> LoadOutcome:
+        failed = any(one.severity == "error" for one in problems)
+        return cls(failed, reads, is_stack=has_loaded or failed)
 
 
 def files_to_skip(

@@ -109,7 +109,7 @@ class StackReader:
             skipped=dict(sorted(skipped.items())),
             broken=broken,
             paths=paths,
-            files=tuple(file for file, each in parsed.items() if each.stack or each.outcome.failed),
+            files=tuple(file for file, each in parsed.items() if each.outcome.is_stack),
         )
 
     def _refresh(self, tree: SourceTree, root_name: str) -> _Scan:
@@ -256,7 +256,7 @@ class _Parsed:
     @cached_property
     def outcome(self) -> LoadOutcome:
         reads = {posixpath.normpath(posixpath.join(self.file.folder, path)) for path in self.seen}
-        return LoadOutcome(bool(_errors(self.problems)), reads)
+        return LoadOutcome.of(self.stack is not None, self.problems, reads)
 
     @cached_property
     def file_digests(self) -> bytes:

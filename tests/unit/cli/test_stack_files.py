@@ -157,3 +157,10 @@ def test_compose_override_file_warns_if_found_in_a_directory_and_suggests_mergin
     both = ("-f", "compose.yaml", "-f", "compose.override.yaml")
     assert "use -n NAME to merge the files" in stackd("validate", *both).out
     assert long_form(stackd("config", *both, "-o", "json"))["services"]["web"]["user"] == "u"
+
+
+@pytest.mark.parametrize("other", [{"a.secrets.yaml": "key: ENC[AES256_GCM,data:x]"}, {"stack.override.yaml": WEB}])
+def test_files_that_a_source_does_not_take_for_stacks_are_not_counted_or_merged(stackd, files, other):
+    write(files / "shop", {"stack.yaml": WEB, **other})
+    assert image(stackd("config", "-f", "shop", "-p", "copy", "-o", "json")) == "nginx:none"
+    assert "1 file, no errors" in stackd("validate", "-f", "shop").out

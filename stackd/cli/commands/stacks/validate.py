@@ -11,12 +11,12 @@ from stackd.base.errors import Position, Problem
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
-from stackd.cli.enclosing_source import enclosing_source
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
 from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
 from stackd.cli.stack_loading import named_environment
+from stackd.cli.stack_search import listed_environments
 from stackd.gitops.environments import OTHER_ENVIRONMENT
 from stackd.spec.cron import next_times
 from stackd.spec.report import format_problems, format_summarized, problem_record
@@ -71,10 +71,7 @@ def _environments(selection: StackSelection) -> list[str]:
     """Return the environments (such as staging) to validate: the one given with `--environment`, or else all that
     `.stackd.yaml` lists for the selected paths.
     """
-    if selection.environment:
-        return [selection.environment]
-    folders = (path if path.is_dir() else path.parent for path in map(Path, selection.paths))
-    return list(dict.fromkeys(name for folder in folders for name in enclosing_source(folder)[1].environments)) or [""]
+    return [selection.environment] if selection.environment else listed_environments(selection.paths) or [""]
 
 
 def _check(invocation: Invocation, selection: StackSelection, roots: list[Path], from_git: bool) -> StackLoadResult:
