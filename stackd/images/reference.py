@@ -49,6 +49,12 @@ def parse_reference(text: str) -> ImageReference:
     return ImageReference(registry or DEFAULT_REGISTRY, repository, digest or name.removeprefix(path).removeprefix(":"))
 
 
+def split_version(text: str) -> tuple[str, str]:
+    """Split an image name, as it is written, into its repository and the rest, such as `nginx` and `:1.27@sha256:...`."""
+    repository = _without_tag(text.partition("@")[0])
+    return repository, text.removeprefix(repository)
+
+
 def _without_tag(name: str) -> str:
     prefix, slash, last = name.rpartition("/")
     return prefix + slash + last.partition(":")[0]

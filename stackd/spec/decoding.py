@@ -44,7 +44,7 @@ def decoded(data: bytes, file: str) -> str:
     for beginning, kind in _KINDS:
         if data.startswith(beginning):
             raise StackdError("spec.yaml.encoding", f"the file is {kind}", hint="use a plain text file")
-    encoding = _encoding(data)
+    encoding = encoding_of(data)
     try:
         return data.decode(encoding).lstrip("\ufeff")
     except UnicodeDecodeError as exc:
@@ -56,7 +56,8 @@ def lines_of(text: str) -> list[str]:
     return _LINE_END.split(text)
 
 
-def _encoding(data: bytes) -> str:
+def encoding_of(data: bytes) -> str:
+    """Return the codec for a file's bytes. It decodes a byte order mark as a character."""
     marked = next((encoding for mark, encoding in _BOMS if data.startswith(mark)), None)
     return marked or _ZEROS.get("".join("x" if byte else "0" for byte in data[:4]), "utf-8")
 

@@ -35,3 +35,7 @@ class NamedEnvironment:
 
 
 NO_ENVIRONMENT = NamedEnvironment()
+
+
+def is_environment_name(text: str) -> bool:
+    return _NAME.fullmatch(text) is not None

@@ -44,6 +44,14 @@ class SourceText:
         text = self.lines[line] if line < len(self.lines) and column < _SHOWN_CHARACTERS else ""
         return Position(self.file, line + 1, column + 1, max(length, 1), text[:_SHOWN_CHARACTERS])
 
+    def offset(self, line: int) -> int:
+        """Return the index in the text at which a zero-based line starts."""
+        index = 0
+        for text in self.lines[:line]:
+            index += len(text)
+            index += 2 if self.text.startswith("\r\n", index) else 1
+        return index
+
     def place(self, index: int) -> Position:
         """Return the position of the character at `index` in the text."""
         before = (self.text[:index] + "|").splitlines()

@@ -62,6 +62,11 @@ class SourceMap:
         found = self._lookup(path)
         return None if found is None or found.node in self._roots() else found.position()
 
+    def scalar(self, path: str) -> Scalar | None:
+        """Return the scalar that is written at exactly this key path, if there is one."""
+        found = self._lookup(path)
+        return found.node if found and not found.unused and isinstance(found.node, Scalar) else None
+
     def key(self, path: str) -> Position | None:
         """Return the position of the last key in `path`. A list item has no key, so its own position is returned."""
         found = self._lookup(path)

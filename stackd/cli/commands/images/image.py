@@ -37,6 +37,7 @@ from stackd.api.local_images import (
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.formatting import format_binary_size
+from stackd.cli.commands.images.set_image import set_image
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, local_host_option, output_option
@@ -58,6 +59,9 @@ def image() -> None:
     Local images are those that this node has pulled or loaded to run without Docker Engine. Pushed images are
     available to all nodes.
     """
+
+
+image.add_command(set_image)
 
 
 @image.command(epilog=example("stackd image ls", "stackd image ls -o json"))

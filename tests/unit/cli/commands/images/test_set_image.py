@@ -1,0 +1,165 @@
+"""`stackd image set`, on real files and git repositories."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+WEB = "services:\n  web:\n    image: %s\n"
+TWO = "services:\n  web: {image: 'shop/web:1'}\n  api: {image: 'shop/api:1'}\n"
+
+
+@pytest.fixture(autouse=True)
+def workplace(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", "/dev/null")
+
+
+def write(files, encode=str.encode):
+    for name, text in files.items():
+        Path("shop", name).parent.mkdir(parents=True, exist_ok=True)
+        Path("shop", name).write_bytes(encode(text))
+
+
+def contents():
+    return {str(path.relative_to("shop")): path.read_bytes() for path in Path("shop").rglob("*") if path.is_file()}
+
+
+LAYOUTS = {  # § marks each place that must change
+    "comment": {"stack.yaml": "# é 😀 shop/web:1\n" + WEB % "shop/web:§   # was shop/web:1"},
+    "flow": {"stack.yaml": 'services: {a: {labels: {x: "😀"}, image: shop/web:§}, b: {image: "docker.io/shop/web:§"}}'},
+    "folded": {"stack.yaml": WEB % ">-\n      shop/web:§\n  db: {image: 'shop/web-db:1'}"},
+    "anchor": {"stack.yaml": "x-app: &app\n  image: &i shop/web:§\nservices:\n  a: {<<: *app}\n  b: {image: *i}\n"},
+    "profile": {"stack.yaml": WEB % "shop/web:§\n    profiles: [debug]"},
+    "overlay": {"stack.yaml": WEB % "shop/web:§", "stack.staging.yaml": WEB % "shop/web:§"},
+    "extends": {"stack.yaml": "services: {a: {extends: {file: lib/a.yaml, service: web}}}", "lib/a.yaml": WEB % "shop/web:§"},
+    "include": {"stack.yaml": "include: [lib/a.yaml]", "lib/a.yaml": WEB % "shop/web:$TAG", "lib/.env": "TAG=§"},
+    "variable": {"stack.yaml": WEB % "${R}/web:${TAG:?set it}", ".env": "TAG=0\nR=shop\nexport TAG='§' # 1\nMY_TAG=1\n"},
+    "whole": {"stack.yaml": WEB % "$I", ".env": "I=shop/web:§", ".env.staging": "I=shop/web:§", ".env.example": "I=shop/web:1"},
+    "default": {"stack.yaml": WEB % "shop/web:${TAG:-§}"},
+    "required": {"stack.yaml": WEB % "shop/web:§\n    hostname: ${NUMBER:?}"},
+}
+ENCODINGS = {
+    "plain": str.encode,
+    "windows": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
+    "utf-16": lambda text: text.encode("utf-16"),
+}
+
+
+@pytest.mark.parametrize("encoding", ENCODINGS)
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_only_the_tag_changes_wherever_it_is_written(stackd, layout, encoding):
+    files, encode = LAYOUTS[layout], ENCODINGS[encoding]
+    write(files, lambda text: encode(text.replace("§", "1")))
+    stackd.environment["TAG"] = "21"
+    for tag in ("21", "1"):
+        result = stackd("image", "set", "-f", "shop", f"shop/web:{tag}")
+        assert result.code == 0, result.err
+        assert contents() == {name: encode(text.replace("§", tag)) for name, text in files.items()}
+
+
+@pytest.mark.parametrize(
+    ("files", "options", "reason"),
+    [
+        ({"stack.yaml": WEB % "shop/webb:1"}, (), 'did you mean "shop/webb"'),
+        ({"stack.yaml": TWO}, ("--service", "web", "--service", "api"), 'no service named "api"'),
+        ({"stack.yaml": TWO}, ("--environment", "nope"), "unknown environment"),
+        ({"stack.yaml": WEB % "&i shop/web:1\n    environment: {A: *i}"}, (), "change services.web.environment"),
+        ({"stack.yaml": WEB % "&i shop/web:1\n  job: {image: *i}"}, ("--service", "web"), "change services.job.image"),
+        ({"stack.yaml": WEB % "shop/web:$T\n  db: {image: 'db:$T'}", ".env": "T=1"}, (), "change services.db.image"),
+        ({"stack.yaml": WEB % "shop/web:$T\n  db: {image: db, env_file: .env}", ".env": "T=1"}, (), "services.db.environment"),
+        ({"stack.yaml": TWO, ".env.staging": ""}, ("--environment", "staging"), "outside staging"),
+        ({"stack.yaml": WEB % "shop/web:${A:-${B:-1}}"}, (), "nested"),
+        ({"stack.yaml": WEB % "shop/web:v$T", ".env": "T=1"}, (), "no value of T"),
+        ({"stack.yaml": WEB % "shop/web:1\n  job: {image: 'shop/web:${T:?}'}"}, (), "image of shop_job"),
+        ({"stack.yaml": "services: ["}, (), "invalid YAML"),
+    ],
+)
+def test_refused_edit_says_why_and_writes_nothing(stackd, files, options, reason):
+    write(files)
+    before = contents()
+    result = stackd("image", "set", "-f", "shop", "shop/web:2", *options)
+    assert (result.code, contents()) == (1, before)
+    assert reason in result.err
+
+
+def test_one_environment_is_changed_in_its_own_file_which_keeps_its_mode_and_symlink(stackd):
+    write({"stack.yaml": WEB % "shop/web:$T", ".env": "T=1", "tags": "T=1"})
+    Path("shop/.env.staging").symlink_to("tags")
+    Path("shop/tags").chmod(0o640)
+    result = stackd("image", "set", "-f", "shop", "shop/web:2", "--environment", "staging", "-o", "json")
+    assert [(one["service"], one["file"]) for one in json.loads(result.out)["items"]] == [("shop_web", "shop/.env.staging")]
+    assert (contents()[".env"], contents()["tags"], Path("shop/tags").stat().st_mode & 0o777) == (b"T=1", b"T=2", 0o640)
+
+
+def git(folder, *arguments):
+    command = ["git", "-C", folder, "-c", "user.name=t", "-c", "user.email=t@example.org", *arguments]
+    return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
+
+
+def hook(path, script):
+    Path(path).parent.mkdir(exist_ok=True)
+    Path(path).write_text(f"#!/bin/sh\nunset GIT_DIR GIT_LITERAL_PATHSPECS\n{script}\n")
+    Path(path).chmod(0o755)
+
+
+@pytest.fixture
+def push(stackd, tmp_path):
+    """Create the repository `origin` with the checkouts `shop` and `job`, which is shallow."""
+    git(".", "init", "--bare", "-b", "main", "origin")
+    git(".", "clone", "origin", "shop")
+    write({"stack.yaml": TWO, "notes": ""})
+    git("shop", "add", ".")
+    git("shop", "commit", "-m", "first")
+    git("shop", "push", "origin", "HEAD:main")
+    git(".", "clone", "--depth=1", f"file://{tmp_path}/origin", "job")
+    return lambda folder, *arguments: stackd("image", "set", "-f", folder, "--commit", "--push", *arguments)
+
+
+def test_push_that_loses_a_race_repeats_the_edit_and_leaves_other_files_alone(stackd, push):
+    assert stackd("image", "set", "-f", "shop", "--commit", "shop/api:2").code == 0
+    hook("job/.git/hooks/pre-push", "git -C ../shop push -q origin HEAD:main")
+    Path("job/notes").write_text("staged")
+    git("job", "add", "notes")
+    result = push("job", "shop/web:2")
+    assert (result.code, "Another push came first" in result.err) == (0, True)
+    assert git("origin", "show", "main:stack.yaml") == TWO.replace(":1", ":2").strip()
+    assert git("origin", "log", "--format=%s").splitlines() == ["Deploy shop/web:2", "Deploy shop/api:2", "first"]
+    assert git("job", "status", "--porcelain") == "M  notes"
+    assert json.loads(push("shop", "shop/web:2", "-o", "json").out)["commit"] == git("origin", "rev-parse", "main")
+
+
+@pytest.mark.parametrize("path", ["origin/hooks/pre-receive", "job/.git/hooks/pre-commit"])
+def test_rejected_commit_or_push_is_undone(push, path):
+    hook(path, "echo protected >&2; exit 1")
+    result = push("job", "shop/web:2")
+    assert (result.code, "protected" in result.err) == (1, True)
+    assert (git("job", "log", "--format=%s"), git("job", "status", "--porcelain")) == ("first", "")
+
+
+def test_uncommitted_and_unpushed_work_is_neither_pushed_nor_taken_for_pushed(push):
+    Path("job/stack.yaml").write_text(TWO.replace(":1", ":2"))
+    for image in ("shop/web:2", "shop/web:3"):
+        assert "uncommitted changes" in push("job", image).err
+    git("job", "commit", "-am", "mine")
+    assert "commits that are not on main" in push("job", "shop/web:3").err
+    assert git("origin", "log", "--format=%s") == "first"
+
+
+def test_detached_checkout_needs_a_branch(push):
+    git("job", "checkout", "--detach")
+    assert "--branch" in push("job", "shop/web:2").err
+    assert push("job", "shop/web:2", "--branch", "main", "-m", "Ship it").code == 0
+    assert git("origin", "log", "-1", "--format=%s") == "Ship it"
+
+
+def test_slow_pipeline_does_not_replace_the_build_of_a_later_commit(push):
+    older = git("job", "rev-parse", "HEAD")
+    git("shop", "commit", "--allow-empty", "-m", "second")
+    git("shop", "push", "origin", "HEAD:main")
+    assert push("shop", f"shop/web:{git('shop', 'rev-parse', 'HEAD')}").code == 0
+    assert "built from a later commit" in push("job", f"shop/web:{older}").err
+    assert push("shop", f"shop/web:{older}").code == 0
