@@ -503,6 +503,7 @@ class ServiceSettings(Record):
     - `drain_start_first`: start a task's replacement before stopping it on a drained node.
     - `each_deploy`: rerun a job whenever anything else in its stack is deployed.
     - `run`: set for a job that runs on a schedule or by hand.
+    - `job_timeout_ns`: the time after which an attempt of any other job is stopped; 0 is no limit.
     - `routes`: the host names that ingress nodes route to the service.
     - `pin_image`: keep the digest of the image tag when anything but the image changes.
     - `exposed_ports`: the TCP ports that the service's `expose` key lists.
@@ -525,6 +526,7 @@ class ServiceSettings(Record):
     pin_image: Annotated[bool, since(6)] = False
     canary: Annotated[CanarySettings | None, since(6)] = None
     run: Annotated[RunSettings | None, since(6)] = None
+    job_timeout_ns: Annotated[Duration, since(7)] = Duration(0)
 
 
 class KeyEffect(enum.StrEnum):

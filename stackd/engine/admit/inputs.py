@@ -167,10 +167,13 @@ class RecordAction(Record):
 
 
 class RollbackService(Record):
+    """Command to restore a service's previous version. With `interrupts`, it stops a running job, as in Swarm."""
+
     name: str
     principal: Principal
     version: int | None = None
     override: bool = False
+    interrupts: bool = False
 
 
 class RecordSpelling(Record):
