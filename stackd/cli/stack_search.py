@@ -109,23 +109,26 @@ def _in_directory(
     settings = settings.for_environment(named_environment(selection))
     found = find_candidates(tree.paths(), tree.links, root.resolve().name, settings, new_names=new_names)
     candidates, outcomes = {}, {}
+    ignored: dict[str, tuple[Problem, ...]] = {}
+    unnamed = replace(selection, name=None, project_name=None)  # with a name, an override file may load as a stack
     for file in found.files:
         files, path = _RecordingFiles(root, file.folder), _display_path(root / file.path)
         candidate = Candidate(
             files, posixpath.basename(file.path), path, _display_path(file.name), settings=settings, root=root, in_source=file
         )
         candidate = _in_enclosing_source(candidate, selection) if is_inside else candidate
-        stack, problems = load_candidate(candidate, selection, environment)
-        candidates[file] = replace(candidate, result=(stack, problems))
+        stack, problems = load_candidate(candidate, unnamed, environment)
+        candidates[file] = replace(candidate, result=(stack, problems) if unnamed == selection else None)
         reads = {posixpath.normpath(posixpath.join(file.folder, path)) for path in files.paths}
         outcomes[file] = LoadOutcome.of(stack is not None, problems, reads)
+        if not outcomes[file].is_stack:
+            ignored[file.path] = problems
     skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: _text(candidates[file]), new_names=new_names)}
     severity = "error" if is_strict else "warning"  # `apply` has always worked without valid settings
-    kept = {file: candidate for file, candidate in candidates.items() if file.path not in skipped}
+    general = (*(replace(one, severity=severity) for one in errors), *found.problems)
     return FoundStacks(
-        [candidate for file, candidate in kept.items() if outcomes[file].is_stack],
-        [relative_to_root(root, problem) for problem in (*(replace(one, severity=severity) for one in errors), *found.problems)]
-        + [problem for file, one in kept.items() if one.result and not outcomes[file].is_stack for problem in one.result[1]],
+        [candidate for file, candidate in candidates.items() if file.path not in skipped and file.path not in ignored],
+        [*(relative_to_root(root, one) for one in general), *(one for each in ignored.values() for one in each)],
         {_display_path(root / path): reason for path, reason in sorted(skipped.items())},
         {},
     )
