@@ -24,20 +24,21 @@ def memfd_create(name: str) -> int:
 
 def pidfd_open(pid: int) -> int:
     """Return a descriptor that refers to a process, and becomes readable when the process exits."""
-    return _syscall(_PIDFD_OPEN, pid, 0)
+    return syscall(_PIDFD_OPEN, pid, 0)
 
 
 def pidfd_getfd(pidfd: int, descriptor: int) -> int:
     """Return a copy of a file descriptor of the process that `pidfd` refers to. The copy is closed on exec."""
-    return _syscall(_PIDFD_GETFD, pidfd, descriptor, 0)
+    return syscall(_PIDFD_GETFD, pidfd, descriptor, 0)
 
 
 def pidfd_send_signal(pidfd: int, number: int) -> None:
     """Send a signal to the process that `pidfd` refers to."""
-    _syscall(_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+    syscall(_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
 
 
-def _syscall(*arguments: int) -> int:
+def syscall(*arguments: int) -> int:
+    """Make a system call, given its number and its arguments."""
     return _checked(_libc.syscall(*map(ctypes.c_long, arguments)))
 
 

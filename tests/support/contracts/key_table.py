@@ -982,7 +982,7 @@ def _compose() -> tuple[Key, ...]:
             "ContainerSpec.device_cgroup_rules",
             "device_cgroup_rules",
             Inspect("HostConfig.DeviceCgroupRules", ["c 189:* rmw"]),
-            Note("not needed: no cgroup restricts devices"),
+            Note("yes, for tasks with an image"),
             container={"device_cgroup_rules": ("c 189:* rmw",)},
             group="shares",
         ),

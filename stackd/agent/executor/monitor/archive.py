@@ -26,6 +26,7 @@ if __name__ == "__main__":
 import tarfile
 
 from stackd.agent.executor.monitor import kernel
+from stackd.agent.executor.monitor.imports import forbid_imports
 from stackd.agent.executor.monitor.rootfs import users
 from stackd.content.tar_copy import InvalidArchive, archive_base_name, pack, unpack
 from stackd.images import userns
@@ -87,11 +88,11 @@ def _enter_task_root(pid: int, root: str) -> bool:
         _enter_namespace(pid, "user", kernel.CLONE_NEWUSER)
     with open("/proc/self/uid_map") as numbers:
         has_users = int(numbers.read().split()[2]) > 1
+    forbid_imports()
     if root:
         os.chroot(root)
     else:
         _enter_namespace(pid, "mnt", kernel.CLONE_NEWNS)
-    sys.meta_path.clear()
     os.chdir("/")
     os.umask(0)
     return has_users

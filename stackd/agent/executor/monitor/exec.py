@@ -26,6 +26,7 @@ if __name__ == "__main__":
     sys.path.insert(0, __file__.rpartition("/stackd/agent/executor/")[0])
 
 from stackd.agent.executor.monitor import kernel
+from stackd.agent.executor.monitor.imports import forbid_imports
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
 from stackd.agent.executor.monitor.rootfs import users
 from stackd.util.syscalls import pidfd_open
@@ -88,6 +89,7 @@ def _enter_namespaces(pid: int, plan: MonitorPlan) -> Launcher:
     groups = [os.open(path, os.O_WRONLY) for path in plan.limit_groups]
     if not plan.isolated:
         return Launcher(plan, None, groups)
+    forbid_imports()
     for name, kind in _NAMESPACES:
         theirs, ours = f"/proc/{pid}/ns/{name}", f"/proc/self/ns/{name}"
         if os.stat(theirs).st_ino != os.stat(ours).st_ino:

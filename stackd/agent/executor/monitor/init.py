@@ -19,6 +19,7 @@ import time
 
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.disk import is_disk_full
+from stackd.agent.executor.monitor.imports import forbid_imports
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
 from stackd.agent.executor.monitor.main_process import MainProcess
 from stackd.agent.executor.monitor.rootfs.devices import bind_console
@@ -92,10 +93,11 @@ class TaskInit:
 
     def _prepare(self) -> Launcher:
         plan = self._plan
-        groups = [os.open(path, os.O_WRONLY) for path in plan.limit_groups]
+        groups = [os.open(path, os.O_WRONLY) for path in {*plan.limit_groups, *plan.device_groups}]
         if not plan.isolated:
             kernel.set_child_subreaper()
             return Launcher(plan, None, groups)
+        forbid_imports()
         os.umask(0o022)
         kernel.set_parent_death_signal(signal.SIGKILL)
         if plan.network_pid:

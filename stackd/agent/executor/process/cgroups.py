@@ -1,4 +1,4 @@
-"""cgroup v1 and v2 drivers for memory, CPU and PID limits and the OOM kill counter.
+"""cgroup v1 and v2 drivers for memory, CPU and PID limits, device rules and the OOM kill counter.
 
 The version is detected from /sys/fs/cgroup. All cgroups of one stackd daemon share a parent, so that leftovers can be told
 apart from the cgroups of other programs. A limit that cannot be enforced is never ignored: `unsupported_limits` names it and
@@ -10,10 +10,12 @@ from __future__ import annotations
 import errno
 import os
 import signal
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from stackd.agent.executor.process.device_rules import DeviceRule, restrict_v1, restrict_v2
 from stackd.spec.stack import Resources
 
 CGROUP_ROOT = Path("/sys/fs/cgroup")
@@ -45,6 +47,10 @@ class CgroupDriver(Protocol):
         """Create a cgroup and set its limits. Raises OSError."""
         ...
 
+    def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
+        """Create a cgroup if necessary, and limit its devices. Return its `cgroup.procs` file. Raises OSError."""
+        ...
+
     def oom_counter(self, name: str) -> str:
         """Return the path of the file with a cgroup's `oom_kill` count. It exists only if the cgroup limits memory."""
         ...
@@ -67,7 +73,7 @@ def detect(parent: str, root: Path = CGROUP_ROOT, own: Path = _PROC_SELF_CGROUP)
     if (root / "cgroup.controllers").is_file():
         base = root if (root / parent).exists() else _delegated(root, own)
         return CgroupV2Driver(parent, base) if os.access(base / "cgroup.subtree_control", os.W_OK) else None
-    found = [name for name in ("memory", "cpu", "pids") if os.access(root / name / "cgroup.procs", os.W_OK)]
+    found = [name for name in ("memory", "cpu", "pids", "devices") if os.access(root / name / "cgroup.procs", os.W_OK)]
     return CgroupV1Driver(parent, root, frozenset(found)) if found else None
 
 
@@ -134,6 +140,14 @@ class CgroupV1Driver:
                     _write(group / "pids.max", limits.pids)
         return TaskCgroup(tuple(joins), self.oom_counter(name) if limits.memory_bytes else "")
 
+    def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
+        if "devices" not in self._controllers:
+            raise OSError(errno.ENOENT, "the devices controller is not writable")
+        group = self._root / "devices" / self._parent / name
+        group.mkdir(parents=True, exist_ok=True)
+        restrict_v1(group, rules)
+        return str(group / "cgroup.procs")
+
     def oom_counter(self, name: str) -> str:
         return str(self._root / "memory" / self._parent / name / "memory.oom_control")
 
@@ -193,6 +207,12 @@ class CgroupV2Driver:
         if limits.pids:
             _write(group / "pids.max", limits.pids)
         return TaskCgroup((str(group / "cgroup.procs"),), self.oom_counter(name) if limits.memory_bytes else "")
+
+    def restrict_devices(self, name: str, rules: Sequence[DeviceRule]) -> str:
+        group = self._parent / name
+        group.mkdir(parents=True, exist_ok=True)
+        restrict_v2(group, rules)
+        return str(group / "cgroup.procs")
 
     def oom_counter(self, name: str) -> str:
         return str(self._root / self._parent / name / "memory.events")

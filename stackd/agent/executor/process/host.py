@@ -24,6 +24,7 @@ from stackd.agent.executor.network.dynamic_ports import is_port_free
 from stackd.agent.executor.network.listeners import port_in_use_message
 from stackd.agent.executor.network.overlay import OverlayNetworks, endpoint_name
 from stackd.agent.executor.process.cgroups import CgroupDriver, TaskCgroup
+from stackd.agent.executor.process.device_rules import device_rules
 from stackd.agent.executor.process.images import ProcessImages
 from stackd.agent.executor.process.plan.build import HOST_ROOT, volume_data
 from stackd.agent.executor.process.plan.rootless import image_support_error
@@ -39,7 +40,7 @@ from stackd.engine.state.values import NodeDescription
 from stackd.net.bridge.host_network import BridgeNetwork
 from stackd.net.ports.relay_client import PortUnusable, RelayManager
 from stackd.net.ports.rules import PublishedPort
-from stackd.spec.stack import CONTAINER, Mount, MountType, Port, Resources
+from stackd.spec.stack import CONTAINER, ContainerSpec, Mount, MountType, Port, Resources
 
 log = logging.getLogger(__name__)
 
@@ -372,6 +373,22 @@ class ProcessHost:
             raise TaskFault(
                 "agent.process.limits", f"cannot set resource limits: {error.strerror} ({error.filename})"
             ) from error
+
+    def restrict_devices(self, task_id: TaskId, container: ContainerSpec) -> tuple[str, ...]:
+        """Limit the devices that a container may open, and return the `cgroup.procs` files that it must join for that.
+
+        A daemon that itself runs in a container may be unable to. Its tasks still lack MKNOD, so they run, with a warning.
+        """
+        if container.privileged or not self.isolated:
+            return ()
+        try:
+            if self._groups is not None:
+                return (self._groups.restrict_devices(task_id, device_rules(container)),)
+            reason = "no cgroup is writable"
+        except OSError as error:
+            reason = str(error)
+        log.warning("a container runs without a device cgroup: task=%s reason=%s", task_id, reason)
+        return ()
 
     def oom_kills(self, task_id: TaskId) -> int:
         """Return the number of a task's processes that the kernel has killed for exceeding its memory limit."""

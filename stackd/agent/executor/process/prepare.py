@@ -72,6 +72,7 @@ async def prepare_task(
         gateway=str(host.network().gateway) if endpoint else "",
         publishing=host.network().publishing if endpoint else PortBackend(None),
         limit_groups=group.join_files,
+        device_groups=host.restrict_devices(context.id, spec.container) if image else (),
         oom_counter=group.oom_counter,
         uses_embedded_dns=resolver is not None,
     )

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     Node = tuple[str, os.stat_result]
 
-_DEFAULT_DEVICES = {"null": (1, 3), "zero": (1, 5), "full": (1, 7), "random": (1, 8), "urandom": (1, 9), "tty": (5, 0)}
+DEFAULT_DEVICES = {"null": (1, 3), "zero": (1, 5), "full": (1, 7), "random": (1, 8), "urandom": (1, 9), "tty": (5, 0)}
 _PRIVATE_PATHS = ("/dev/pts", "/dev/shm", "/dev/mqueue", "/dev/fd", "/dev/ptmx", "/dev/console")
 """Paths under /dev that are private to each task and never copied from the host."""
 
@@ -26,7 +26,7 @@ def create_default_devices(host_dev_fd: int | None) -> None:
     """Create the default devices in the task's /dev. Only root can call mknod, so a rootless task bind-mounts the host's
     nodes.
     """
-    for name, (major, minor) in _DEFAULT_DEVICES.items():
+    for name, (major, minor) in DEFAULT_DEVICES.items():
         if host_dev_fd is not None:
             os.close(os.open(f"/dev/{name}", os.O_WRONLY | os.O_CREAT, 0o600))
             kernel.bind(f"/proc/self/fd/{host_dev_fd}/{name}", f"/dev/{name}")
@@ -46,10 +46,11 @@ def find_devices(plan: MonitorPlan) -> list[Node]:
     wanted = [(device.source, device.target) for device in plan.devices]
     if plan.rights.privileged:
         wanted.append(("/dev", "/dev"))
-    return [node for source, target in wanted for node in _devices_under(source, target)]
+    return [node for source, target in wanted for node in devices_under(source, target)]
 
 
-def _devices_under(source: str, target: str) -> list[Node]:
+def devices_under(source: str, target: str) -> list[Node]:
+    """Return the device at `source`, or those in that directory, each with its path under `target`."""
     host_stat = os.stat(source)
     if _is_device(host_stat):
         return [(target, host_stat)]
@@ -60,7 +61,7 @@ def _devices_under(source: str, target: str) -> list[Node]:
         if entry.path in _PRIVATE_PATHS or entry.is_symlink():
             continue
         if entry.is_dir():
-            found += _devices_under(entry.path, f"{target}/{entry.name}")
+            found += devices_under(entry.path, f"{target}/{entry.name}")
         elif _is_device(status := entry.stat()):
             found.append((f"{target}/{entry.name}", status))
     return found

@@ -24,6 +24,8 @@ PROFILE = f"""\
 profile {PROFILE_NAME} flags=(attach_disconnected,mediate_deleted) {{
   file,
   network,
+  deny network alg,
+  deny network vsock,
   unix,
   capability,
   umount,
@@ -48,7 +50,7 @@ profile {PROFILE_NAME} flags=(attach_disconnected,mediate_deleted) {{
 """The text of the default AppArmor profile.
 
 Under /proc/sys only `kernel/shm*` stays writable, and under /sys only the cgroups. Since Linux 6.17, `network` alone may not
-cover Unix sockets.
+cover Unix sockets. The two socket families are denied here too, because seccomp can't see the arguments of socketcall(2).
 """
 
 _ABI = Path("/etc/apparmor.d/abi/3.0")

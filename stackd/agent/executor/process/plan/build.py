@@ -76,6 +76,7 @@ class TaskAllocation:
     gateway: str = ""
     publishing: PortBackend = PortBackend(None)
     limit_groups: tuple[str, ...] = ()
+    device_groups: tuple[str, ...] = ()
     oom_counter: str = ""
     layers: tuple[str, ...] = ()
     uses_embedded_dns: bool = False
@@ -119,6 +120,7 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         ports=_ports(spec, allocation),
         probe=check.argv if check else (),
         limit_groups=allocation.limit_groups,
+        device_groups=allocation.device_groups,
         oom_counter=allocation.oom_counter,
         stop_signal=stop_signal(container.stop_signal),
         stop_grace_seconds=container.stop_grace_ns / SECOND,

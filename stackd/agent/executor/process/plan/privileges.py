@@ -24,7 +24,7 @@ CAPABILITIES = tuple(_NAMES.split())
 
 _KEPT = "CHOWN DAC_OVERRIDE FOWNER FSETID KILL SETGID SETUID SETPCAP NET_BIND_SERVICE NET_RAW SYS_CHROOT AUDIT_WRITE SETFCAP"
 DEFAULT_CAPABILITIES = frozenset(_KEPT.split())
-"""Default capabilities of root in a task: Docker's default set without MKNOD, because there is no device cgroup."""
+"""Default capabilities of root in a task: Docker's default set without MKNOD, because not every task has a device cgroup."""
 
 _LIMITS = {
     name.removeprefix("RLIMIT_").lower(): int(getattr(resource, name)) for name in dir(resource) if name.startswith("RLIMIT_")

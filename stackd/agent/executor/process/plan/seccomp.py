@@ -1,7 +1,7 @@
 """Compilation of Docker's default seccomp profile into a BPF filter for a given set of capabilities.
 
-`docker-seccomp.json` is the unmodified profile of moby 20.10.24 (Apache-2.0, see NOTICE). libseccomp, which every systemd host
-has, compiles it once per capability set. The launcher only loads the result into the kernel.
+`docker-seccomp.json` is the unmodified profile of moby 20.10.24 (Apache-2.0, see NOTICE). `_current_rules` brings it up to
+Docker 29. libseccomp, which every systemd host has, compiles it once per capability set. The launcher only loads the result.
 """
 
 from __future__ import annotations
@@ -23,6 +23,23 @@ _PROFILE = Path(__file__).with_name("docker-seccomp.json")
 
 _BLOCKED_SYSCALLS = frozenset({"io_uring_enter", "io_uring_register", "io_uring_setup"})
 """System calls that Docker has blocked since version 25, because io_uring enabled many container escapes."""
+
+_SOCKET_FAMILIES = sorted(set(range(46)) - {38, 40})
+"""The families up to AF_MCTP, without AF_ALG (CVE-2026-31431) and AF_VSOCK, which no network namespace confines. Each is
+compared for equality, because the kernel ignores the upper half of the argument and seccomp doesn't.
+"""
+
+_NEWER_SYSCALLS = {
+    "": "cachestat fchmodat2 futex_requeue futex_wait futex_wake getxattrat listmount listxattrat map_shadow_stack mseal"
+    " name_to_handle_at pkey_alloc pkey_free pkey_mprotect process_vm_readv process_vm_writev removexattrat setxattrat"
+    " statmount uretprobe",
+    "CAP_BPF": "bpf",
+    "CAP_PERFMON": "perf_event_open",
+    "CAP_SYS_ADMIN": "lsm_get_self_attr lsm_list_modules lsm_set_self_attr",
+    "CAP_SYS_NICE": "set_mempolicy_home_node",
+    "CAP_SYS_TIME": "clock_settime64",
+}
+"""System calls that Docker has allowed since 20.10, by the capability that they need."""
 
 _ALLOW, _ERRNO = 0x7FFF0000, 0x00050000
 _EPERM, _ENOSYS = 1, 38
@@ -88,7 +105,6 @@ def compile_seccomp_filter(capabilities: frozenset[str]) -> bytes:
     """
     machine = os.uname()
     kernel = tuple(int(part) for part in machine.release.split("-")[0].split(".")[:2])
-    rules = msgspec.json.decode(_PROFILE.read_bytes(), type=_Profile).syscalls
     names = frozenset(f"CAP_{name}" for name in capabilities)
     architecture = _GO_NAMES.get(machine.machine, machine.machine)
     library = _library()
@@ -97,7 +113,7 @@ def compile_seccomp_filter(capabilities: frozenset[str]) -> bytes:
         for other in _COMPAT_ARCHITECTURES.get(machine.machine, ()):
             _check(library.seccomp_arch_add(context, library.seccomp_arch_resolve_name(other)))
         newest = 0
-        for rule in rules:
+        for rule in _current_rules():
             for name in rule.names:
                 number = library.seccomp_syscall_resolve_name(name.encode())
                 newest = max(newest, number)
@@ -106,6 +122,15 @@ def compile_seccomp_filter(capabilities: frozenset[str]) -> bytes:
         return b"".join(_enosys_stub(library.seccomp_arch_native(), newest)) + _exported(library, context)
     finally:
         library.seccomp_release(context)
+
+
+def _current_rules() -> Iterator[_Rule]:
+    for rule in msgspec.json.decode(_PROFILE.read_bytes(), type=_Profile).syscalls:
+        yield msgspec.structs.replace(rule, names=tuple(name for name in rule.names if name != "socket"))
+    for family in _SOCKET_FAMILIES:
+        yield _Rule(("socket",), "SCMP_ACT_ALLOW", args=(_Argument(0, "SCMP_CMP_EQ", family),))
+    for capability, names in _NEWER_SYSCALLS.items():
+        yield _Rule(tuple(names.split()), "SCMP_ACT_ALLOW", includes=_Condition(caps=frozenset(capability.split())))
 
 
 def _library() -> Any:
