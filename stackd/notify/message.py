@@ -25,6 +25,7 @@ class Notification:
     what: str
     stack: str = ""
     why: str = ""
+    evidence: tuple[str, ...] = ()
     next: str = ""
     commit: str = ""
     since: str | None = None
@@ -69,10 +70,10 @@ def _lines(one: Notification, *, with_what: bool) -> list[str]:
 
 def document(source: str, notifications: Sequence[Notification]) -> dict[str, Any]:
     """Return the JSON payload of a webhook notification. Chat services display its `text` field, in which mentions and markup
-    are disabled; `news` holds the unescaped data. Its `evidence` is always empty, because log lines may contain secrets.
+    are disabled; `news` holds the unescaped data. Only that has log lines, because they may contain secrets.
     """
     return {
         "text": "\n".join(filter(None, (title(source, notifications), body(notifications)))),
         "source": source,
-        "news": [asdict(one) | {"evidence": ()} for one in notifications],
+        "news": [asdict(one) for one in notifications],
     }

@@ -26,9 +26,9 @@ def code_block(lines: Iterable[str], language: str = "text") -> str:
 
 
 def public_notification(news: Notification, mask: Mask) -> Notification:
-    """Return a notification without the private values that its messages quote."""
+    """Return a notification without the private values that its messages and log lines quote."""
     what, why, then, effect = (_public(text, mask) for text in (news.what, news.why, news.next, news.effect))
-    return replace(news, what=what, why=why, next=then, effect=effect)
+    return replace(news, what=what, why=why, next=then, effect=effect, evidence=tuple(map(mask, news.evidence)))
 
 
 def public_status(status: CommitStatus, mask: Mask) -> CommitStatus:

@@ -133,6 +133,7 @@ def _topic(problem: ProblemView) -> Topic:
         what=problem.what,
         stack=problem.stack,
         why=problem.why,
+        evidence=problem.evidence,
         next=problem.next,
         commit=problem.revision,
         since=problem.since,

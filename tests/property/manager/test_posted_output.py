@@ -111,7 +111,7 @@ class TalkativeNode(FaultyNode):
     async def _report(self, report):
         said = {
             "error": f"login with {self.secret} refused; unhealthy container: zq000",
-            "last_lines": ("derived from it: zq000",),
+            "last_lines": (f"logged {self.secret}",),
         }
         await super()._report(
             replace(report, statuses=tuple(replace(s, **said) if s.last_lines else s for s in report.statuses))
@@ -142,6 +142,8 @@ def test_chat_messages_and_commit_statuses_have_no_value_that_a_task_was_given(k
 
     play(story, TalkativeNode())
     assert len(posted) == 2
+    assert "logged (hidden)" in str(posted[0]["news"])
+    assert "logged" not in posted[0]["text"]
     assert "login with (hidden)" in str(posted)
     assert not PLANTED.search(str(posted)), posted
 

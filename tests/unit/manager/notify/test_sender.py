@@ -183,7 +183,7 @@ def test_test_notification_reports_the_result_for_each_target() -> None:
     play_with_targets(story)
 
 
-def test_notification_of_a_reverted_commit_has_none_of_its_tasks_log_lines() -> None:
+def test_notification_of_a_reverted_commit_includes_its_tasks_last_log_lines() -> None:
     async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
         source = Source(name="main", kind=SourceKind.GIT, location="x", reverts=True)
         await manager.submit(PutSource(source=source, principal=SYSTEM, with_credentials=True))
@@ -193,7 +193,7 @@ def test_notification_of_a_reverted_commit_has_none_of_its_tasks_log_lines() -> 
         await manager.until(lambda: repository.images() == {"shop_web": "v1"} and repository.converged())
         await targets.telling(manager).reconcile()
         assert targets.received == [("chat", "source main is held at aaaa1111")]
-        assert "no such table" not in repr(targets.news)
+        assert targets.news[-1].evidence == ("shop_web.1: exit 1", "no such table")
         await repository.push("cccc3333", shop="v2")
         await targets.telling(manager).reconcile()
         assert targets.received[1:] == [("chat", "source main has recovered")]
