@@ -240,6 +240,11 @@ class Service(Record, tag="service"):
     reads_label_rules: Annotated[bool, since(ROUTE_RULES_LEVEL)] = False
     runs: Annotated[Runs | None, since(6)] = None
     one_off: Annotated[OneOff | None, since(6)] = None
+    has_worked: Annotated[bool, since(7)] = False
+    """True if `spec` had worked before the last change. `slots.versions` also knows whether it has since."""
+    outgoing: Annotated[tuple[PreviousSpec, ...], since(7)] = ()
+    """The versions other than `previous` that tasks still ran at the last change. Their specs last only as long as the tasks.
+    """
 
     @property
     def key(self) -> str:
@@ -345,6 +350,8 @@ class Task(Record, tag="task"):
     is_canary: Annotated[bool, since(6)] = False
     network_task: Annotated[TaskId, since(6)] = TaskId("")
     """The task whose network namespace this one shares. The scheduler chooses it together with the node."""
+    is_displaced: Annotated[bool, since(7)] = False
+    """True if the task was stopped for planned work on its node, such as a drain."""
 
     @property
     def key(self) -> str:

@@ -170,6 +170,8 @@ class PreviousSpec(Record):
     spec_version: int
     allowed: Annotated[tuple[str, ...], since(2)] = EVERYTHING
     docker_spelling: Annotated[bytes, since(6)] = b""
+    is_unproven: Annotated[bool, since(7)] = False
+    """True if this version was replaced before it had worked."""
 
 
 class NextVersion(Record):
