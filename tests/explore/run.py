@@ -163,7 +163,7 @@ class Run:
         await self.settle()
         if self.steps[-1].name not in ("good", "new-port") or self.shape.gate:
             await self._act(Step("correct"), correct)
-            await self.settle()
+            await self.settle(quiet_seconds=2)
 
     async def play(self, steps):
         for step in steps:

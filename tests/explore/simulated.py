@@ -115,6 +115,7 @@ class SimulatedWorld:
             "stackd.daemon.roles.sources._remove_stale_mirrors": lambda *_: None,
             # A watch pauses in proportion to the time that it took, which is none in virtual time.
             "stackd.manager.control.services.watch_pause_seconds": lambda _: 1.0,
+            "stackd.agent.node_describer.HEALTHY_PROBE_SECONDS": 60.0,  # no engine fails here, and idle time should be cheap
             "asyncio.to_thread": _call_directly,
         }
         with ExitStack() as patches:
