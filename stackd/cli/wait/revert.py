@@ -34,7 +34,8 @@ def _find_revert(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> Rol
     if position is None:
         return None
     failed = revisions[position]
-    revert = next((one for one in revisions[:position] if one.back_from == failed.commit), None)
+    automatic = (one for one in revisions[:position] if one.principal.startswith("system:"))
+    revert = next((one for one in automatic if one.back_from == failed.commit), None)
     if revert is None:
         return None
     summary = "reverted to the previous version"

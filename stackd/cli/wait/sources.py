@@ -34,12 +34,14 @@ def wait_for_sources(
     try:
         wait_for(daemon, create_display(invocation), expectation, timeout)
     except (RolloutFailed, RolledBack, Superseded):
-        for one in _selected(daemon.call(STATUS, Empty()), source):
+        for one in _selected(status, source):
             if one.reverts:
                 raise_if_reverted(daemon, partial(_is_revision_of, one.name, one.seen))
         raise
+    awaited = {one.name: one.seen for one in status.sources}
     for one in _selected(daemon.call(STATUS, Empty()), source):
-        _raise_unless_converged(daemon, one)
+        if one.seen == awaited.get(one.name):  # a newer commit has a result of its own
+            _raise_unless_converged(daemon, one)
 
 
 def _selected(status: StatusView, source: str) -> list[SourceView]:

@@ -19,6 +19,8 @@ class Results(Check):
         place, ours = next((place, one) for place, one in enumerate(history) if one.id == command.revision)
         is_reverted = any(one.back_from == ours.commit and one.principal.startswith("system") for one in history[:place])
         expected = EXIT_CODES.get("rolled_back" if is_reverted else ours.result)
+        if ours.result == "rolling" and any(step.name == "pause" for step in self.run.steps):
+            expected = EXIT_CODES["failed"]  # the command doesn't wait for a person
         self.require(command.exit_code == expected, f"exit code {command.exit_code} for the result {ours.result}", command)
 
     async def settled(self):

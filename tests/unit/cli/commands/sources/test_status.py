@@ -116,7 +116,7 @@ def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: CliRunner) -> 
     stackd.control.service_list = (a_service(spec_version=5),)
     stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
     failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image")
-    stackd.control.revision_list = (a_revision(id="r3", commit="good", back_from="bad"), failed)
+    stackd.control.revision_list = (a_revision(id="r3", commit="good", back_from="bad", principal="system:stackd"), failed)
     ended = stackd("sync", "--wait")
     assert ended.code == 6
     assert "source main was reverted to good: shop_web: no such image" in ended.err

@@ -275,7 +275,10 @@ def test_apply_on_failure_revert_exits_with_6_after_a_revert(stackd: CliRunner, 
     stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
     failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image", source="")
-    stackd.control.revision_list = (a_revision(id="r3", commit="good", back_from="bad", source=""), failed)
+    stackd.control.revision_list = (
+        a_revision(id="r3", commit="good", back_from="bad", principal="system:stackd", source=""),
+        failed,
+    )
     ended = stackd("apply", "-f", shop, "--on-failure", "revert")
     assert ended.code == 6
     assert "reverted to the previous version: shop_web: no such image" in ended.err
