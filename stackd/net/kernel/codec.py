@@ -7,10 +7,8 @@ themselves in each calling thread, in that thread's network namespace.
 from __future__ import annotations
 
 import _socket
-import importlib.util
 import socket
 import struct
-import sys
 from collections.abc import Iterator, Mapping
 from functools import cache
 from typing import Any
@@ -32,7 +30,7 @@ def encode(kind: str, flags: int, fields: Mapping[str, object], **attributes: ob
     """Encode a netlink message of a type such as "RTM_NEWLINK". Fields and attributes have pyroute2's names; attributes that
     are None are omitted.
     """
-    number, message_class = _message_type(kind)
+    number, message_class = _message_types()[kind]
     message = message_class()
     message["header"].update(type=number, flags=flags, sequence_number=1)
     message.update(fields, **nested(**attributes))
@@ -47,7 +45,7 @@ def nested(**attributes: object) -> dict[str, object]:
 
 def decode(kind: str, data: bytes) -> Any:
     """Decode one message, including its header, into pyroute2's class for the type `kind`."""
-    message = _message_type(kind)[1](data)
+    message = _message_types()[kind][1](data)
     message.decode()
     return message
 
@@ -84,28 +82,20 @@ def split_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 @cache
-def _message_type(kind: str) -> tuple[int, Any]:
-    """Return the kernel's number and pyroute2's class for a message type. Only the needed parts of pyroute2 are imported.
+def _message_types() -> dict[str, tuple[int, Any]]:
+    """Return the kernel's number and pyroute2's class for each message type.
 
-    The package's `__init__.py` imports every protocol, a database and mock objects, which take 6 MiB and 0.2 s. So the package
-    is registered without running that file.
+    pyroute2 is imported at the first request, because commands and daemons without privileges may never make one.
     """
     with IMPORT_LOCK:
         socket.inet_ntop = _socket.inet_ntop  # pysyncobj installs a Windows-only version, which pyroute2 would bind
-        if "pyroute2" not in sys.modules and (package := importlib.util.find_spec("pyroute2")):
-            sys.modules["pyroute2"] = importlib.util.module_from_spec(package)
-        return _common_types().get(kind) or _rare_types()[kind]
-
-
-def _common_types() -> dict[str, tuple[int, Any]]:
-    """Return the message types that every node uses."""
-    from pyroute2.netlink import rtnl
-    from pyroute2.netlink.nfnetlink import nfgen_msg
-    from pyroute2.netlink.rtnl.fibmsg import fibmsg
-    from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
-    from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
-    from pyroute2.netlink.rtnl.ndmsg import ndmsg
-    from pyroute2.netlink.rtnl.rtmsg import rtmsg
+        from pyroute2.netlink import rtnl
+        from pyroute2.netlink.nfnetlink import nfctsocket, nfgen_msg, nftsocket
+        from pyroute2.netlink.rtnl.fibmsg import fibmsg
+        from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
+        from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
+        from pyroute2.netlink.rtnl.ndmsg import ndmsg
+        from pyroute2.netlink.rtnl.rtmsg import rtmsg
 
     classes = {"LINK": ifinfmsg, "ADDR": ifaddrmsg, "ROUTE": rtmsg, "NEIGH": ndmsg, "RULE": fibmsg}
     routing = {f"RTM_{action}{name}": classes[name] for name in classes for action in ("NEW", "DEL", "GET")}
@@ -115,14 +105,6 @@ def _common_types() -> dict[str, tuple[int, Any]]:
         "NFT_MSG_GETGEN": (_NFTABLES | 16, nfgen_msg),
         "NFNL_MSG_BATCH_BEGIN": (0x10, nfgen_msg),
         "NFNL_MSG_BATCH_END": (0x11, nfgen_msg),
-    }
-
-
-def _rare_types() -> dict[str, tuple[int, Any]]:
-    """Return the message types whose modules also import pyroute2's sockets. A node needs them only without libnftables."""
-    from pyroute2.netlink.nfnetlink import nfctsocket, nftsocket
-
-    return {
         "IPCTNL_MSG_CT_NEW": (_CONNTRACK | nfctsocket.IPCTNL_MSG_CT_NEW, nfctsocket.nfct_msg),
         "NFT_MSG_NEWTABLE": (_NFTABLES | nftsocket.NFT_MSG_NEWTABLE, nftsocket.nft_table_msg),
         "NFT_MSG_DELTABLE": (_NFTABLES | nftsocket.NFT_MSG_DELTABLE, nftsocket.nft_table_msg),

@@ -38,17 +38,7 @@ MANAGER_ONLY = {
     "stackd.spec.validation",
     "stackd.web",
 }
-UNUSED_LIBRARIES = {
-    "html",
-    "jsonschema",
-    "jwt",
-    "prometheus_client",
-    "pyroute2.iproute",
-    "pyroute2.netlink.nlsocket",
-    "rich",
-    "sqlite3",
-    "zoneinfo",
-}
+UNUSED_LIBRARIES = {"jsonschema", "jwt", "prometheus_client", "rich"}
 
 
 @pytest.mark.parametrize(

@@ -23,3 +23,7 @@ with ThreadPoolExecutor(40) as pool:
 def test_several_threads_can_encode_their_first_netlink_message_at_once() -> None:
     done = subprocess.run([sys.executable, "-c", FIRST_USE], capture_output=True, text=True, check=False)
     assert done.stdout == "1\n", done.stderr
+
+
+def test_pyroute2_stays_usable_for_other_code_in_the_process() -> None:
+    subprocess.run([sys.executable, "-c", FIRST_USE + "from pyroute2 import IPRoute"], check=True)
