@@ -222,15 +222,7 @@ class _Library:
         error: bytes = self._library.nft_ctx_get_error_buffer(self._context)
         if code != 0:
             raise NftFailed(error.decode(errors="replace"))
-        self._drop_cache()
         return output.decode(errors="replace")
-
-    def _drop_cache(self) -> None:
-        """Make libnftables free its copy of the ruleset, which takes at least 0.5 MiB for each table of the namespace, and
-        which the next change makes obsolete. The library has no function for this, but does it whenever a command fails.
-        """
-        self._library.nft_run_cmd_from_buffer(self._context, b"not a command")
-        self._library.nft_ctx_get_error_buffer(self._context)  # empties the buffer
 
     def list_objects(self, what: str) -> list[dict[str, Any]]:
         self._library.nft_ctx_output_set_flags(self._context, _OUTPUT_JSON | _OUTPUT_TERSE)

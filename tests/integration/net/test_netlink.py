@@ -115,19 +115,3 @@ with socket.create_server(("", 8080)):
     print(*open_ports("/proc/self/ns/net"))
 """
     assert subprocess.check_output(["nsenter", f"--net={namespace}", sys.executable, "-c", program], text=True) == "8080\n"
-
-
-def test_libnftables_contexts_keep_no_copy_of_the_ruleset(namespace: str) -> None:
-    """Each context would keep 0.5 MiB for each table, which is 50 MiB here."""
-    program = """
-import os
-from stackd.net.kernel.nftables import open_nft
-contexts = [open_nft() for _ in range(11)]
-contexts[0].run("; ".join(f"add table inet t{number}" for number in range(10)))
-sizes = []
-for context in contexts:
-    assert context.run("list ruleset").count("table inet") == 10
-    sizes.append(int(open("/proc/self/statm").read().split()[1]) * os.sysconf("SC_PAGESIZE") >> 20)
-print(sizes[-1] - sizes[0])
-"""
-    assert int(subprocess.check_output(["nsenter", f"--net={namespace}", sys.executable, "-c", program])) < 10
