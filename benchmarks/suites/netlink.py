@@ -1,7 +1,6 @@
 """`make bench NAME=netlink`: CPU time of pyroute2 and of hand-written netlink code, path by path; needs root.
 
 set_up_ms          one small request: through `IPRoute`, with pyroute2's encoder on a plain socket, and hand-written
-veth_ms            encoding the request for a task's veth pair
 idle_20_tasks_ms   the dumps of links, addresses and routes that one reconcile reads for 20 tasks
 neighbours_ms      the dump of the FDB and neighbour entries for 1,000 remote tasks
 conntrack_ms       the dump of 1,000 UDP conntrack entries
@@ -59,22 +58,6 @@ def measure_request(host: Netlink) -> None:
     by_hand = cpu_ms(lambda: host.send_batch(raw_message(16, ACK, struct.pack("=4xiII", 1, 1, 1))), 200)
     encoder = cpu_ms(lambda: host.request("RTM_NEWLINK", ACK, {"index": 1, "flags": 1, "change": 1}), 200)
     figure("set_up_ms", encoder, "ms", iproute=iproute, by_hand=by_hand)
-
-
-class EncodeOnly(Netlink):
-    """An rtnetlink socket that encodes changes and doesn't send them."""
-
-    def send_batch(self, batch: bytes, **_: object) -> None:
-        pass
-
-
-def measure_veth() -> None:
-    sizes = {"IFLA_MTU": 1450, "IFLA_NUM_TX_QUEUES": 1, "IFLA_NUM_RX_QUEUES": 1}
-    peer = nested(IFLA_IFNAME="eth1", IFLA_ADDRESS="02:42:00:00:00:01", IFLA_NET_NS_FD=0, **sizes)
-    with EncodeOnly() as netlink:
-        ours = cpu_ms(lambda: netlink.add_veth("task", 1, "eth1", 0, b"\2\x42\0\0\0\1"), 200)
-        theirs = cpu_ms(lambda: netlink.add_link("task", "veth", nested(VETH_INFO_PEER=peer), IFLA_MASTER=1, **sizes), 200)
-    figure("veth_ms", ours, "ms", pyroute2=theirs)
 
 
 def measure_idle(host: Netlink, stack: ExitStack) -> None:
@@ -156,7 +139,6 @@ def main(arguments: Sequence[str]) -> int:
         measure_request(host)
         measure_idle(host, stack)
         measure_neighbours(host)
-    measure_veth()
     measure_conntrack()
     measure_backends()
     return 0

@@ -16,7 +16,7 @@ import sys
 from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cache, lru_cache
+from functools import cache
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface, IPv6Network
 from typing import Self
 
@@ -27,25 +27,19 @@ from stackd.net.kernel.codec import (
     CREATE_OR_REPLACE,
     DUMP,
     HEADER_BYTES,
-    NESTED,
     decode,
     encode,
     nested,
-    raw_attribute,
-    raw_message,
     split_attributes,
     split_messages,
 )
 
 NETLINK_NETFILTER = 12
 
-_NLMSG_ERROR, _NLMSG_DONE, _RTM_NEWLINK, _RTM_NEWADDR = 2, 3, 16, 20
+_NLMSG_ERROR, _NLMSG_DONE = 2, 3
 _SIOCGIFINDEX = 0x8933
 _IFF_UP, _IFA_F_NODAD, _RTNH_F_ONLINK, _RTEXT_FILTER_SKIP_STATS = 1, 2, 4, 8
-_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
-_IFLA_NET_NS_FD, _IFLA_NUM_TX_QUEUES, _IFLA_NUM_RX_QUEUES = 28, 31, 32
-_IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
-_IFLA_INFO_SLAVE_DATA, _IFLA_BRPORT_MODE = 5, 4
+_IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_IFALIAS = 1, 3, 4, 10, 20
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY, _RTA_METRICS, _RTA_TABLE = 1, 4, 5, 6, 8, 15
 _RTAX_MTU, _RTM_TYPE_OFFSET = 2, 7
@@ -222,14 +216,12 @@ class Netlink(NetlinkSocket):
     def add_veth(self, name: str, bridge: int, peer: str, namespace: int, hardware_address: bytes, *, mtu: int = 1500) -> None:
         """Create a veth pair: `name` is up and in the bridge, `peer` is down, in the namespace of the descriptor `namespace`.
 
-        Each end gets one queue, which is all that a veth uses; by default the kernel allocates one per CPU. The message is
-        hand-written, because pyroute2 would make attaching a task miss its latency target."""
-        sizes = _uint32(_IFLA_MTU, mtu) + _uint32(_IFLA_NUM_TX_QUEUES, 1) + _uint32(_IFLA_NUM_RX_QUEUES, 1)
-        other = _link(peer, 0) + sizes + raw_attribute(_IFLA_ADDRESS, hardware_address) + _uint32(_IFLA_NET_NS_FD, namespace)
-        data = raw_attribute(_IFLA_INFO_DATA | NESTED, raw_attribute(_VETH_INFO_PEER, other))
-        info = raw_attribute(_IFLA_LINKINFO, raw_attribute(_IFLA_INFO_KIND, b"veth\0") + data)
-        body = _link(name, _IFF_UP) + sizes + _uint32(_IFLA_MASTER, bridge) + info
-        self.send_batch(raw_message(_RTM_NEWLINK, CREATE_NEW, body))
+        Each end gets one queue, which is all that a veth uses; by default the kernel allocates one per CPU.
+        """
+        sizes = {"IFLA_MTU": mtu, "IFLA_NUM_TX_QUEUES": 1, "IFLA_NUM_RX_QUEUES": 1}
+        other = nested(IFLA_IFNAME=peer, IFLA_ADDRESS=hardware_address.hex(":"), IFLA_NET_NS_FD=namespace, **sizes)
+        info = nested(IFLA_INFO_KIND="veth", IFLA_INFO_DATA=nested(VETH_INFO_PEER=other))
+        self.request("RTM_NEWLINK", CREATE_NEW, _UP, IFLA_IFNAME=name, IFLA_LINKINFO=info, IFLA_MASTER=bridge, **sizes)
 
     def delete(self, name: str) -> bool:
         """Delete an interface, and its peer if it is a veth. Return False if it doesn't exist."""
@@ -249,28 +241,24 @@ class Netlink(NetlinkSocket):
 
     def set_hairpin(self, name: str) -> None:
         """Let a bridge send frames back through the port `name` on which they arrived."""
-        mode = raw_attribute(_IFLA_INFO_SLAVE_DATA | NESTED, raw_attribute(_IFLA_BRPORT_MODE, b"\1"))
-        self.send_batch(raw_message(_RTM_NEWLINK, ACK, _link(name, 0) + raw_attribute(_IFLA_LINKINFO, mode)))
+        port = nested(IFLA_INFO_SLAVE_KIND="bridge", IFLA_INFO_SLAVE_DATA=nested(IFLA_BRPORT_MODE=1))
+        self.request("RTM_NEWLINK", ACK, {}, IFLA_IFNAME=name, IFLA_LINKINFO=port)
 
     def set_mtu(self, index: int, mtu: int) -> None:
         self.request("RTM_NEWLINK", ACK, {"index": index}, IFLA_MTU=mtu)
 
     def set_up(self, index: int) -> None:
-        self.send_batch(_set_up_request(index))
+        self.request("RTM_NEWLINK", ACK, {"index": index, **_UP})
 
     def join(self, index: int, bridge: int) -> None:
         """Add an interface to a bridge and bring it up."""
         self.request("RTM_NEWLINK", ACK, {"index": index, **_UP}, IFLA_MASTER=bridge)
 
     def add_address(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
-        """Add an IP address to an interface so that it is usable at once: IPv6 duplicate address detection is skipped.
-
-        This runs for every task, so the netlink message is encoded by hand instead of with the slower pyroute2.
-        """
+        """Add an IP address to an interface so that it is usable at once: IPv6 duplicate address detection is skipped."""
         family, flags = (socket.AF_INET, 0) if interface.version == 4 else (socket.AF_INET6, _IFA_F_NODAD)
-        header = struct.pack("=BBBxi", family, interface.network.prefixlen, flags, index)
-        body = header + raw_attribute(_IFA_LOCAL, interface.packed) + raw_attribute(_IFA_ADDRESS, interface.packed)
-        self.send_batch(raw_message(_RTM_NEWADDR, CREATE_NEW, body))
+        fields = {"family": family, "prefixlen": interface.network.prefixlen, "flags": flags, "index": index}
+        self.request("RTM_NEWADDR", CREATE_NEW, fields, IFA_LOCAL=str(interface.ip), IFA_ADDRESS=str(interface.ip))
 
     def add_subnet_route(self, index: int, interface: IPv4Interface | IPv6Interface) -> None:
         """Add the route to an address's own subnet, in the form that the kernel creates along with the address."""
@@ -310,23 +298,6 @@ class Netlink(NetlinkSocket):
 def dump_request(kind: str, family: int = socket.AF_UNSPEC, **attributes: int) -> bytes:
     """Return the rtnetlink request for all objects of one type and address family."""
     return encode(kind, DUMP, {"family": family}, **attributes)
-
-
-@lru_cache(16)
-def _set_up_request(index: int) -> bytes:
-    """Return the netlink request that brings an interface up. It is cached, because the same few interface indexes recur in
-    most tasks' namespaces.
-    """
-    return encode("RTM_NEWLINK", ACK, {"index": index, **_UP})
-
-
-def _link(name: str, flags: int) -> bytes:
-    """Encode the `ifinfomsg` header and the name attribute of a netlink request that creates an interface."""
-    return struct.pack("=8xII", flags, flags) + raw_attribute(_IFLA_IFNAME, name.encode() + b"\0")
-
-
-def _uint32(kind: int, value: int) -> bytes:
-    return raw_attribute(kind, struct.pack("=I", value))
 
 
 def _errno(message: bytes) -> int:
