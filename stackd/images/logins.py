@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import ssl
 from functools import lru_cache
 
 from stackd.base.errors import StackdError
@@ -92,8 +93,6 @@ def check_login(login: RegistryLogin) -> None:
             f"a credential exceeds {MAX_BYTES >> 10} KiB", "specify a file that contains only the password or certificate"
         )
     if login.authority:
-        import ssl  # imported late: nodes that only receive logins don't need it
-
         try:
             ssl.create_default_context(cadata=login.authority)
         except (ssl.SSLError, ValueError) as error:

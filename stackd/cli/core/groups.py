@@ -5,6 +5,7 @@ Aliases are hidden from the help. The hints for Docker commands are in `docker_h
 
 from __future__ import annotations
 
+import difflib
 import importlib
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
@@ -111,6 +112,4 @@ def _find_subcommands(word: str, root: click.Context) -> Iterator[tuple[str, str
 
 
 def _closest_match(word: str, known: list[str]) -> str | None:
-    import difflib
-
     return next(iter(difflib.get_close_matches(word, known, n=1)), None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import Any
+from urllib.parse import quote
 
 import msgspec
 
@@ -63,7 +64,5 @@ def _location(position: Position) -> dict[str, Any]:
 
 def _uri(path: str) -> str:
     """Convert a path to a relative reference or an absolute file URI (RFC 3986)."""
-    from urllib.parse import quote
-
     quoted = quote(path, errors="surrogateescape")
     return f"file://{quoted}" if path.startswith("/") else quoted

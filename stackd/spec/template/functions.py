@@ -6,6 +6,7 @@ would reject. `and` and `or` short-circuit, so the evaluator implements them.
 
 from __future__ import annotations
 
+import html
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -184,8 +185,6 @@ def _one_verb(found: re.Match[str], value: Value) -> str:
 
 
 def _html(*values: Value) -> str:
-    import html  # its table of entities takes 0.4 MiB on every node, and few templates call this
-
     return html.escape(_print(*values))
 
 
