@@ -43,3 +43,4 @@ def test_apprise_accepts_a_private_ca_only_if_the_system_trusts_it(
                 url.format(listener.getsockname()[1]), "main", [Notification(event="problem", subject="web", what="failed")]
             )
         assert accepted.result() is is_trusted
+    assert ssl.create_default_context.__module__ == "ssl", "the caller's TLS defaults are unchanged"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
 from stackd.base.errors import Retry, StackdError
@@ -96,6 +98,23 @@ def test_non_http_notification_url_is_delivered_through_apprise() -> None:
     with pytest.raises(StackdError) as unknown:
         deliver("carrier-pigeon://loft", "main", (RECOVERED,))
     assert (unknown.value.code, "pigeon" in str(unknown.value)) == ("news.address", False)
+
+
+@pytest.mark.parametrize(
+    ("setting", "value", "code"),
+    [
+        ("stackd.notify.targets.APPRISE_SECONDS", 0.001, "news.unreachable"),
+        ("sys.executable", "/bin/false", "news.failed"),
+        ("sys.executable", "/nonexistent", "news.failed"),
+    ],
+)
+def test_apprise_process_that_times_out_or_fails_raises_a_retryable_error(monkeypatch, setting, value, code) -> None:
+    pytest.importorskip("apprise")
+    monkeypatch.setattr(setting, value)
+    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(StackdError) as failed:
+        deliver(f"json://127.0.0.1:{silent.getsockname()[1]}/hooks/x7", "main", (FAILED,))
+    assert (failed.value.code, failed.value.retry) == (code, Retry.LATER)
+    assert "x7" not in str(failed.value)
 
 
 def test_webhook_redirect_within_the_origin_is_followed_a_limited_number_of_times() -> None:
