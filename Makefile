@@ -70,7 +70,7 @@ test-lowest:     ## run the unit tests and one deployment with the oldest allowe
 	$(call environment,build/lowest,requirements-lowest.txt)
 	build/lowest/bin/pytest -q $(PARALLEL) -p no:cacheprovider tests/unit $(DEPLOY)
 
-# SAMPLE=1 is the part that CI runs. It leaves out the engine, which comes from Debian unstable and may change any day.
+# SAMPLE=1 leaves out most tests and the engine, which comes from Debian unstable and may change any day.
 CURRENT := build/current
 CURRENT_TESTS := tests/unit tests/integration/security tests/integration/backup tests/integration/images \
   tests/integration/docker tests/integration/takeover tests/integration/node/test_encrypted_secrets.py \

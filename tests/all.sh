@@ -1,39 +1,58 @@
 #!/usr/bin/env bash
-# Run all tests: `tests/all.sh PYTEST`. The CPU-bound tests run first, in two parallel groups, because they would starve the
-# others. The tests with daemons and dockerd mostly wait, so they run in three. One group of each phase shows its progress, the
-# output of the others follows it, and the failures of all groups are listed again at the end.
+# Usage: tests/all.sh PYTEST [PART...]. The parts are unit, simulation and integration; the default is all three.
+#
+# The first two are CPU-bound, and run before the third, which they would starve. The integration tests mostly wait, so three
+# folders run at once, each as a group with its own pytest. They don't use xdist, which kills its workers a few seconds after
+# Ctrl-C. A group's output appears when it ends, and the failures of all groups are listed again at the end.
 #
 # Each group has its own process group, so Ctrl-C reaches only this script and not the daemons of the tests.
 # The script asks each pytest to stop, and waits until it has removed what it started (see tests/support/interruption.py).
 set -uo pipefail
 pytest=$1
-first=(tests/integration/{ci,cluster,docker,docker_api,gitops,install,web})
-second=(tests/released tests/integration/{api,cli,daemon,first_hour,ingress,manager,parity,process,raft,takeover})
-others=(tests/unit tests/property tests/simulation "${first[@]}" "${second[@]}")
+shift
+parts=${*:-unit simulation integration}
+for part in $parts; do
+  [[ $part =~ ^(unit|simulation|integration)$ ]] || { echo "unknown part $part: use unit, simulation or integration" >&2; exit 64; }
+done
+unit=(tests/unit tests/property)
+simulation=(tests/simulation tests/explore)
+longest=(tests/integration/{node,cluster} tests/released tests/integration/{docker,process,takeover,first_hour,docker_api})
 reports=$(mktemp -d)
-groups=()
+declare -A groups=() # process IDs by name
 failed=0
 
-start() { # COMMAND...: start a group in the background
-  local report=$reports/${#groups[@]}
-  : >"$report"
+start() { # NAME COMMAND...: start a group in the background, as soon as fewer than three are running
+  wait_until_at_most 2
+  echo "Starting $1"
+  : >"$reports/$1"
   set -m # gives the job its own process group
-  "$@" >"$report" 2>&1 </dev/null &
-  groups+=($!)
+  "${@:2}" --durations=5 >"$reports/$1" 2>&1 </dev/null &
+  groups[$1]=$!
   set +m
 }
 
-finish_phase() { # show the progress of the first group, then the output of the others
-  local group
-  tail --follow --lines=+1 --pid="${groups[0]}" "$reports/0" &
-  wait $!
-  echo "Waiting for the other groups"
-  for group in "${!groups[@]}"; do
-    wait "${groups[group]}" || failed=$?
-    [ "$group" -eq 0 ] || cat "$reports/$group"
-    cat "$reports/$group" >>"$reports/all"
+wait_until_at_most() { # COUNT: report groups as they end, and show the progress of the others on a terminal
+  local name
+  while [ "${#groups[@]}" -gt "$1" ]; do
+    [ ! -t 1 ] || for name in "${!groups[@]}"; do
+      printf '%s %s  ' "$name" "$(grep -aoE '[0-9]+%\]$' "$reports/$name" | tail -1 | tr -d ']')"
+    done
+    sleep 0.2
+    [ ! -t 1 ] || printf '\r\033[K'
+    for name in "${!groups[@]}"; do
+      kill -0 "${groups[$name]}" 2>/dev/null || report "$name"
+    done
   done
-  groups=()
+}
+
+report() { # NAME: show the output of a group that has ended, and add its result to the summary
+  local code=0
+  wait "${groups[$1]}" || code=$?
+  unset "groups[$1]"
+  if [ "$code" -eq 5 ] && grep -aq ' deselected' "$reports/$1"; then code=0; fi # a folder with only long tests
+  [ "$code" -eq 0 ] || failed=$code
+  cat "$reports/$1"
+  { echo "$1: exit code $code"; grep -aE '^(FAILED|ERROR|SKIPPED) .*tests/|^=+ .* in [0-9.]+s' "$reports/$1"; } >>"$reports/.summary"
 }
 
 clean_up() {
@@ -53,16 +72,24 @@ trap 'exit 130' INT
 trap 'exit 143' TERM
 
 # Every run tries the same Hypothesis examples, so that a release can't fail by chance. `make check` searches for new ones.
-start "$pytest" --timeout=600 --hypothesis-profile=ci tests/unit tests/property
-# The simulations use both cores. At a lower priority, they don't delay the longer group above.
-start nice -n 10 "$pytest" --timeout=600 tests/simulation
-finish_phase
+parallel=(--numprocesses=auto --dist=loadfile --timeout=900 --hypothesis-profile=ci)
+[[ $parts != *unit* ]] || start unit "$pytest" "${parallel[@]}" "${unit[@]}"
+# Simulations run in virtual time. At a lower priority, they don't delay the unit tests that run in real time.
+[[ $parts != *simulation* ]] || start simulation nice -n 10 "$pytest" "${parallel[@]}" "${simulation[@]}"
+wait_until_at_most 0
 
-start "$pytest" tests "${others[@]/#/--ignore=}"
-start "$pytest" "${first[@]}"
-start "$pytest" "${second[@]}"
-finish_phase
+if [[ $parts == *integration* ]]; then
+  covered=("${unit[@]}" "${simulation[@]}")
+  for folder in "${longest[@]}" tests/integration/[a-z]*/; do
+    folder=${folder%/}
+    [[ " ${covered[*]} " != *" $folder "* ]] || continue
+    covered+=("$folder")
+    start "${folder##*/}" "$pytest" "$folder"
+  done
+  start others "$pytest" tests "${covered[@]/#/--ignore=}"
+  wait_until_at_most 0
+fi
 
 echo "Results of all groups:"
-grep -aE '^(FAILED|ERROR) tests/|^=+ .* in [0-9.]+s' "$reports/all"
+cat "$reports/.summary"
 exit "$failed"

@@ -1,0 +1,41 @@
+"""`tests/all.sh` runs each test file exactly once, and fails if any group fails. A shell script stands in for pytest."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+
+
+def run_all(tmp_path, script, *parts):
+    program = tmp_path / "pytest"
+    program.write_text(f"#!/bin/sh\n{script}\n")
+    program.chmod(0o755)
+    return subprocess.run(["tests/all.sh", program, *parts], cwd=ROOT, capture_output=True, text=True, check=False)
+
+
+def selects(arguments, file):
+    folders = [str(folder) for folder in file.relative_to(ROOT).parents]
+    return any(folder in arguments for folder in folders) and not any(f"--ignore={folder}" in arguments for folder in folders)
+
+
+def test_every_test_file_is_in_one_group_and_a_failed_group_stops_no_other(tmp_path):
+    done = run_all(tmp_path, 'echo pytest "$@"; [ "$1" != tests/released ]')
+    groups = [set(line.split()) for line in done.stdout.splitlines() if line.startswith("pytest ")]
+    assert [file for file in ROOT.glob("tests/**/test_*.py") if sum(selects(group, file) for group in groups) != 1] == []
+    assert done.returncode == 1
+
+
+@pytest.mark.parametrize(
+    ("script", "part", "code"),
+    [
+        ("true", "unit", 0),
+        ("true", "units", 64),
+        ("kill -9 $$", "unit", 137),
+        ("exit 5", "unit", 5),
+        ("echo 2 deselected; exit 5", "unit", 0),
+    ],
+)
+def test_run_fails_for_an_unknown_part_a_killed_group_or_a_group_without_tests(tmp_path, script, part, code):
+    assert run_all(tmp_path, script, part).returncode == code
