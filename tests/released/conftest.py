@@ -6,13 +6,12 @@ import os
 
 import pytest
 
-from stackd.base.levels import FEATURE_LEVEL
-from tests.released.releases import RELEASES, Release, ReleaseUnavailable, recorded_level
+from tests.released.releases import RELEASES, Release, ReleaseUnavailable
 
-_RELEASES = [
-    pytest.param(commit, marks=[pytest.mark.long] if recorded_level(commit) == FEATURE_LEVEL else []) for commit in RELEASES
-]
-"""An upgrade takes minutes, so CI runs only those that raise the feature level."""
+_ONLY_LONG = {"05038e7"}
+"""Builds with the same feature level as a later release. An upgrade takes minutes, so `make test` runs only the later one."""
+
+_RELEASES = [pytest.param(commit, marks=[pytest.mark.long] if commit in _ONLY_LONG else []) for commit in RELEASES]
 
 
 @pytest.fixture(scope="module", params=_RELEASES)

@@ -6,6 +6,7 @@ versions that it was recorded with.
 
 from __future__ import annotations
 
+import compileall
 import fcntl
 import os
 import shutil
@@ -87,6 +88,7 @@ class Release:
         packages = next((directory / "environment/lib").glob("python*/site-packages"))
         (packages / "release.pth").write_text(f"{self.source}\n")
         self.python.with_name("stackd").write_text("from stackd.cli.main import main\n\nmain()\n")
+        compileall.compile_dir(self.source / "stackd", quiet=1)  # with PYTHONDONTWRITEBYTECODE, every command would compile it
         (directory / "complete").touch()
 
     def _check_out(self) -> None:

@@ -82,7 +82,7 @@ def _copied() -> Path:
 
 def _copies(libraries: list[Path]) -> tuple[Path, list[Path]]:
     place = _copied()
-    ignore = shutil.ignore_patterns("__pycache__", "mypy", "mypyc", "ruff*", "pip")
+    ignore = shutil.ignore_patterns("mypy", "mypyc", "ruff*", "pip")
     for name in ("stackd", "tests", "examples", "schemas"):
         shutil.copytree(ROOT / name, place / "checkout" / name, ignore=ignore)
     targets = [place / f"libraries{number}" for number, _ in enumerate(libraries)]
