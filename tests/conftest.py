@@ -22,7 +22,7 @@ from tests.support.registry_isolation import disable_tag_resolution
 # for new examples. A slow or busy machine fails no test.
 _NO_TIME_LIMITS = hypothesis.settings(deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
 hypothesis.settings.register_profile("ci", _NO_TIME_LIMITS, derandomize=True, database=None)
-hypothesis.settings.register_profile("search", _NO_TIME_LIMITS)
+hypothesis.settings.register_profile("search", _NO_TIME_LIMITS, derandomize=False)
 # Mutation tests only need to know that a test fails, so this profile skips shrinking.
 hypothesis.settings.register_profile(
     "mutants", derandomize=True, deadline=None, database=None, phases=(hypothesis.Phase.explicit, hypothesis.Phase.generate)

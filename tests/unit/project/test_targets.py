@@ -1,8 +1,9 @@
-"""CI runs every target that `make help` lists, and every benchmark can at least be imported."""
+"""CI runs every make target and every stage, and every benchmark can at least be imported."""
 
 import importlib
 import pkgutil
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,19 @@ def test_ci_runs_every_documented_make_target():
     scripts = (ROOT / ".ci/run").read_text() + (ROOT / "tests/targets.sh").read_text()
     assert len(documented) > 15
     assert documented - set(re.findall(r"^ *make (?:-C \S+ )?([a-z-]+)", scripts, re.MULTILINE)) == set()
+
+
+def test_github_workflow_and_the_release_run_cover_every_stage():
+    listed = dict(re.findall(r"^  (\w+) +(.+)", subprocess.check_output([ROOT / ".ci/run", "--help"], text=True), re.MULTILINE))
+    release = set(listed.pop("release").split())
+    matrices = re.findall(r"stage: \[(.+)\]", (ROOT / ".github/workflows/ci.yml").read_text())
+    assert {stage for matrix in matrices for stage in matrix.split(", ")} == listed.keys() - {"test"}
+    assert listed.keys() - release == {"lint", "unit", "simulation", "integration"}, "only the parts of `test` are left out"
+
+
+@pytest.mark.needs("actionlint")
+def test_github_workflows_pass_actionlint():
+    subprocess.run(["actionlint", *ROOT.glob(".github/workflows/*.yml")], cwd=ROOT, check=True)
 
 
 @pytest.mark.parametrize("name", [module.name for module in pkgutil.iter_modules(suites.__path__)])
