@@ -560,14 +560,15 @@ class HoldView(View, frozen=True, kw_only=True):
 
 
 class WaitView(View, frozen=True, kw_only=True):
-    """A stack ("" for all stacks) whose latest version in git is waiting to be deployed. `reason` is approval | window. `until`
-    is when the deploy window opens, or None if that is unknown.
+    """A stack ("" for all stacks) whose latest version in git is waiting to be deployed. `reason` is approval | window | image.
+    `until` is when the deploy window opens (None if that is unknown), or when the wait for `image` ends.
     """
 
     stack: str
     reason: str
     since: str | None
     until: str | None
+    image: str = ""
 
 
 class SkippedFileView(View, frozen=True, kw_only=True):
@@ -786,6 +787,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     - `moved_tag`: set if the service would get another image although its tag is unchanged.
     - `if_crashes`: set if the service would stay below its replica count if its new tasks crashed.
     - `canary`: set if the update begins with a canary.
+    - `is_job`: its tasks run to completion, so it has no downtime.
     """
 
     name: str
@@ -808,6 +810,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     if_crashes: str = ""
     canary: str = ""
     next_runs: tuple[str, ...] = ()
+    is_job: bool = False
 
 
 class ViolationView(View, frozen=True, kw_only=True):

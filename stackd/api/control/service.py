@@ -51,6 +51,7 @@ from stackd.api.views import (
     StatusView,
     TaskView,
     VolumeView,
+    WarningView,
 )
 from stackd.engine.state.values import UserRole, VolumeLocation
 from stackd.spec.key_positions import KeyPosition
@@ -70,6 +71,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `lists_compose_keys`: the client has filled in `ServiceSpec.compose_keys`; clients of older versions don't.
     - `environment`, `suffix`: the environment that the stacks were loaded for, and the suffix that was appended to their names.
     - `preview_ns`: deploy the stacks as previews, which are removed after this time.
+    - `author`, `subject`: how the history describes a deployment from a CI job.
     """
 
     stacks: tuple[StackSpec, ...]
@@ -86,6 +88,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     environment: str = ""
     preview_ns: int = 0
     suffix: str = ""
+    author: str = ""
+    subject: str = ""
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -97,6 +101,7 @@ class ApplyResponse(Message, frozen=True, kw_only=True):
     changed: bool
     services: tuple[str, ...]
     submissions: tuple[int, ...] = ()
+    warnings: tuple[WarningView, ...] = ()
 
 
 class PlanRequest(Message, frozen=True, kw_only=True):
