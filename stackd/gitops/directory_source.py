@@ -9,10 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import os
 import threading
+import time
 import warnings
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -31,8 +34,10 @@ from watchdog.events import (
 from watchdog.observers import Observer
 from watchdog.observers.api import ObservedWatch
 
-from stackd.gitops.directory import DirectoryTree
+from stackd.gitops.directory import RECENT_CHANGE_NS, DirectoryTree
+from stackd.gitops.missing_files import FileVersion, MissingFiles, Reading
 from stackd.gitops.reader import StackReader
+from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot
 
 _log = logging.getLogger(__name__)
@@ -47,7 +52,10 @@ SWEEP_SECONDS = 10.0
 """Polling interval that catches changes without an event (network file systems, inotify limits reached)."""
 
 CONFIRM_SECONDS = 0.2
-"""Time that a stack file must stay missing to count as deleted. Some tools replace a file by deleting and recreating it."""
+"""Time after which the directory is read again if a stack has vanished, because its file may have been half written."""
+
+GRACE_SECONDS = 8.0
+"""Time that a file must stay missing to count as deleted. Some tools replace a file by deleting and recreating it."""
 
 MAX_EXTERNAL_WATCHES = 64
 """Maximum number of directories watched outside the GitOps directory, such as symlink targets. Each costs a thread; polling
@@ -87,6 +95,7 @@ class DirectorySource:
         key: bytes,
         exclude: tuple[Path, ...] = (),
         sweep_seconds: float = SWEEP_SECONDS,
+        grace_seconds: float = GRACE_SECONDS,
         new_names: bool = True,
     ) -> None:
         self._root = Path(os.path.abspath(root))
@@ -94,6 +103,8 @@ class DirectorySource:
         self._reader = StackReader(environment, key=key, new_names=new_names)
         self._sweep_seconds = sweep_seconds
         self._stacks: frozenset[str] = frozenset()
+        self._missing = MissingFiles(grace_seconds)
+        self._read_again_at: float | None = None
         self._outside: Folders = {}
         self._hint = asyncio.Event()
         self._loop = asyncio.get_running_loop()
@@ -101,18 +112,22 @@ class DirectorySource:
 
     async def snapshot(self) -> SourceSnapshot:
         """Read the stack files that are now in the directory. Raises StackdError `source.unreadable` or `source.too_large`."""
+        self._read_again_at = None
         found = await asyncio.to_thread(self._read)
-        if not found.problems and not self._stacks <= found.stack_names():
+        if not found.snapshot.problems and not self._stacks <= found.snapshot.stack_names():
             await asyncio.sleep(CONFIRM_SECONDS)
             found = await asyncio.to_thread(self._read)
-        if not found.problems:
-            self._stacks = frozenset(found.stack_names())
-        return found
+        if not found.snapshot.problems:
+            self._stacks = frozenset(found.snapshot.stack_names())
+        now = self._loop.time()
+        completed = self._missing.complete(found, now)
+        self._read_again_at = self._missing.next_deadline(now)
+        return completed
 
     async def changed(self) -> None:
         """Wait until the watched directory may have changed and its file system events have paused briefly."""
         try:
-            async with asyncio.timeout(self._sweep_seconds):
+            async with asyncio.timeout_at(min(self._loop.time() + self._sweep_seconds, self._read_again_at or math.inf)):
                 await self._hint.wait()
         except TimeoutError:
             return
@@ -128,7 +143,7 @@ class DirectorySource:
     async def close(self) -> None:
         await asyncio.to_thread(self._watch.close)
 
-    def _read(self) -> SourceSnapshot:
+    def _read(self) -> Reading:
         """Load the stacks in the watched directory. The inotify watches are updated first, so that a change during the read
         triggers an event.
 
@@ -136,11 +151,19 @@ class DirectorySource:
         is scheduled.
         """
         self._watch.update(self._outside)
+        began = time.time_ns()
         reading = self._reader.read(self._tree, self._root.name)
         self._outside = self._find_outside()
         if self._watch.update(self._outside):
             self._hint_from_thread()
-        return reading.snapshot(reading.digest)
+        inputs, files = self._reader.inputs(), {}
+        read = {SETTINGS_FILE}.union(*inputs.values())
+        for path in read | self._missing.known_paths():
+            with suppress(OSError, ValueError):
+                found = os.stat(os.path.join(self._root, path))
+                if path in read or found.st_ctime_ns < began - RECENT_CHANGE_NS:  # else it may have returned after the scan
+                    files[path] = FileVersion(found.st_ino, found.st_mtime_ns)
+        return Reading(reading.snapshot(reading.digest), inputs, files)
 
     def _find_outside(self) -> Folders:
         """Return the directories outside the GitOps directory that must be watched too, because they hold symlink targets or

@@ -137,6 +137,10 @@ class StackReader:
         """
         return (("", SETTINGS_FILE), *((file.folder, path) for file, parsed in self._cache.items() for path in parsed.seen))
 
+    def inputs(self) -> dict[str, Set[str]]:
+        """Return the paths that the last load of each stack file tried to open, including its own, by the file's path."""
+        return {file.path: one.outcome.reads for file, one in self._cache.items()}
+
     def paths_read(self, *, with_stack_files: bool = False) -> set[str]:
         """Return the paths, from the top of the repository or directory, of the files that stack files reference, such as env
         files. Without `with_stack_files`, those that are stack files themselves are excluded.

@@ -234,6 +234,8 @@ class SourceRunner:
             decision, error, snapshot = SyncDecision(deploy=False), None, None
             try:
                 snapshot = await self._provider.snapshot()
+                if force and snapshot.without_grace is not None:  # a user asks for the files as they are
+                    snapshot = snapshot.without_grace()
                 self._seen = snapshot.label
                 self._warnings = tuple(_format_warning(warning) for warning in snapshot.warnings[:MAX_WARNINGS])
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""

@@ -44,6 +44,7 @@ class SourceSnapshot:
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.
+    - `without_grace`: set if files are missing that may still return. It counts them as deleted, and returns that snapshot.
     """
 
     label: str
@@ -59,6 +60,7 @@ class SourceSnapshot:
     broken: tuple[BrokenStack, ...] = ()
     paths: frozenset[str] = frozenset()
     variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    without_grace: Callable[[], SourceSnapshot] | None = None
 
     @cached_property
     def stack_files(self) -> Mapping[str, str]:

@@ -42,11 +42,13 @@ class Followed:
 
 
 def run_scenario(
-    root: Path, scenario: Scenario, *, exclude: tuple[Path, ...] = (), sweep_seconds: float = 3600
+    root: Path, scenario: Scenario, *, exclude: tuple[Path, ...] = (), sweep_seconds: float = 3600, grace_seconds: float = 0.3
 ) -> MemoryCluster:
     async def main() -> MemoryCluster:
         cluster = MemoryCluster()
-        origin = DirectorySource(root, environment={}, key=b"k", exclude=exclude, sweep_seconds=sweep_seconds)
+        origin = DirectorySource(
+            root, environment={}, key=b"k", exclude=exclude, sweep_seconds=sweep_seconds, grace_seconds=grace_seconds
+        )
         sync_task = asyncio.create_task(SourceRunner("infra", origin, cluster, SystemClock()).run())
         try:
             await until(lambda: bool(cluster.reports))
@@ -101,14 +103,55 @@ def test_directory_source_does_not_prune_when_an_editor_saves_with_a_backup_file
     assert all(pruned == () for pruned in run_scenario(root, scenario).pruned)
 
 
-def test_directory_source_does_not_prune_a_briefly_missing_stack_file(root: Path) -> None:
-    async def scenario(watched: Followed) -> None:
-        (root / "shop.yaml").unlink()
-        await asyncio.sleep(0.1)  # longer than the debounce time
-        (root / "shop.yaml").write_text(a_stack_file("app:2"))
-        await watched.runs("app:2")
+@pytest.mark.parametrize("path", ["blog", "blog/compose.yaml", "blog/compose.override.yaml", "blog/.env"])
+def test_stack_stays_as_it_is_while_a_file_is_missing_and_other_stacks_change(root, path):
+    write(root, {".stackd.yaml": "overrides: merge"})
+    override = "services: {web: {image: 'blog:${TAG:-0}'}}"
+    write(root, {"blog/compose.yaml": a_stack_file("base:1"), "blog/compose.override.yaml": override, "blog/.env": "TAG=1"})
 
-    assert all(pruned == () for pruned in run_scenario(root, scenario).pruned)
+    async def scenario(watched):
+        (root / path).rename(root.parent / "away")
+        for image in ("app:2", "app:3"):
+            (root / "shop.yaml").write_text(a_stack_file(image))
+            await until(lambda wanted=image: watched.image() == wanted or watched.cluster.reports[-1].error)
+            assert watched.image("blog") == "blog:1"
+        (root.parent / "away").rename(root / path)
+        (root / "blog/.env").write_text("TAG=2")
+        await watched.runs("blog:2", "blog")
+
+    assert not any(run_scenario(root, scenario, grace_seconds=3600).pruned)
+
+
+def test_renamed_stack_file_takes_effect_without_the_grace_period(root):
+    async def scenario(watched):
+        (root / "shop.yaml").rename(root / "store.yaml")
+        await until(lambda: watched.cluster.stacks == {"store", "other"})
+
+    run_scenario(root, scenario, grace_seconds=3600)
+
+
+def test_new_stack_is_deployed_together_with_the_removal_of_one_that_it_may_replace(root):
+    async def scenario(watched):
+        (root / "shop.yaml").unlink()
+        (root / "store.yaml").write_text(a_stack_file("app:2"))
+        await until(lambda: watched.cluster.stacks == {"store", "other"})
+
+    assert not any({"shop", "store"} <= one.stack_names() for one in run_scenario(root, scenario).deployed)
+
+
+def test_requested_sync_removes_a_missing_stack_at_once_and_for_good(root):
+    async def main():
+        cluster, origin = MemoryCluster(), DirectorySource(root, environment={}, key=b"k", grace_seconds=3600)
+        runner, stacks = SourceRunner("infra", origin, cluster, SystemClock()), []
+        await runner.sync_now()
+        (root / "other.yaml").unlink()
+        for force in (False, True, False):
+            await runner.sync_now(force=force)
+            stacks.append(set(cluster.stacks))
+        await origin.close()
+        assert stacks == [{"shop", "other"}, {"shop"}, {"shop"}]
+
+    asyncio.run(main())
 
 
 def test_deleting_a_stack_file_removes_its_stack(root: Path) -> None:
