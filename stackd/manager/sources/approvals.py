@@ -8,16 +8,21 @@ repository and can be rolled back to.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from random import Random
 from typing import NamedTuple
 
 from stackd.base.time import Instant
+from stackd.engine.admit.commit_effects import changed_stacks
+from stackd.engine.admit.inputs import DeployRevision, StageContent
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Source
+from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Approval, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.settings import SourceSettings, StackRules
 from stackd.gitops.windows import next_opening
+from stackd.manager.deploy.staging import PreparedStacks
 
 
 class DeployablePart(NamedTuple):
@@ -31,27 +36,31 @@ class DeployablePart(NamedTuple):
 
 
 def deployable_part(
-    view: View, source: str, label: str, settings: SourceSettings, wanted: DeployablePart, now: Instant
+    view: Tables, whole: DeployRevision, prepared: PreparedStacks, settings: SourceSettings, now: Instant
 ) -> DeployablePart | tuple[Wait, ...]:
-    """Return the part of commit `label` that may be deployed now, or, if there is none, only the changes that wait for
-    approval or a deploy window.
+    """Return the part of the commit `whole` that may be deployed now, or, if there is none, only the changes that wait for
+    approval or a deploy window. A stack waits if deploying it would change it, whether or not its file has changed.
     """
+    source, label, wanted = whole.source, whole.label, DeployablePart(whole.stacks, whole.prune)
     if not settings.may_defer:
         return wanted
-    latest = latest_revision(view, source)
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
-    current = deployed_manifests(view, source)
-    changed = {one.name: one.owner.file for one in wanted.stacks if current.get(one.name) != one}
-    changed |= {name: owned.get(name, "") for name in wanted.prune}
+    files = owned | {one.name: one.owner.file for one in wanted.stacks}
     approval = _approval(view.sources.get(source), label)
-    waits = tuple(
-        wait
-        for name, file in sorted(changed.items())
-        if (wait := wait_of(name, settings.rules_for(name, file), approval, now)) is not None
-    )
+
+    def wait_for(name: str) -> Wait | None:
+        return wait_of(name, settings.rules_for(name, files.get(name, "")), approval, now)
+
+    def new_content() -> StageContent:
+        specs = tuple(row for row in prepared.specs if row.digest not in view.specs)
+        return StageContent(specs=specs, blobs=tuple(row for row in prepared.blobs if row.digest not in view.blobs))
+
+    changed = changed_stacks(view, whole, new_content, lambda name: wait_for(name) is not None, Random(label))
+    waits = tuple(filter(None, map(wait_for, sorted(changed))))
     waiting = {wait.stack for wait in waits}
     if not waits:
         return wanted
+    latest, current = latest_revision(view, source), deployed_manifests(view, source)
     is_known = waiting & owned.keys() <= current.keys()  # manifests may be missing if they did not fit an entry
     if not is_known or (len(waits) == len(changed) and (latest is None or latest.label != label)):
         return waits

@@ -8,6 +8,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
 from stackd.engine.admit.commands.promotion import is_tracked
@@ -150,7 +152,17 @@ class SourceDeployer:
         changed = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(drafts.changed, fixed)
         view, prepared = self._writer.view, drafts.completed_with(changed)
         whole = DeployablePart(prepared.manifests, prune)
-        found = deployable_part(view, source, snapshot.label, snapshot.settings, whole, now)
+        command = DeployRevision(
+            label=snapshot.label,
+            source=source,
+            stacks=prepared.manifests,
+            principal=Principal(kind=PrincipalKind.SOURCE, name=source),
+            prune=prune,
+            adopt=adopt,
+            ignored_keys=drafts.ignored,
+            environment=deploy_environment(view, specs, snapshot.settings.environment),
+        )
+        found = deployable_part(self._writer.store.view, command, prepared, snapshot.settings, now)
         waits, part = found.waits if isinstance(found, DeployablePart) else found, whole if self._is_dry_run else found
         if not isinstance(part, DeployablePart):
             return DeployResult(_waiting(WAITING), waits)
@@ -162,20 +174,16 @@ class SourceDeployer:
         # A commit with a skipped stack must not be promoted, even if that stack has never been deployed.
         skipped = sorted({*kept, *(one.name for one in snapshot.broken)}) if is_tracked(view, source) else kept
         waiting = {wait.stack for wait in part.waits}
-        command = DeployRevision(
-            label=snapshot.label,
-            source=source,
+        command = replace(
+            command,
             stacks=(*part.stacks, *(deployed[name] for name in kept if name in deployed)),
-            principal=Principal(kind=PrincipalKind.SOURCE, name=source),
             prune=part.prune,
-            adopt=adopt,
             author=snapshot.author,
             subject=snapshot.subject,
             places=tuple(self._places(snapshot, changed)),
             left=(*(wait.stack for wait in part.waits), *skipped) if self._level() >= WAITS_LEVEL else (),
             reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
             ignored_keys=tuple(one for one in drafts.ignored if one.stack not in waiting),
-            environment=deploy_environment(view, specs, snapshot.settings.environment),
         )
         return Deployment(prepared, command, waits, tuple(one for one in changed.manifests if one.name not in waiting))
 

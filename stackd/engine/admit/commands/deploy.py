@@ -199,6 +199,12 @@ def _check_blobs(view: View, stack: StackManifest, service: ServiceManifest) -> 
             )
 
 
+def _may_repair(service: Service | None, wanted: ServiceManifest) -> bool:
+    """Return True if a service is deployed although its stack has to wait: it was changed by hand, and no job runs."""
+    runs_job = wanted.settings.mode in JOB_MODES and wanted.settings.run is None
+    return not runs_job and (service is None or service.override)
+
+
 class _Deployment:
     """Writes one deployment to the state. `written` lists the created or changed services, and `services` all to reconcile."""
 
@@ -239,16 +245,20 @@ class _Deployment:
         draft = self._draft
         restored = self._restore_serving(manifest)
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}
+        is_deferred = manifest.name in self._given.left
         wrote = restored or manifest.name in self._changed_objects
         for one in manifest.services:
             name = self._name_of(manifest.name, one.name, present)
             service = present.pop(name, None)
+            if is_deferred and not _may_repair(service, one):
+                continue
             one = self._resolved(manifest, one, service)
             if service is not None and service.settings.mode is not one.settings.mode:
                 self._drop(service, "the service is recreated because its mode changed")
                 service = None
             wrote = self._put_service(manifest, one, service, name) or wrote
-        self._rerun_jobs(manifest)
+        if not is_deferred:
+            self._rerun_jobs(manifest)
         for service in present.values():
             self._drop(service, "removed from the stack file")
             wrote = True

@@ -12,10 +12,12 @@ from stackd.api.control.sources import APPROVE_SOURCE, ApproveSourceRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView, rfc3339
 from stackd.base.errors import Refused
+from stackd.engine.admit.inputs import ScaleService
 from stackd.gitops.settings import read_settings
 from stackd.simulation.loop import EPOCH
-from tests.support.builders.commits import Repository
+from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play
+from tests.support.builders.planned_source import PlannedSource, app
 
 
 async def source_of(manager: LiveManager) -> SourceView:
@@ -139,5 +141,57 @@ def test_approve_is_refused_when_nothing_awaits_approval() -> None:
         await repository.push("aaaa1111", shop="v1")
         with pytest.raises(Refused, match="needs no approval"):
             await approve(manager, "aaaa1111")
+
+    play(story)
+
+
+SHOP_IS_GATED = {".stackd.yaml": "stacks: {shop: {approval: manual}}"}
+
+
+async def waiting_stacks(manager):
+    return [wait.stack for wait in (await source_of(manager)).waits]
+
+
+def test_unrelated_commit_does_not_retry_a_rolled_back_release_without_approval():
+    async def story(manager):
+        source, safe = await PlannedSource(manager).add(), "deploy: {update_config: {failure_action: rollback}}"
+        await source.push({"shop.yaml": app("v1", safe), "blog.yaml": app("v1")})
+        await source.push({"shop.yaml": app("bad", safe)})
+        shop, blog = manager.service(), manager.service("blog_web")
+        source.commit({**SHOP_IS_GATED, "blog.yaml": app("v2")})
+        assert (await source.plan()).deferred == ("shop waits for an approval",)
+        await source.sync()
+        assert (manager.service(), await waiting_stacks(manager)) == (shop, ["shop"])
+        assert manager.service("blog_web").spec != blog.spec
+
+    play(story, FaultyNode())
+
+
+def test_new_content_from_another_stack_reaches_a_gated_stack_only_after_approval():
+    async def story(manager):
+        source, user = await PlannedSource(manager).add(), app("v1", "configs: [motd]")
+        owner = user + "configs: {motd: {name: motd, file: ./motd}}"
+        await source.push({"blog.yaml": owner, "motd": "1", "shop.yaml": user + "configs: {motd: {external: true}}"})
+        before = manager.service().spec
+        await source.push({**SHOP_IS_GATED, "motd": "2"})
+        await source.push({"README.md": "later"})
+        assert (manager.service().spec, await waiting_stacks(manager)) == (before, ["shop"])
+        await approve(manager, (await source.snapshot()).label)
+        await source.sync()
+        assert manager.service().spec != before
+
+    play(story)
+
+
+@pytest.mark.parametrize(("mode", "replicas", "waiting"), [("replicated", 1, []), ("replicated-job", 0, ["shop"])])
+def test_commit_repairs_drift_without_approval_unless_that_runs_a_job(mode, replicas, waiting):
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        source.commit({"shop.yaml": app("v1", f"deploy: {{mode: {mode}}}")})
+        await source.sync()
+        await manager.submit(ScaleService(name="shop_web", replicas=0, principal=ANN.principal, override=True))
+        await source.push({**SHOP_IS_GATED, "blog.yaml": app("v1")})
+        await source.sync()
+        assert (manager.service().settings.replicas, await waiting_stacks(manager)) == (replicas, waiting)
 
     play(story)
