@@ -35,6 +35,7 @@ from stackd.engine.state.status import (
     Volume,
     VolumeBackup,
 )
+from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, TagLookup
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
@@ -154,6 +155,7 @@ class Cluster(Record, tag="cluster"):
     log_retention: Annotated[LogRetention, since(6)] = LogRetention()
     docker_ingress: Annotated[NetworkSpec | None, since(DOCKER_API_LEVEL)] = None
     data_history: Annotated[DataHistory, since(DATA_IDENTITY_LEVEL)] = DataHistory()
+    failed_lookups: Annotated[tuple[TagLookup, ...], since(TAG_LOOKUPS_LEVEL)] = ()
 
 
 ENTRY_LABEL = "stackd.entry"

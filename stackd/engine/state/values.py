@@ -15,6 +15,7 @@ from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
 from stackd.engine.state.disks import DiskUsage
 from stackd.engine.state.host_policy import EVERYTHING
+from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL
 from stackd.spec.stack import ROUTES_LEVEL, KeyEffect, Resources, ServiceSettings
 
 BACKUPS_LEVEL = 5
@@ -266,24 +267,34 @@ class Suspension(Record):
 
 
 class Approval(Record):
-    """The approval of a git source's commit. With `at_once`, the commit is deployed even outside the deployment windows."""
+    """The approval of a git source's commit. With `at_once`, the commit is deployed even outside the deployment windows. With
+    `is_chosen`, it is promoted before any newer commit.
+    """
 
     commit: str
     at: Instant
     principal: Principal
     at_once: Annotated[bool, since(4)] = False
+    is_chosen: Annotated[bool, since(7)] = False
 
 
 class WaitReason(enum.StrEnum):
     APPROVAL = "approval"
     WINDOW = "window"
+    IMAGE = "image"
+
+
+members_since(TAG_LOOKUPS_LEVEL, WaitReason.IMAGE)
+
+
+_AwaitedImage = Annotated[str, since(TAG_LOOKUPS_LEVEL)]  # inside `Wait`, its field hides `since`
 
 
 class Wait(Record):
-    """A change from a GitOps source that waits for an approval or a deployment window. It concerns one `stack`, or all if that
-    is "".
+    """A change from a GitOps source that waits for an approval, a deployment window or an `image`. It concerns one `stack`, or
+    all if that is "".
 
-    `until` is when its deployment window opens, or 0 if unknown.
+    `until` is when its deployment window opens (0 if unknown), or when the wait for the image ends.
     """
 
     needs_level: ClassVar[int] = 4
@@ -292,6 +303,14 @@ class Wait(Record):
     reason: WaitReason
     until: Instant = Instant(0)
     since: Instant = Instant(0)
+    image: _AwaitedImage = ""
+
+    @property
+    def awaited(self) -> str:
+        """Return the words that complete "is waiting for"."""
+        return {WaitReason.APPROVAL: "approval", WaitReason.WINDOW: "its deployment window"}.get(
+            self.reason, f"the image {self.image}"
+        )
 
 
 class Hold(Record):

@@ -1,0 +1,38 @@
+"""The result of asking a registry which image a tag names (design/047)."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from stackd.base.records import Record
+
+TAG_LOOKUPS_LEVEL = 7
+"""Minimum feature level for storing failed lookups, and for waiting for an image."""
+
+
+class TagLookup(Record):
+    """What is known about the tag `image`: its `digest`, that it was built or loaded on the leader (`is_local`), or the error
+    `code` and `message`. None of them is set if lookups are disabled.
+    """
+
+    needs_level: ClassVar[int] = TAG_LOOKUPS_LEVEL
+
+    image: str
+    digest: str = ""
+    is_local: bool = False
+    code: str = ""
+    message: str = ""
+
+    @property
+    def is_missing(self) -> bool:
+        return self.code == "image.registry.missing"
+
+    @property
+    def is_denied(self) -> bool:
+        return self.code == "image.registry.denied"
+
+
+class ReportTagLookups(Record):
+    """Report of the leader's latest lookups. A failure is stored until a lookup of the same image succeeds."""
+
+    lookups: tuple[TagLookup, ...]
