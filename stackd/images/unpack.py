@@ -24,6 +24,7 @@ import zlib
 
 from stackd.images import userns, zstd
 from stackd.images.disk_space import DISK_FULL_ERRNOS, DiskSpaceGuard
+from stackd.util.import_guard import forbid_imports
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -252,6 +253,7 @@ def unpack(folder: str, digest: str, has_users: str = "yes") -> str:
         if has_users == "no":
             userns.enter()
         layer = HashingReader(open_decompressed(sys.stdin.buffer))
+        forbid_imports()
         os.chroot(folder)
         os.chdir("/")
         # only read() is used

@@ -33,7 +33,7 @@ def test_seccomp_filter_refuses_af_alg_af_vsock_and_unknown_families() -> None:
 
 
 def test_no_module_is_loaded_once_imports_are_forbidden() -> None:
-    program = "from stackd.agent.executor.monitor.imports import *; forbid_imports(); import array, colorsys"
+    program = "from stackd.util.import_guard import *; forbid_imports(); import array, colorsys"
     assert (
         b"No module named 'colorsys'"
         in subprocess.run([sys.executable, "-c", program], capture_output=True, check=False).stderr

@@ -26,10 +26,10 @@ if __name__ == "__main__":
 import tarfile
 
 from stackd.agent.executor.monitor import kernel
-from stackd.agent.executor.monitor.imports import forbid_imports
 from stackd.agent.executor.monitor.rootfs import users
 from stackd.content.tar_copy import InvalidArchive, archive_base_name, pack, unpack
 from stackd.images import userns
+from stackd.util.import_guard import forbid_imports
 
 STAT = "X-Docker-Container-Path-Stat"
 

@@ -26,9 +26,9 @@ if __name__ == "__main__":
     sys.path.insert(0, __file__.rpartition("/stackd/agent/executor/")[0])
 
 from stackd.agent.executor.monitor import kernel
-from stackd.agent.executor.monitor.imports import forbid_imports
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
 from stackd.agent.executor.monitor.rootfs import users
+from stackd.util.import_guard import forbid_imports
 from stackd.util.syscalls import pidfd_open
 
 TYPE_CHECKING = False

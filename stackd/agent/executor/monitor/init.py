@@ -19,10 +19,10 @@ import time
 
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.disk import is_disk_full
-from stackd.agent.executor.monitor.imports import forbid_imports
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
 from stackd.agent.executor.monitor.main_process import MainProcess
 from stackd.agent.executor.monitor.rootfs.devices import bind_console
+from stackd.util.import_guard import forbid_imports
 from stackd.util.syscalls import memfd_create
 
 TYPE_CHECKING = False
