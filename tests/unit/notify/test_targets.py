@@ -17,6 +17,7 @@ FAILED = Notification(
     stack="shop",
     what="shop_web.1 failed and is not restarted",
     why="task: non-zero exit (1)",
+    evidence=("starting", "no such table: carts"),
     next="deploy a version that works",
     commit="8c0d2e1f9a7b5c3d",
 )
@@ -41,7 +42,7 @@ def test_webhook_receives_the_notification_as_json() -> None:
     assert (request.path, request.headers["content-type"]) == ("/hooks/x7", "application/json")
     assert request.body == {**document("main", [FAILED, RECOVERED]), "news": request.body["news"]}
     assert [one["event"] for one in request.body["news"]] == ["problem", "recovered"]
-    assert request.body["news"][0]["evidence"] == []
+    assert request.body["news"][0]["evidence"] == ["starting", "no such table: carts"]
     assert request.body["text"].startswith("[main] shop_web.1 failed")
 
 
