@@ -24,7 +24,7 @@ from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause, ServiceOutcome
-from stackd.engine.state.runs import OneOff, Runs
+from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, OneOff, Runs, SkippedRun, StoppedRun
 from stackd.engine.state.status import (
     Endpoint,
     NetworkStatus,
@@ -236,7 +236,7 @@ class Service(Record, tag="service"):
     default_executor: Annotated[str, since(6)] = ""
     """The executor for specs that name none (see `executor_choice`)."""
     keeps_serving: Annotated[bool, since(HANDOVER_LEVEL)] = False
-    """True while a removed service keeps its tasks, addresses and routes for a handover (`admit.commands.handover`)."""
+    """True while a removed service keeps its tasks, addresses and routes for a handover or a job (`commands.handover`)."""
     docker_spelling: Annotated[bytes, since(DOCKER_API_LEVEL)] = b""
     """The spelling of the spec in a Docker client's last request. Only `docker_api.spelling` interprets it."""
     reads_label_rules: Annotated[bool, since(ROUTE_RULES_LEVEL)] = False
@@ -247,10 +247,27 @@ class Service(Record, tag="service"):
     outgoing: Annotated[tuple[PreviousSpec, ...], since(7)] = ()
     """The versions other than `previous` that tasks still ran at the last change. Their specs last only as long as the tasks.
     """
+    stopped_run: Annotated[StoppedRun | None, since(DEPLOYED_RUNS_LEVEL)] = None
+    skipped_run: Annotated[SkippedRun | None, since(DEPLOYED_RUNS_LEVEL)] = None
 
     @property
     def key(self) -> str:
         return self.id
+
+    @property
+    def is_deployed_job(self) -> bool:
+        """Return True for a job that runs when it is deployed, such as a migration."""
+        return bool(self.iteration) and self.settings.run is None
+
+    @property
+    def current_stop(self) -> StoppedRun | None:
+        stop = self.stopped_run
+        return stop if stop is not None and stop.iteration == self.iteration and self.is_deployed_job else None
+
+    @property
+    def current_skip(self) -> SkippedRun | None:
+        skip = self.skipped_run
+        return skip if skip is not None and skip.iteration == self.iteration else None
 
     @property
     def is_triggered(self) -> bool:
@@ -415,6 +432,7 @@ class Revision(Record, tag="revision"):
     - `healthy_since`: the time since which all its services have run without a failure, or 0. It is final once the source has a
       newer revision, and is recorded only for sources that take part in promotion.
     - `is_preview`: its stacks were previews.
+    - `problem`: a failure of its tasks, responses or runs that keeps `healthy_since` at 0.
     - `cause`: why it has failed or was rolled back.
     - `has_outcomes`: outcomes were stored when it began. Other revisions are reverted only as earlier releases would have.
     """
@@ -444,6 +462,7 @@ class Revision(Record, tag="revision"):
     is_preview: Annotated[bool, since(6)] = False
     cause: Annotated[Cause | None, since(OUTCOMES_LEVEL)] = None
     has_outcomes: Annotated[bool, since(OUTCOMES_LEVEL)] = False
+    problem: Annotated[str, since(7)] = ""
 
     @property
     def key(self) -> str:

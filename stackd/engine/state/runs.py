@@ -1,4 +1,4 @@
-"""The stored runs of triggered jobs, which start on a schedule or by hand, and of one-off commands (design/033).
+"""The stored runs of jobs and of one-off commands (design/033, design/043).
 
 A run is one iteration of its job. These records are part of `Service`, but writing them doesn't change its version.
 """
@@ -6,9 +6,14 @@ A run is one iteration of its job. These records are part of `Service`, but writ
 from __future__ import annotations
 
 import enum
+from typing import ClassVar
 
+from stackd.base.ids import SpecDigest
 from stackd.base.records import Record
 from stackd.base.time import Instant
+
+DEPLOYED_RUNS_LEVEL = 7
+"""Feature level from which the run of a deployed job can be stopped or skipped."""
 
 
 class RunResult(enum.StrEnum):
@@ -57,6 +62,31 @@ class Runs(Record):
     skipped: int = 0
     paused_at: Instant = Instant(0)
     paused_by: str = ""
+
+
+class StoppedRun(Record):
+    """Marks an iteration of a deployed job as ended by a user or by its timeout. It is not retried."""
+
+    needs_level: ClassVar[int] = DEPLOYED_RUNS_LEVEL
+
+    iteration: int
+    result: RunResult
+    message: str
+
+
+class SkippedRun(Record):
+    """Marks an iteration of a deployed job as completed without running, because its version has completed before.
+
+    That covers the first `replicas` slots or, for a global job, the nodes that had joined by the time `at`. `completed` is the
+    digest of the version that really ran last, or "" if it did not complete.
+    """
+
+    needs_level: ClassVar[int] = DEPLOYED_RUNS_LEVEL
+
+    iteration: int
+    at: Instant
+    replicas: int
+    completed: SpecDigest
 
 
 class OneOff(Record):

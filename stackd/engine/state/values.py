@@ -176,8 +176,8 @@ class PreviousSpec(Record):
 
 
 class NextVersion(Record):
-    """A submitted service update that is queued until the services in its `depends_on` are ready. `at` is its submission
-    time.
+    """A submitted service update that is queued until the services in its `depends_on` are ready, or a job's running
+    attempts have ended. `at` is its submission time. With `skips_run`, a job takes the version without running it.
     """
 
     spec: SpecDigest
@@ -185,6 +185,7 @@ class NextVersion(Record):
     spec_version: int
     at: Instant
     allowed: tuple[str, ...] = EVERYTHING
+    skips_run: Annotated[bool, since(7)] = False
 
 
 class Change(Record):
