@@ -23,10 +23,11 @@ def check_canary(old: View, new: View, service: Service) -> Iterator[str]:
     if before is None or before.canary is None or before.canary.phase is CanaryPhase.FINISHED or rollout is None:
         return
     is_unfinished = rollout.canary is not None and rollout.canary.phase is not CanaryPhase.FINISHED
-    is_rolled_back = rollout.state is RolloutState.ROLLBACK_STARTED and rollout.cause.startswith("its canary")
+    events = {event.kind for event in new.events_after(old.event_seq) if event.subject == service.name}
+    is_rolled_back = rollout.state is RolloutState.ROLLBACK_STARTED and "canary.failed" in events
     if earlier is None or earlier.previous is None or not (is_unfinished or is_rolled_back):
         return
-    if rollout.generation != before.generation and _has_passed(old, new, service):
+    if rollout.generation != before.generation and events & {"canary.passed", "canary.unjudged", "canary.promoted"}:
         return  # the next update began in the same transition
     for task in new.tasks_of_service(service.id):
         was = old.tasks.get(task.id)
@@ -34,12 +35,6 @@ def check_canary(old: View, new: View, service: Service) -> Iterator[str]:
             yield f"task {task.id} of {service.name} has the spec of a canary that has not passed"
         if was is not None and is_live(was) and task.spec == earlier.previous.spec and _was_replaced(new, task):
             yield f"task {task.id} of {service.name} was stopped for a canary that has not passed"
-
-
-def _has_passed(old: View, new: View, service: Service) -> bool:
-    """Return True if a transition has an event that lets the update of a service go on past its canary."""
-    kinds = {event.kind for event in new.events.values() if event.subject == service.name and event.key not in old.events}
-    return not kinds.isdisjoint(("canary.passed", "canary.unjudged", "canary.promoted"))
 
 
 def _was_replaced(view: View, task: Task) -> bool:
