@@ -11,8 +11,8 @@ from stackd.api.control.dashboard import KEYS, DashboardSnapshot, build_table
 from stackd.api.control.images import PushedImageView
 from stackd.api.control.revisions import RevisionView
 from stackd.api.views import ConfigView, NetworkView, SecretView, SourceView, StackView, StatusView, VolumeView
-from stackd.engine.slots.health import DEGRADED, FAILED, HEALTHY, PROGRESSING
 from stackd.engine.state.limited_access import LimitedAccess, NamedObject
+from stackd.manager.core.status_summary import summarize_status
 
 T = TypeVar("T")
 
@@ -76,18 +76,14 @@ def _filter_status(access: LimitedAccess, status: StatusView) -> StatusView:
         one for one in status.problems or () if is_visible(access, one) or (not one.stack and one.source in source_names)
     )
     held_back = tuple(filter(access.limit.covers, status.held_back))
-    healths = {stack.health for stack in stacks}
-    is_waiting = any(one.held_prune or one.awaits or one.hold or one.waits for one in sources)
-    is_synced = not is_waiting and all(stack.sync == "synced" for stack in stacks)
+    summary = summarize_status(stacks, sources, problems, held_back)
     return StatusView(
         cluster_id=status.cluster_id,
         version=status.version,
         leader=status.leader,
-        sync="error" if any(source.error for source in sources) else "synced" if is_synced else "out-of-sync",
-        health=next((health for health in (FAILED, DEGRADED, PROGRESSING) if health in healths), HEALTHY),
-        converged=all(stack.converged for stack in stacks)
-        and not held_back
-        and all(source.state != "rolled_back" for source in sources),
+        sync=summary.sync,
+        health=summary.health,
+        converged=summary.converged,
         sources=sources,
         stacks=stacks,
         nodes=status.nodes,

@@ -16,6 +16,7 @@ from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, Wa
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.core.lookup import node_name
+from stackd.manager.core.status_summary import worst_health
 from stackd.manager.views.previews import preview_view
 from stackd.manager.views.problems import rollback_cause
 from stackd.manager.views.promotion import promotion_view
@@ -24,13 +25,7 @@ from stackd.manager.views.service_health import reported_health
 from stackd.manager.views.sharing import source_warnings
 from stackd.manager.views.warnings import warnings_of
 
-_HEALTH_ORDER = ("healthy", "progressing", "degraded", "failed")
 """Health states from best to worst. A group's health is the worst of its members'."""
-
-
-def worst_health(healths: list[str]) -> str:
-    """Return the worst of several health states, or "healthy" if there are none."""
-    return max(healths, key=_HEALTH_ORDER.index, default="healthy")
 
 
 def shown_stacks(view: View) -> list[Stack]:

@@ -4,23 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from stackd.api.views import EventView, ProblemView, SourceView, StackView, StatusView, rfc3339
+from stackd.api.views import EventView, StatusView, rfc3339
 from stackd.base.time import Instant
-from stackd.engine.slots.health import DEGRADED
 from stackd.engine.state.model import Event
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.ingress_activity import IngressActivity
+from stackd.manager.core.status_summary import summarize_status
 from stackd.manager.views.backups import backup_views, cluster_backup_view
-from stackd.manager.views.canaries import CANARY
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.ingress import name_views
 from stackd.manager.views.overview import overview_of
 from stackd.manager.views.problem_list import list_problems
-from stackd.manager.views.problems import ACT, Troubles
+from stackd.manager.views.problems import Troubles
 from stackd.manager.views.revisions import change_position, revision_label
-from stackd.manager.views.stacks import worst_health
 
 
 def status_view(
@@ -51,15 +49,14 @@ def status_view(
     names = show.part("the host names", lambda: name_views(view, show.activity, show.now, overview.services))
     backups = show.part("the backups", lambda: backup_views(view))
     problems = list_problems(show, overview, sources)
+    summary = summarize_status(stacks, sources, problems, held_back)
     return StatusView(
         cluster_id=view.cluster.id if view.cluster else "",
         version=version,
         leader=leader,
-        sync=_sync(sources, stacks),
-        health=worst_health([*(stack.health for stack in stacks), *(DEGRADED for one in problems if _affects_health(one))]),
-        converged=all(stack.converged for stack in stacks)
-        and not held_back
-        and all(one.state != "rolled_back" for one in sources),
+        sync=summary.sync,
+        health=summary.health,
+        converged=summary.converged,
         sources=sources,
         stacks=stacks,
         nodes=len(view.nodes),
@@ -71,22 +68,6 @@ def status_view(
         names=names,
         cluster_backup=cluster_backup_view(view),
     )
-
-
-def _affects_health(problem: ProblemView) -> bool:
-    """Return True if a problem degrades the cluster. Those of git sources don't: they show in the sync status. Nor does a
-    canary that waits for a decision.
-    """
-    return problem.level == ACT and problem.kind != CANARY and (not problem.source or bool(problem.stack))
-
-
-def _sync(sources: tuple[SourceView, ...], stacks: tuple[StackView, ...]) -> str:
-    if any(source.error for source in sources):
-        return "error"
-    if any(not (source.seen or source.promotion) for source in sources):
-        return "unknown"
-    waiting = any(source.held_prune or source.awaits or source.hold or source.waits or source.promotion for source in sources)
-    return "out-of-sync" if waiting or any(stack.sync != "synced" for stack in stacks) else "synced"
 
 
 def event_view(view: View, event: Event) -> EventView:
