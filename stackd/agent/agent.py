@@ -38,6 +38,7 @@ from stackd.agent.volumes.removal import remove_volumes
 from stackd.agent.volumes.requests import VolumeRequestHandler
 from stackd.api.agent.logs import LogLookup, LogSearch
 from stackd.api.agent.messages import (
+    DUPLICATE_NODE,
     Assignments,
     CommandInput,
     CommandRequest,
@@ -311,15 +312,16 @@ class Agent:
 
     async def _use_stream(self, stream: Stream[FromManager, FromAgent], tasks: TaskSet, lease: LeaseKeeper) -> str:
         try:
-            welcome = await self._handshake(stream, lease)
+            welcome = await self._handshake(stream, tasks, lease)
             self._welcomed = True
             self._disconnect_reason = ""
             return await self._serve(stream, welcome, tasks, lease)
         finally:
             await stream.close()
 
-    async def _handshake(self, stream: Stream[FromManager, FromAgent], lease: LeaseKeeper) -> Welcome:
+    async def _handshake(self, stream: Stream[FromManager, FromAgent], tasks: TaskSet, lease: LeaseKeeper) -> Welcome:
         await self._describer.refresh()
+        volumes = await tasks.inventory.first_report(can_inspect=not self._describer.is_stale)
         number = lease.begin_heartbeat()
         self._sent_certificate = self._certificate()
         hello = Hello(
@@ -330,6 +332,8 @@ class Agent:
             trouble=self._describer.condition,
             remark=self._describer.warning,
             at=self._clock.now(),
+            volumes=volumes,
+            boot=self._clock.boot,
         )
         await stream.send(hello)
         try:
@@ -343,6 +347,8 @@ class Agent:
                 self._apply_config(response.standing)
                 return response
             case Goodbye():
+                if response.code == DUPLICATE_NODE:
+                    tasks.apply(Assignments(sequence=0, complete=True))
                 raise self._handle_goodbye(response)
             case (
                 Assignments()
@@ -374,7 +380,8 @@ class Agent:
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._reporter.run(stream))
-                group.create_task(self._send_heartbeats(stream, lease, welcome.heartbeat_ns))
+                group.create_task(tasks.inventory.run(self.send_heartbeat_now))
+                group.create_task(self._send_heartbeats(stream, tasks, lease, welcome.heartbeat_ns))
                 silence_seconds = SILENT_HEARTBEATS * welcome.heartbeat_ns / SECOND
                 await self._dispatch_messages(stream, tasks, lease, silence_seconds, group)
         except* StackdError as errors:
@@ -472,7 +479,9 @@ class Agent:
         self._on_goodbye(goodbye)
         return StreamClosed(goodbye.reason)
 
-    async def _send_heartbeats(self, stream: Stream[FromManager, FromAgent], lease: LeaseKeeper, period: Duration) -> None:
+    async def _send_heartbeats(
+        self, stream: Stream[FromManager, FromAgent], tasks: TaskSet, lease: LeaseKeeper, period: Duration
+    ) -> None:
         """Send periodic heartbeats, with any changes to the node's description, certificate and health."""
         described_at = _now()
         seconds = period / SECOND * (1 - HEARTBEAT_SPREAD * zlib.crc32(self._node_id.encode()) / 2**32)
@@ -492,6 +501,7 @@ class Agent:
                 remark=self._describer.warning,
                 at=self._clock.now(),
                 traffic=self._ingress.take_traffic(),
+                volumes=tasks.inventory.take_report(),
             )
             await stream.send(heartbeat)
 

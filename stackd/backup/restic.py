@@ -219,10 +219,16 @@ class Restic:
             ) from None
 
     async def snapshots(self, label: str) -> tuple[Snapshot, ...]:
-        """Return the restic snapshots of the volume that `label` identifies."""
-        messages = await self._run("snapshots", "--no-lock", "--host", label)
+        """Return the restic snapshots of the volume that `label` identifies, or all snapshots if it is empty."""
+        messages = await self._run("snapshots", "--no-lock", *(("--host", label) if label else ()))
         return tuple(
-            Snapshot(id=one["short_id"], at=_parse_time(one["time"]), tree=one["tree"], tags=tuple(one.get("tags") or ()))
+            Snapshot(
+                id=one["short_id"],
+                at=_parse_time(one["time"]),
+                tree=one["tree"],
+                tags=tuple(one.get("tags") or ()),
+                label=one.get("hostname", ""),
+            )
             for one in messages
         )
 

@@ -27,6 +27,9 @@ MANUAL_TAG = "manual"
 CLUSTER_TAG_PREFIX = "cluster:"
 """Prefix of the restic tag that records which cluster took a snapshot."""
 
+LINEAGE_TAG_PREFIX, GENERATION_TAG_PREFIX, NUMBER_TAG_PREFIX = "lineage:", "generation:", "number:"
+"""Prefixes of the restic tags with the identity of a volume's data, and the backup's number within its generation."""
+
 _DUMP_TAG_PREFIX = "dump:"
 
 
@@ -42,6 +45,7 @@ class Snapshot(Record):
     at: Instant
     tree: str = ""
     tags: tuple[str, ...] = ()
+    label: str = ""
 
     @property
     def node(self) -> str:
@@ -52,6 +56,28 @@ class Snapshot(Record):
     def cluster(self) -> str:
         """Return the ID under which a cluster created the snapshot, or "" if it ran stackd 1.0."""
         return self.tag(CLUSTER_TAG_PREFIX) or ""
+
+    @property
+    def volume(self) -> str:
+        """Return the name of the volume, without the node that its label may have."""
+        return self.label.partition("@")[0]
+
+    @property
+    def lineage(self) -> str:
+        return self.tag(LINEAGE_TAG_PREFIX) or ""
+
+    @property
+    def generation(self) -> int:
+        return self._number(GENERATION_TAG_PREFIX)
+
+    @property
+    def position(self) -> tuple[int, int]:
+        """Return the generation and the backup's number in it. One history reaches each position once."""
+        return self.generation, self._number(NUMBER_TAG_PREFIX)
+
+    def _number(self, prefix: str) -> int:
+        text = self.tag(prefix) or ""
+        return int(text) if text.isdecimal() and len(text) < 10 else 0
 
     @property
     def dump(self) -> str | None:

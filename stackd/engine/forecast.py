@@ -18,9 +18,23 @@ from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.admit.canary_inputs import JudgeCanary
+from stackd.engine.admit.data_inputs import (
+    ReportSurvey,
+)
 from stackd.engine.admit.inputs import Input, PauseService, Reply, ReportTasks, Wake
+from stackd.engine.schedule.data_gate import (
+    VOLUME_UNCHECKED,
+)
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
+from stackd.engine.state.data_history import (
+    awaits_survey,
+    survey_of,
+    undecided_volumes,
+)
+from stackd.engine.state.data_identity import (
+    TargetSurvey,
+)
 from stackd.engine.state.dirty import PREVIEWS
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout, TaskStatus
@@ -126,7 +140,7 @@ _STATE_AFTER = {
 """Task state that results from each agent operation. WAIT applies only to jobs, since other tasks keep running."""
 
 
-_Event = Wake | TaskStatus | JudgeCanary | PauseService
+_Event = Wake | TaskStatus | JudgeCanary | PauseService | ReportSurvey
 
 
 class ForecastRun:
@@ -238,6 +252,8 @@ class ForecastRun:
                 self.result.waits.setdefault(row.id, found[0].condition)
             if isinstance(row, Rollout):
                 self._expect_verdict(row, now)
+            if isinstance(row, TaskStatus) and row.reason == VOLUME_UNCHECKED:
+                self._expect_surveys(now)
             task_id = row.id if isinstance(row, Task | TaskStatus) else None
             if task_id is not None and (present := view.tasks.get(task_id)) is not None:
                 self._expect_report(present, now)
@@ -265,6 +281,13 @@ class ForecastRun:
             self._push(max(now, canary.until), passed)
         elif canary is not None and canary.phase is CanaryPhase.WAITING and service is not None:
             self._push(now, PauseService(name=service.name, principal=SYSTEM, resume=True))
+
+    def _expect_surveys(self, now: Instant) -> None:
+        """Queue the answers of the backup targets that new volumes wait for, assuming that they hold what they last held."""
+        view = self._store.view
+        for target in sorted({one.target for one in undecided_volumes(view) if awaits_survey(view, one)}):
+            last = survey_of(view, target) or TargetSurvey(target=target, at=now)
+            self._push(now, ReportSurvey(survey=msgspec.structs.replace(last, at=view.now)))
 
     def _expect_report(self, task: Task, now: Instant) -> None:
         """Queue the status report that a node would send after its next operation on the task, if there is one."""

@@ -47,6 +47,7 @@ from stackd.manager.usage.monitor import UsageMonitor
 from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
+from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.raft import consensus
 from stackd.security.keys import Purpose, RootKey
 
@@ -129,6 +130,7 @@ class Manager:
             acme_orders.controller,
             acme_orders.renewal_controller,
             VolumeBackupScheduler(writer, backups, clock).controller,
+            TargetSurveyor(writer, backups).controller,
             JobScheduler(writer).controller,
             AutoRestorer(writer, backups).controller,
             ClusterBackupScheduler(writer, states, backups, clock).controller,

@@ -9,7 +9,7 @@ restart. This exposes agent code that acts without checking the host first.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
 
 from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, TaskContext, TaskExitedError, TaskHandle
@@ -20,12 +20,17 @@ from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
+from stackd.engine.state.data_identity import (
+    DataIdentity,
+    DiskState,
+    FoundCopy,
+)
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
-from stackd.simulation.host import Container, FakeHost, FencedSlot
+from stackd.simulation.host import Container, FakeHost, FakeVolume, FencedSlot
 
 _GONE = ExitStatus(code=137, error="the container no longer exists")
 
@@ -56,6 +61,8 @@ class FakeController:
             raise TaskFault("fake.image.missing", f"No such image: {image}")
         self._check_files()
         assignment = self._context.assignment
+        for name in persistent_volumes(self._context.spec):
+            self._host.volumes.setdefault(name, FakeVolume())
         volumes = persistent_volumes(self._context.spec) if assignment.slot else ()
         slot = assignment.name.removesuffix(f".{assignment.id}")
         return _handle(self._host.create(assignment.id, self._fenced(), slot, volumes))
@@ -246,14 +253,31 @@ class FakeNetworks:
 
 
 class FakeVolumes:
-    """A `VolumeBackend` without files. Removal fails while the simulated Docker Engine is down."""
+    """A `VolumeBackend` without files. It fails while the simulated Docker Engine is down."""
 
     def __init__(self, host: FakeHost) -> None:
         self._host = host
 
-    async def remove_volume(self, name: str) -> None:
+    @property
+    def volumes(self) -> dict[str, FakeVolume]:
         if not self._host.engine_up:
             raise Unavailable("fake.engine.away", "the Docker Engine is unavailable")
+        return self._host.volumes
+
+    async def remove_volume(self, name: str) -> None:
+        self.volumes.pop(name, None)
+
+    async def find_volumes(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
+        marked = [name for name, one in self.volumes.items() if with_marked and one.mark is not None]
+        return [self._inspect(name) for name in sorted({*names, *marked})]
+
+    def _inspect(self, name: str) -> FoundCopy:
+        if (volume := self.volumes.get(name)) is None:
+            return FoundCopy(name=name, state=DiskState.ABSENT)
+        return FoundCopy(name=name, state=DiskState.FILLED if volume.rows else DiskState.EMPTY, mark=volume.mark)
+
+    async def mark_volume(self, name: str, mark: DataIdentity) -> None:
+        self.volumes[name].mark = mark
 
     async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
         return None

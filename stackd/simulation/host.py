@@ -28,6 +28,10 @@ from stackd.api.agent.messages import REMOVES_VOLUMES
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import decoder, encode
 from stackd.base.time import Instant
+from stackd.engine.state.data_identity import (
+    DataIdentity,
+    ExpectedCopy,
+)
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import Resources
@@ -109,6 +113,7 @@ class MemoryTaskStates:
         self._states: dict[TaskId, TaskState] = {}
         self._lease: LeaseRecord | None = None
         self._paused: tuple[TaskId, ...] = ()
+        self._volumes: tuple[ExpectedCopy, ...] = ()
         self._leaving: tuple[str, ...] = ()
         self._decode = decoder(StoredTask).decode
         self.full = False
@@ -152,6 +157,12 @@ class MemoryTaskStates:
             raise OSError(errno.ENOSPC, "no space left on device")
         self._paused = tasks
 
+    def load_volumes(self) -> tuple[ExpectedCopy, ...]:
+        return self._volumes
+
+    def save_volumes(self, copies: tuple[ExpectedCopy, ...]) -> None:
+        self._volumes = copies
+
     def load_leaving(self) -> tuple[str, ...]:
         return self._leaving
 
@@ -163,6 +174,14 @@ class MemoryTaskStates:
 
 CAPACITY = Resources(nano_cpus=8_000_000_000, memory_bytes=16 * 1024**3)
 """Default resources of a simulated host."""
+
+
+@dataclass(slots=True)
+class FakeVolume:
+    """A named volume on a simulated disk: the rows that tasks have written, and the identity that the agent has stored."""
+
+    rows: tuple[int, ...] = ()
+    mark: DataIdentity | None = None
 
 
 class FakeHost:
@@ -185,6 +204,7 @@ class FakeHost:
             features=("ports-map", REMOVES_VOLUMES),
         )
         self.containers: dict[TaskId, Container] = {}
+        self.volumes: dict[str, FakeVolume] = {}
         self.states = MemoryTaskStates()
         self.starts: Counter[TaskId] = Counter()
         self.registry_up = True

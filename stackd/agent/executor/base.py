@@ -8,7 +8,7 @@ Engine are passed on unchanged.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
@@ -25,6 +25,10 @@ from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest, TaskId
 from stackd.base.time import Instant
+from stackd.engine.state.data_identity import (
+    DataIdentity,
+    FoundCopy,
+)
 from stackd.engine.state.status import ListeningSocket, TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
@@ -251,6 +255,17 @@ class VolumeBackend(Protocol):
 
         The directory's parent belongs to this volume alone. Raises TaskFault.
         """
+        ...
+
+    async def find_volumes(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
+        """Describe the volumes `names`, also the absent ones, sorted by name. `with_marked` adds all others that have a mark.
+
+        Raises TaskFault or OSError if it can't tell.
+        """
+        ...
+
+    async def mark_volume(self, name: str, mark: DataIdentity) -> None:
+        """Durably store the identity of an existing volume's data, where tasks can't see it. Raises TaskFault or OSError."""
         ...
 
 

@@ -84,6 +84,8 @@ class TaskRunner:
         """Returns True while another task runs in this task's network namespace."""
         self.fetch_files: Operation = _nothing
         """Downloads the files from the stack's git repository that the task bind-mounts."""
+        self.check_volumes: Operation = _nothing
+        """Raises TaskFault if a volume doesn't hold the data that the cluster has recorded for it."""
         self.archive_log: Operation = _nothing
         """Keeps the task's log before the task is removed."""
         self._observer = TaskObserver(self, controller)
@@ -360,6 +362,7 @@ class TaskRunner:
     async def _prepare(self) -> None:
         if self.status.state < TaskState.PREPARING:
             self._transition(TaskState.PREPARING, "preparing")
+        await self.check_volumes()
         await self.fetch_files()
         handle = await self.controller.prepare()
         self._transition(TaskState.READY, "prepared", handle=handle)
@@ -368,6 +371,7 @@ class TaskRunner:
         """Create a READY task's container again, because it disappeared while the agent was down. The task's state stays
         READY.
         """
+        await self.check_volumes()
         await self.fetch_files()
         handle = await self.controller.prepare()
         self._prepare_again = False
@@ -379,6 +383,7 @@ class TaskRunner:
 
     async def _start(self) -> None:
         if self.status.state < TaskState.STARTING:
+            await self.check_volumes()
             self._transition(TaskState.STARTING, "starting")
         try:
             with self._observer.watching_startup():

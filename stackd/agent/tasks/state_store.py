@@ -22,6 +22,9 @@ from stackd.api.agent.messages import Assignment
 from stackd.base.ids import TaskId
 from stackd.base.records import Record, decoder, encode
 from stackd.base.time import Duration
+from stackd.engine.state.data_identity import (
+    ExpectedCopy,
+)
 from stackd.engine.state.status import TaskStatus
 from stackd.spec.stack import TaskSpec
 from stackd.util.files import write_atomic
@@ -33,6 +36,7 @@ _DAMAGED = ".damaged"
 _LEASE = "lease"
 _PAUSED = "paused"
 _LEAVING = "leaving"
+_VOLUMES = "volumes"
 _WRITE_TEST = "trial"
 
 AMPLE_FREE_BYTES = 1024**2
@@ -95,6 +99,14 @@ class TaskStateStore(Protocol):
         """Replace the list of tasks that are paused for a volume backup. Raises OSError, but saving an empty list works even on
         a full disk.
         """
+        ...
+
+    def load_volumes(self) -> tuple[ExpectedCopy, ...]:
+        """Return what the cluster last expected of this node's volumes."""
+        ...
+
+    def save_volumes(self, copies: tuple[ExpectedCopy, ...]) -> None:
+        """Replace what the cluster expects of this node's volumes. Raises OSError."""
         ...
 
     def load_leaving(self) -> tuple[str, ...]:
@@ -179,6 +191,21 @@ class FileTaskStateStore:
 
     def save_leaving(self, volumes: tuple[str, ...]) -> None:
         self._save_names(_LEAVING, volumes)
+
+    def load_volumes(self) -> tuple[ExpectedCopy, ...]:
+        try:
+            return msgspec.msgpack.decode((self._directory / _VOLUMES).read_bytes(), type=tuple[ExpectedCopy, ...])
+        except FileNotFoundError:
+            return ()
+        except (OSError, msgspec.DecodeError) as exc:
+            log.warning("failed to read the list of expected volumes: error=%s", exc)
+            return ()
+
+    def save_volumes(self, copies: tuple[ExpectedCopy, ...]) -> None:
+        if copies:
+            write_atomic(self._directory / _VOLUMES, encode(copies))
+        else:
+            (self._directory / _VOLUMES).unlink(missing_ok=True)
 
     def _load_names(self, file: str) -> tuple[str, ...]:
         try:

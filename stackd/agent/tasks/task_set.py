@@ -22,6 +22,7 @@ from stackd.agent.tasks.mounted_files import MountedFiles, NoFiles
 from stackd.agent.tasks.runner import RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS, TaskRunner
 from stackd.agent.tasks.shared_networks import SharedNetworks
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
+from stackd.agent.tasks.volume_inventory import VolumeInventory
 from stackd.api.agent.messages import Assignment, Assignments
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, SpecDigest, TaskId
@@ -81,6 +82,9 @@ class TaskSet:
         self._specs: dict[SpecDigest, TaskSpec] = {}
         self._contents: dict[BlobDigest, bytes] = {}
         self._networks: dict[str, NetworkSpec] = {}
+        self.inventory = VolumeInventory(executor.volumes, store, lambda name: bool(self.users_of(name)))
+        self._spared: list[TaskId] = []
+        """Tasks that the manager doesn't know, but that keep running because their copy of a volume may be the right one."""
         self._volume_locks: Counter[str] = Counter()
         self._leaving: list[str] = []
         self._interrupted_moves: list[str] = []
@@ -233,6 +237,8 @@ class TaskSet:
             new_images = self._executor.images.pushed.apply(message.images or ())
             for image in () if message.complete else new_images:  # prefetch new pushes only; tasks fetch older images on demand
                 self._group.create_task(self._prefetch(image), name=f"image {image.name}")
+        if message.complete or message.volumes is not None:
+            self.inventory.expect(message.volumes or ())
         self._specs.update((content.digest, content.spec) for content in message.specs)
         self._contents.update((content.digest, content.data) for content in message.files)
         self._networks.update((network.name, network) for network in message.networks)
@@ -289,11 +295,19 @@ class TaskSet:
         return own, others
 
     def _departed(self, message: Assignments) -> list[TaskId]:
-        """Return the local tasks that an assignments message removes, explicitly or by leaving them out of a full list."""
-        if not message.complete:
-            return [task_id for task_id in message.removed if task_id in self._runners]
+        """Return the local tasks that an assignments message removes, explicitly or by leaving them out of a full list.
+
+        After a cluster restore, the list may lack the task that has a volume's latest data. That task stays until a user
+        decides.
+        """
         staying = {assignment.id for assignment in message.tasks}
-        return [task_id for task_id in self._runners if task_id not in staying]
+        unknown = [task_id for task_id in (self._runners if message.complete else self._spared) if task_id not in staying]
+        self._spared = [task_id for task_id in unknown if self._runs_on_disputed_copy(task_id)]
+        return [task_id for task_id in (*message.removed, *unknown) if task_id in self._runners and task_id not in self._spared]
+
+    def _runs_on_disputed_copy(self, task_id: TaskId) -> bool:
+        runner = self._runners.get(task_id)
+        return runner is not None and runner.is_started and self.inventory.is_disputed(persistent_volumes(runner.spec))
 
     def _wake_runners(self) -> None:
         """Make every task's state machine check whether what it was waiting for is now available."""
@@ -308,6 +322,7 @@ class TaskSet:
         runner = TaskRunner(stored, controller, context, self._store, self._on_status, self._clock)
         runner.is_slot_busy = partial(self._is_slot_busy, stored.assignment)
         runner.is_volume_locked = partial(self._uses_locked_volume, stored.spec)
+        runner.check_volumes = partial(self.inventory.check, persistent_volumes(stored.spec))
         runner.fetch_files = partial(self._files.fetch, stored.spec, self._executor.volumes)
         if self._archive_log is not None:
             runner.archive_log = partial(self._archive_log, stored.assignment, controller)

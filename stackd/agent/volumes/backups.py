@@ -116,6 +116,8 @@ class VolumeBackupRunner:
                 yield _result(second, first.added_bytes, time.monotonic() - begun)
 
     async def _folder(self, volume: str) -> Path:
+        """Return the directory to back up. Raises StackdError if it doesn't hold the data that the cluster has recorded."""
+        await self._tasks.inventory.check([volume])
         folder = await self._volumes.volume_folder(volume)
         if folder is None:
             raise StackdError("backup.volume.missing", f"this node has no volume {volume}")

@@ -24,7 +24,7 @@ from stackd.api.agent.volumes import (
 )
 from stackd.api.rpc.stream import Stream
 from stackd.backup.restic import Restic
-from stackd.backup.snapshots import select_expired_snapshots
+from stackd.backup.snapshots import Snapshot, select_expired_snapshots
 from stackd.base.errors import StackdError
 from stackd.base.time import Instant
 
@@ -103,8 +103,8 @@ class VolumeRequestHandler:
                     return VolumeReport(
                         number=number, is_over=True, kept=await self._backups.restore(restic, work, report_progress)
                     )
-                case ListSnapshots(label=label):
-                    return VolumeReport(number=number, is_over=True, snapshots=await restic.snapshots(label))
+                case ListSnapshots():
+                    return VolumeReport(number=number, is_over=True, snapshots=await _list_snapshots(restic, work))
                 case ExpireSnapshots():
                     await _apply_retention(restic, work)
                     return VolumeReport(number=number, is_over=True)
@@ -115,6 +115,13 @@ class VolumeRequestHandler:
                     raise AssertionError
                 case unknown:
                     assert_never(unknown)
+
+
+async def _list_snapshots(restic: Restic, work: ListSnapshots) -> tuple[Snapshot, ...]:
+    if not work.widely:
+        return await restic.snapshots(work.label)
+    volume = work.label.partition("@")[0]
+    return tuple(one for one in await restic.snapshots("") if one.volume and volume in ("", one.volume))
 
 
 async def _apply_retention(restic: Restic, work: ExpireSnapshots) -> None:

@@ -15,6 +15,10 @@ from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
+from stackd.engine.state.data_identity import (
+    ExpectedCopy,
+    FoundCopy,
+)
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.status import TaskStatus
@@ -88,7 +92,8 @@ class Hello(Record, tag="hello"):
     """The agent's first message in a session.
 
     `certificate` is the node's current certificate, if any. `trouble` is an error that stops the node from working, `remark` is
-    a warning that doesn't, and `at` is the time on the node's clock. `Heartbeat` has the same fields.
+    a warning that doesn't, and `at` is the time on the node's clock. `volumes` are those on its disk, or None if it says
+    nothing about them. `Heartbeat` has the same fields. `boot` is the kernel's boot ID.
     """
 
     node_id: NodeId
@@ -98,6 +103,8 @@ class Hello(Record, tag="hello"):
     trouble: NodeCondition | None = None
     remark: str = ""
     at: Instant = Instant(0)
+    volumes: tuple[FoundCopy, ...] | None = None
+    boot: str = ""
 
 
 class TaskReports(Record, tag="reports"):
@@ -116,6 +123,7 @@ class Heartbeat(Record, tag="heartbeat"):
     remark: str = ""
     at: Instant = Instant(0)
     traffic: TrafficReport | None = None
+    volumes: tuple[FoundCopy, ...] | None = None
 
 
 class Assignments(Record, tag="assignments"):
@@ -123,7 +131,8 @@ class Assignments(Record, tag="assignments"):
 
     `specs`, `files` and `networks` are sent once, before the first task that needs them. `dropped` and `dropped_networks` list
     those that no task on the node needs any more. `logins` are all registry logins that the node's tasks pull with, and
-    `images` are the images pushed to the cluster; both are None if unchanged.
+    `images` are the images pushed to the cluster. `volumes` are those that the node must check and mark. Each is None if
+    unchanged.
     """
 
     sequence: int
@@ -137,6 +146,7 @@ class Assignments(Record, tag="assignments"):
     dropped_networks: tuple[str, ...] = ()
     logins: tuple[RegistryLogin, ...] | None = None
     images: tuple[PushedImage, ...] | None = None
+    volumes: tuple[ExpectedCopy, ...] | None = None
 
 
 class NodeConfig(Record, tag="standing"):
@@ -188,6 +198,9 @@ class Goodbye(Record, tag="goodbye"):
     leader: str = ""
     code: str = ""
 
+
+DUPLICATE_NODE = "node.duplicate"
+"""Code of a `Goodbye` which says that another machine runs this node's tasks, so that the agent must stop its own."""
 
 LOG_WINDOW = 512
 """Flow-control window of a log stream, in lines. A `LogRequest` grants this many lines, and one with `more` grants an open

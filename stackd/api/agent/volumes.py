@@ -20,9 +20,13 @@ class OpenRepository(Record, tag="open-repository"):
 
 
 class ListSnapshots(Record, tag="list-snapshots"):
-    """Request to list the volume snapshots that have this label in a backup repository."""
+    """Request to list the volume snapshots that have this label in a backup repository.
+
+    With `widely`, list those of all copies of the volume, or of all volumes if the label is "". Older agents ignore that.
+    """
 
     label: str
+    widely: bool = False
 
 
 class BackUp(Record, tag="back-up"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.api.control.scopes import VOLUME_BACKUPS
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
-from stackd.api.views import BackupView, View
+from stackd.api.views import BackupView, View, WarningView
 from stackd.backup.repository import Repository
 from stackd.engine.state.values import UserRole
 
@@ -18,6 +18,7 @@ class BackupTargetView(View, frozen=True, kw_only=True):
     location: str
     credentials: tuple[str, ...]
     changed_at: str | None
+    warnings: tuple[WarningView, ...] = ()
 
 
 class BackupTargets(Message, frozen=True, kw_only=True):
@@ -70,7 +71,8 @@ class SnapshotsRequest(Message, frozen=True, kw_only=True):
 
 class SnapshotView(View, frozen=True, kw_only=True):
     """A snapshot of a volume. `node` is the node that had the volume at the time. `exempt` is manual or restored if no
-    retention policy deletes the snapshot.
+    retention policy deletes the snapshot. `history` is "own" for an earlier state of the volume's present data, and otherwise a
+    name that the snapshots of one other history share.
     """
 
     id: str
@@ -79,6 +81,7 @@ class SnapshotView(View, frozen=True, kw_only=True):
     at: str | None
     node: str
     exempt: str = ""
+    history: str = ""
 
 
 class Snapshots(Message, frozen=True, kw_only=True):

@@ -25,6 +25,7 @@ from stackd.engine.admit.commands.canary import judge_canary
 from stackd.engine.admit.commands.certificates import put_certificates
 from stackd.engine.admit.commands.cluster import add_file_key, raise_level, update_cluster
 from stackd.engine.admit.commands.content_updates import update_file
+from stackd.engine.admit.commands.data_reports import admit_data_report
 from stackd.engine.admit.commands.deploy import deploy_revision, stage_content
 from stackd.engine.admit.commands.docker_spelling import record_spelling
 from stackd.engine.admit.commands.manual_commands import create_service, record_task_action
@@ -49,6 +50,13 @@ from stackd.engine.admit.commands.sources import (
 )
 from stackd.engine.admit.commands.users import put_user, remove_user
 from stackd.engine.admit.commands.volumes import release_volume, remove_volume, report_volumes
+from stackd.engine.admit.data_inputs import (
+    ReportClusterRestore,
+    ReportCopies,
+    ReportDuplicates,
+    ReportFork,
+    ReportSurvey,
+)
 from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
@@ -180,15 +188,17 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
         case ReleaseVolume():
             return release_volume(draft, dirty, given)
         case RemoveVolume():
-            return remove_volume(draft, given)
+            return remove_volume(draft, dirty, given)
         case ReportVolumes():
             return report_volumes(draft, dirty, given)
+        case ReportCopies() | ReportSurvey() | ReportFork() | ReportDuplicates() | ReportClusterRestore():
+            return admit_data_report(draft, dirty, given)
         case SetBackupTarget():
-            return set_backup_target(draft, given)
+            return set_backup_target(draft, dirty, given)
         case ReportBackup():
             return report_backup(draft, given)
         case RecordRestore():
-            return record_restore(draft, given)
+            return record_restore(draft, dirty, given)
         case ResumeBackups():
             return resume_backups(draft, given)
         case MoveVolumes():

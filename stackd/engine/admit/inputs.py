@@ -13,6 +13,14 @@ from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.admit.canary_inputs import JudgeCanary
+from stackd.engine.admit.data_inputs import (
+    DataReport,
+    ReportClusterRestore,
+    ReportCopies,
+    ReportDuplicates,
+    ReportFork,
+    ReportSurvey,
+)
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import FileManifest, StackManifest
@@ -628,6 +636,7 @@ class RecordRestore(Record):
 
     `created` names the volumes that the restore creates, some only temporarily. They are recorded when it has started.
     `is_move` means that the data is the volume's latest, so the snapshot needs no protection and backups go on.
+    `lineage` and `generation` are those of the snapshot, if it has any.
     """
 
     name: str
@@ -638,6 +647,8 @@ class RecordRestore(Record):
     created: tuple[str, ...] = ()
     stage: Literal["started", "failed", "done"] = "done"
     is_move: bool = False
+    lineage: str = ""
+    generation: int = 0
 
 
 class ResumeBackups(Record):
@@ -749,6 +760,7 @@ Input = (
     | ReleaseVolume
     | RemoveVolume
     | ReportVolumes
+    | DataReport
     | SetBackupTarget
     | ReportBackup
     | RecordRestore
@@ -772,6 +784,11 @@ OBSERVATIONS = (
     FullPass,
     RaiseLevel,
     ReportVolumes,
+    ReportCopies,
+    ReportSurvey,
+    ReportFork,
+    ReportDuplicates,
+    ReportClusterRestore,
     ReportBackup,
     JudgeCanary,
 )

@@ -104,7 +104,7 @@ def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks
     for batch in _batches(draft, service_id, tasks):
         discounts = {task.id: found for task in batch if (found := reusable_resources(draft, service, task)) is not None}
         affinities = volume_affinities(draft, service, batch, volumes)
-        blocked = blocked_by_volumes(draft, batch, affinities)
+        blocked = blocked_by_volumes(draft, batch, affinities, volumes)
         pinned = [pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked]
         narrowed, pinned = beside_network_users(draft, service, spec, pinned)
         shared = find_network_owners(draft, service, spec, pinned)

@@ -7,9 +7,17 @@ from dataclasses import replace
 import msgspec
 
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
+from stackd.engine.schedule.data_gate import (
+    VOLUME_UNCHECKED,
+    VOLUME_UNDECIDED,
+    blocked_by_data,
+)
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.slots import is_down, is_live, spec_of
 from stackd.engine.slots.volumes import VolumeAffinity, release_lost_copies, unavailable_reason, volume_affinity_of
+from stackd.engine.state.data_history import (
+    data_history,
+)
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
@@ -17,6 +25,9 @@ from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    node_argument,
+)
 from stackd.spec.stack import WhenLost
 
 VOLUME_ELSEWHERE = "schedule.volume_elsewhere"
@@ -36,7 +47,7 @@ def release_lost_volumes(draft: Draft, service_id: ServiceId, digest: SpecDigest
     This runs before any task is scheduled, because the same volume may also have pinned other services.
     """
     service = draft.services.get(service_id)
-    if service is None or service.settings.when_lost is not WhenLost.EMPTY or service.settings.mode in GLOBAL_MODES:
+    if service is None or service.settings.when_lost is not WhenLost.EMPTY:
         return
     if volumes := persistent_volumes(spec_of(draft, digest)):
         for task in tasks:
@@ -51,16 +62,22 @@ def volume_affinities(
     """
     if not volumes or service.settings.mode in GLOBAL_MODES:
         return {}
-    return {task.id: affinity for task in tasks if (affinity := volume_affinity_of(view, service, task, volumes)) is not None}
+    affinities: dict[TaskId, VolumeAffinity] = {}
+    taken: set[NodeId] = set()
+    for task in tasks:
+        if (affinity := volume_affinity_of(view, service, task, volumes, taken)) is not None:
+            affinities[task.id] = affinity
+            taken.add(affinity.copy.node_id)
+    return affinities
 
 
 def blocked_by_volumes(
-    view: View, tasks: list[Task], affinities: dict[TaskId, VolumeAffinity]
+    view: View, tasks: list[Task], affinities: dict[TaskId, VolumeAffinity], volumes: tuple[str, ...]
 ) -> dict[TaskId, PlacementFailure]:
     """Return the tasks that cannot run on the node that stores their volumes, regardless of its capacity, each with the reason.
 
     Either the volumes are on different nodes, or the replica's previous task is still stopping there. The latter happens if a
-    node that was presumed lost comes back.
+    node that was presumed lost comes back. Or it is uncertain which data the task should get (`data_gate`).
     """
     blocked = {}
     for task in tasks:
@@ -69,7 +86,7 @@ def blocked_by_volumes(
             blocked[task.id] = VOLUMES_SPLIT
         elif affinity is not None and task.desired > TaskState.READY and _is_in_use(view, task, affinity.copy.node_id):
             blocked[task.id] = IN_USE
-    return blocked
+    return blocked | blocked_by_data(view, tasks, affinities, volumes)
 
 
 def _is_in_use(view: View, task: Task, node_id: NodeId) -> bool:
@@ -86,9 +103,11 @@ def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: Pla
     """Extend a scheduling failure's message with the node that stores the task's volumes, and with the commands that would let
     the task start.
     """
-    if affinity is None:
+    if affinity is None or failure.code in (VOLUME_UNDECIDED, VOLUME_UNCHECKED):
         return failure
     name, where = affinity.copy.name, affinity.copy.hostname or affinity.copy.node_id
+    if affinity.copy.node_id in draft.nodes:
+        where = node_argument(draft, affinity.copy.node_id)
     if affinity.other is not None:
         other = affinity.other.hostname or affinity.other.node_id
         why = f"the task's volumes are on two nodes, {name} on {where} and {affinity.other.name} on {other}"
@@ -103,10 +122,11 @@ def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: Pla
 
 def _recovery_hint(view: View, affinity: VolumeAffinity) -> str:
     """Return the part of a scheduling error that tells the user how to keep a volume's data: move the volume if its node is
-    reachable, otherwise restore a backup if there is one.
+    reachable, otherwise restore a backup if there may be one.
     """
     copy, status = affinity.copy, view.node_statuses.get(affinity.copy.node_id)
     if status is not None and status.state is NodeState.READY:
         return f" move the data: `stackd volume move {copy.name} --to NODE`,"
-    has_backup = copy.backup is not None and copy.backup.at
+    is_record_outdated = copy.since <= data_history(view).restored_at and view.cluster and view.cluster.backup_targets
+    has_backup = is_record_outdated or (copy.backup is not None and copy.backup.at)
     return f" restore its backup: `stackd volume restore {copy.name} --to NODE`," if has_backup else ""

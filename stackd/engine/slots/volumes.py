@@ -8,23 +8,42 @@ task.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import NamedTuple
 
 import msgspec
 
-from stackd.base.ids import NodeId
+from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.backup_pauses import pause_after_release
+from stackd.engine.state.data_history import (
+    record_decision,
+)
+from stackd.engine.state.data_identity import (
+    DataIdentity,
+)
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    as_next_generation,
+    blank_copy,
+    copy_on,
+    identity_of,
+    is_gone,
+    is_stale,
+    lineage_on_disk,
+    new_lineage,
+    unclaimed_copies,
+)
 
 # Queries.
 
@@ -38,11 +57,16 @@ class VolumeAffinity(NamedTuple):
     other: Volume | None = None
 
 
-def volume_affinity_of(view: View, service: Service, task: Task, volumes: tuple[str, ...]) -> VolumeAffinity | None:
+def volume_affinity_of(
+    view: View, service: Service, task: Task, volumes: tuple[str, ...], taken: Container[NodeId] = ()
+) -> VolumeAffinity | None:
     """Return where the data of the task's `volumes` is stored, which pins the task to that node. Return None if the task may
-    run on any node.
+    run on any node. The restored copies on the nodes in `taken` go to other replicas.
     """
     copies = [copy for name in volumes if (copy := _copy_for(view, _holder(service, task), name)) is not None]
+    for name in [name for name in volumes if all(copy.name != name for copy in copies)]:
+        free = [copy for copy in unclaimed_copies(view, name) if copy.node_id not in taken]
+        copies += ([copy for copy in free if copies and copy.node_id == copies[0].node_id] or free)[:1]
     if not copies:
         return None
     return VolumeAffinity(copies[0], next((copy for copy in copies if copy.node_id != copies[0].node_id), None))
@@ -72,7 +96,8 @@ def _copy_for(view: View, holder: Holder, name: str) -> Volume | None:
 
 def nodes_with_stale_copies(view: View, volumes: tuple[str, ...]) -> frozenset[NodeId]:
     """Return the nodes that have an outdated copy of any of the volumes, that is, a copy that no replica uses anymore."""
-    return frozenset(copy.node_id for name in volumes for copy in view.copies_of(name) if not copy.holders)
+    copies = (copy for name in volumes for copy in view.copies_of(name))
+    return frozenset(copy.node_id for copy in copies if copy.removing or (is_stale(copy) and not is_gone(copy)))
 
 
 def unavailable_reason(view: View, affinity: VolumeAffinity) -> str:
@@ -96,13 +121,24 @@ def hold_volumes(draft: Draft, service: Service, task: Task, volumes: tuple[str,
     """Record that the task's node stores the data of `volumes` for the task's replica, so that later tasks of the replica are
     scheduled on that node too.
     """
-    status = draft.node_statuses.get(task.node_id)
-    hostname = status.description.hostname if status is not None else ""
     for name in volumes:
-        copy = draft.volumes.get(f"{name}@{task.node_id}") or Volume(name=name, node_id=task.node_id, hostname=hostname)
+        copy = copy_on(draft, name, task.node_id)
+        copy = _taken_into_use(draft, copy) if is_stale(copy) else copy
         holders = _sorted({*copy.holders, _holder(service, task)})
         since = copy.since or (draft.now if _may_have_data(draft, task, name) else Instant(0))
-        draft.put(msgspec.structs.replace(copy, holders=holders, since=since))
+        draft.put(msgspec.structs.replace(copy, holders=holders, since=since, candidacy=None))
+
+
+def _taken_into_use(view: View, copy: Volume) -> Volume:
+    """Return a new or stale copy with the identity under which a replica begins to use it."""
+    if copy.since and not is_gone(copy):
+        return as_next_generation(view, copy, lineage_on_disk(copy, view.now))
+    blank, status = blank_copy(view, copy.name, copy.node_id), view.node_statuses.get(copy.node_id)
+    if status is None or LEVEL_7_SPECS not in status.description.features:
+        return blank  # it is adopted when its node is upgraded
+    given_up = (identity_of(one).generation for one in view.copies_of(copy.name) if is_stale(one))
+    identity = DataIdentity(lineage=new_lineage(copy, view.now), generation=1 + max(given_up, default=0))
+    return msgspec.structs.replace(blank, identity=identity)
 
 
 def _may_have_data(view: View, task: Task, volume: str) -> bool:
@@ -178,11 +214,12 @@ def _is_node_lost(view: View, node_id: NodeId) -> bool:
 
 def _release_old_copies(draft: Draft, service: Service, task: Task, volumes: list[str]) -> None:
     """Unpin a replica from the copies of `volumes` on the node of its old `task`, because a newer task of the replica has
-    started with these volumes on another node.
+    started with these volumes on another node. A copy that another service of the same name uses stays pinned.
     """
     holder = _holder(service, task)
     for name in volumes:
-        if (copy := draft.volumes.get(f"{name}@{task.node_id}")) is not None and holder in copy.holders:
+        copy = copy_on(draft, name, task.node_id)
+        if holder in copy.holders and not _services_using(draft, holder, copy) - {service.id}:
             release_copy(draft, copy, holder)
 
 
@@ -209,31 +246,34 @@ def _reconcile_ended(draft: Draft, service: Service, task: Task, volume: str, *,
         return
     if has_data:
         draft.put(msgspec.structs.replace(copy, since=draft.now))
-    elif not _is_about_to_use(draft, holder, copy):
+    elif not _services_using(draft, holder, copy):
         release_copy(draft, copy, holder)
 
 
-def _is_about_to_use(view: View, holder: Holder, copy: Volume) -> bool:
-    """Return True if an unfinished task of the replica `holder` mounts the copy. That task may belong to another service
-    record: a one-off command, or a service that was deployed again while its predecessor was still being removed.
+def _services_using(view: View, holder: Holder, copy: Volume) -> set[ServiceId]:
+    """Return the services whose unfinished tasks mount a copy as the replica `holder`. There may be several: a one-off command,
+    or a service that was deployed again while its predecessor was still being removed.
     """
-    return any(
-        not is_terminal(view.status_of(task.id).state)
+    return {
+        service.id
+        for task in view.tasks_of_node(copy.node_id)
+        if not is_terminal(view.status_of(task.id).state)
         and (service := view.services.get(task.service_id)) is not None
         and _holder(service, task) == holder
         and (row := view.specs.get(task.spec)) is not None
         and copy.name in persistent_volumes(row.spec)
-        for task in view.tasks_of_node(copy.node_id)
-    )
+    }
 
 
 def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:
-    """Unpin the task's replica from the down or removed nodes that store its volumes, so that it can start elsewhere without
-    its data.
+    """Unpin the task's replica from the copies that are missing, or on a down or removed node, so that it can start without
+    its data. A global task can't go elsewhere, so it only gives up a missing copy on its own node.
     """
     holder = _holder(service, task)
     for copy in [copy for name in volumes for copy in draft.copies_of(name) if holder in copy.holders]:
-        if _is_node_lost(draft, copy.node_id):
+        is_missing = is_gone(copy) and task.node_id in ("", copy.node_id)
+        if is_missing or (task.slot and _is_node_lost(draft, copy.node_id)):
+            record_decision(draft, copy.name)
             pause_after_release(draft, copy)
             release_copy(draft, copy, holder)
             name, where = task_name(service, task), copy.hostname or copy.node_id

@@ -26,7 +26,11 @@ def pause_backups(draft: Draft, volume: str, reason: PauseReason) -> None:
     progress.
     """
     known = backup_pause(draft, volume)
-    if known is None or known.reason is PauseReason.RESTORING:
+    if (
+        known is None
+        or known.reason is PauseReason.RESTORING
+        or (known.reason, reason) == (PauseReason.FOREIGN, PauseReason.RESTORED)
+    ):
         _replace_pause(draft, volume, (BackupPause(volume=volume, reason=reason, at=draft.now),))
 
 

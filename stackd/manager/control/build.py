@@ -44,6 +44,7 @@ from stackd.manager.views.contained import ContainedViews
 from stackd.manager.volumes.backup_handlers import BackupHandlers
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.handlers import VolumeHandlers
+from stackd.manager.volumes.surveys import TargetSurveyor
 
 
 async def _no_contents(contents: Collection[str]) -> None:
@@ -82,6 +83,7 @@ class Control(DaemonHandlers):
         show = partial(ContainedViews.of, writer)
         objects = ObjectHandlers(show, execute, sealer)
         backups = VolumeBackups(view, execute, sealer, session_of)
+        surveyor = TargetSurveyor(writer, backups)
         status = StatusHandlers(identity, writer, sealer, sources, tags, backups)
         execs = ExecHandlers(view, execute, session_of)
         self.handlers = handlers_of(
@@ -92,7 +94,7 @@ class Control(DaemonHandlers):
             StackHandlers(writer),
             LogHandlers(writer, session_of),
             StatsHandlers(writer, usage or UsageMonitor(writer, session_of)),
-            DeployHandlers(writer, sealer, off_loop, tags),
+            DeployHandlers(writer, sealer, off_loop, tags, surveyor),
             RevisionHandlers(writer, have_contents),
             VolumeHandlers(view, execute, lambda copy: show().volume(copy)),
             SopsKeyHandlers(view, execute, sealer),
@@ -107,7 +109,7 @@ class Control(DaemonHandlers):
             OneOffHandlers(writer, execs),
             WhyHandlers(show),
             DashboardHandlers(writer, identity.node_id, status.current),
-            BackupHandlers(view, execute, sealer, backups),
+            BackupHandlers(view, execute, sealer, backups, surveyor),
             IngressHandlers(view),
             SwarmMigrationHandlers(view, session_of),
         )

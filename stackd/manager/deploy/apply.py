@@ -29,6 +29,7 @@ from stackd.manager.deploy.environments import as_preview, deploy_environment, p
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.sops import SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
+from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.spec.mounts import contents_of
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import StackSpec
@@ -40,7 +41,10 @@ class DeployHandlers:
     blocking function in a thread.
     """
 
-    def __init__(self, writer: Writer, sealer: BlobSealer, off_loop: OffLoop, tags: TagResolver) -> None:
+    def __init__(
+        self, writer: Writer, sealer: BlobSealer, off_loop: OffLoop, tags: TagResolver, surveyor: TargetSurveyor
+    ) -> None:
+        self._surveyor = surveyor
         self._writer = writer
         self._sealer = sealer
         self._files = SopsDecryptor(lambda: writer.view, sealer)
@@ -137,6 +141,7 @@ class DeployHandlers:
         command = msgspec.structs.replace(
             self._deployment(prepared, caller, adopt=request.adopt), ignored_keys=ignored_keys, environment=environment
         )
+        await self._surveyor.before_plan(request.stacks)
         async with self._planning:
             before, copy = self._writer.store.freeze().view, self._writer.store.fork()
             abandoned = threading.Event()

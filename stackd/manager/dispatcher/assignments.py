@@ -20,6 +20,9 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.state.data_identity import (
+    ExpectedCopy,
+)
 from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.networks import PREDEFINED
@@ -27,6 +30,9 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage, SealedLogin
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    expected_copies,
+)
 from stackd.images.logins import RegistryLogin, registry_of
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.interfaces import OpenBlob
@@ -115,6 +121,9 @@ class NodeAssignments:
         self._registries: Counter[str] = Counter()
         self._logins: tuple[SealedLogin, ...] = ()
         self._images: tuple[PushedImage, ...] = ()
+        self._volumes: tuple[ExpectedCopy, ...] = ()
+        self.has_stale_volumes = True
+        """True if the records of the node's volumes may have changed since they were sent."""
 
     def knows(self, task_id: TaskId) -> bool:
         """Return True if the task was sent to the agent and has not been removed since."""
@@ -146,10 +155,10 @@ class NodeAssignments:
         files, unused_files = self._files.take_changes()
         networks, unused_networks = self._networks.take_changes()
         dropped = (*unused_specs, *unused_files)
-        logins, images = self._changed_logins(), self._changed_images()
+        logins, images, volumes = self._changed_logins(), self._changed_images(), self._changed_volumes()
         pieces = self._file_pieces(files)
         has_changes = tasks or removed or specs or networks or dropped or unused_networks or any(pieces)
-        if not (complete or has_changes) and logins is None and images is None:
+        if not (complete or has_changes) and logins is None and images is None and volumes is None:
             return []
         first = Assignments(
             sequence=self._next(),
@@ -163,6 +172,7 @@ class NodeAssignments:
             dropped_networks=tuple(unused_networks),
             logins=logins,
             images=images,
+            volumes=volumes,
         )
         return [first, *(Assignments(sequence=self._next(), complete=False, files=piece) for piece in pieces[1:])]
 
@@ -238,6 +248,14 @@ class NodeAssignments:
             return None
         self._images = known
         return known
+
+    def _changed_volumes(self) -> tuple[ExpectedCopy, ...] | None:
+        """Return what the cluster expects of the node's volumes, or None if the agent already knows it."""
+        if not self.has_stale_volumes:
+            return None
+        self.has_stale_volumes = False
+        sent, self._volumes = self._volumes, expected_copies(self._view, self._node_id)
+        return None if sent == self._volumes else self._volumes
 
     def _unseal_login(self, login: SealedLogin) -> RegistryLogin | None:
         try:

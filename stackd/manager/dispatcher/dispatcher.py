@@ -14,13 +14,19 @@ from itertools import count
 
 import msgspec
 
-from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Hello, NodeConfig, Welcome
+from stackd.api.agent.messages import DUPLICATE_NODE, FromAgent, FromManager, Goodbye, Hello, NodeConfig, Welcome
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import SECOND, Duration
+from stackd.engine.admit.data_inputs import (
+    ReportCopies,
+)
 from stackd.engine.admit.inputs import RegisterNode, Rejected
 from stackd.engine.slots.slots import is_shutting_down
+from stackd.engine.state.data_history import (
+    data_history,
+)
 from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Task
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
 from stackd.engine.state.store import Changes
@@ -30,9 +36,10 @@ from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.interfaces import OpenBlob, Submit
 from stackd.manager.dispatcher.assignments import NodeAssignments
+from stackd.manager.dispatcher.duplicates import DuplicateGuard
 from stackd.manager.dispatcher.liveness import Liveness
 from stackd.manager.dispatcher.node_config import manager_addresses, node_config
-from stackd.manager.dispatcher.session import ROUTING_FEATURES, AgentSession, HeartbeatFailure, Now, node_warning
+from stackd.manager.dispatcher.session import ROUTING_FEATURES, AgentSession, HeartbeatFailure, Now, host_of, node_warning
 from stackd.manager.ingress.routes import RouteTable
 from stackd.manager.networks.draining import ConnectionDrainer
 from stackd.manager.networks.endpoints import is_down
@@ -81,6 +88,7 @@ class Dispatcher:
         self._now = now
         self._grace_seconds = GRACE_HEARTBEATS * heartbeat / SECOND
         self._liveness = Liveness(submit, self._grace_seconds)
+        self._duplicates = DuplicateGuard(view, submit)
         self._sessions: dict[NodeId, AgentSession] = {}
         self._directory = NetworkDirectory(view, faults)
         self._subscriptions = NetworkSubscriptions()
@@ -116,7 +124,9 @@ class Dispatcher:
         self._liveness.expect(node_id for node_id in known if node_id not in self._sessions)
         for status in self._view.node_statuses.values():
             self._check_manager_reachable(status)
-        await self._liveness.run()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._duplicates.run(), name="duplicate nodes")
+            await self._liveness.run()
 
     async def serve(
         self,
@@ -137,10 +147,14 @@ class Dispatcher:
             hello = await self._hello(stream)
             if peer is not None and hello.node_id != peer:
                 raise StackdError("manager.session.forged", f"node {peer} claims to be node {hello.node_id}")
+            await self._duplicates.check(hello.node_id, host_of(hello, address), self._sessions.get(hello.node_id))
+            if self._stopping:  # `stop` ran while we waited, and could not end this session
+                raise StreamClosed(self._stopping.reason)
             await self._run_session(hello, stream, address, node)
         except StackdError as error:
             log.info("agent session ended: reason=%s", error.message)
-            await _send_goodbye(stream, self._stopping or Goodbye(reason=error.message))
+            code = error.code if error.code == DUPLICATE_NODE else ""
+            await _send_goodbye(stream, self._stopping or Goodbye(reason=error.message, code=code))
         except Exception as error:
             self._faults.record(Work("dispatcher", "serve a node", peer or "cluster"), error)
         finally:
@@ -161,17 +175,22 @@ class Dispatcher:
                     self.drainer.remove_node(row.id)
                 case TaskStatus() if node_id := self._node_of.get(row.id):
                     self._touch(node_id, row.id)
-                case Volume(removing=True) if session := self._sessions.get(row.node_id):
-                    session.remove_volume(row.name)
+                case Volume() if session := self._sessions.get(row.node_id):
+                    session.touch_volumes()
+                    if row.removing:
+                        session.remove_volume(row.name)
                 case Cluster():
                     for session in self._sessions.values():
                         session.register_again()
                         session.touch_images()
+                        session.touch_volumes()
                 case _:
                     pass
         for table, key in changes.deletes:
             if table in ("tasks", "guests") and (node_id := self._node_of.pop(TaskId(key), None)):
                 self._touch(node_id, TaskId(key))
+            elif table == "volumes" and (session := self._sessions.get(NodeId(key.rpartition("@")[2]))):
+                session.touch_volumes()
             elif table == "nodes":
                 self.drainer.remove_node(NodeId(key))
                 if session := self._sessions.get(NodeId(key)):
@@ -271,8 +290,6 @@ class Dispatcher:
             raise StackdError("manager.session.no_hello", "timed out waiting for the agent's Hello") from None
         if not isinstance(first, Hello):
             raise StackdError("manager.session.no_hello", "the agent's first message was not Hello")
-        if self._stopping:  # `stop` ran while we waited, and could not end this session
-            raise StreamClosed(self._stopping.reason)
         return first
 
     async def _run_session(self, hello: Hello, stream: Stream[FromAgent, FromManager], address: str, node: Node | None) -> None:
@@ -325,7 +342,10 @@ class Dispatcher:
         return Welcome(session=str(next(self._numbers)), heartbeat_ns=self._heartbeat, lease_ns=lease, standing=config)
 
     async def _register(self, hello: Hello, address: str, node: Node | None) -> None:
-        """Register the node and mark it READY."""
+        """Register the node and mark it READY. Its volumes are stored first, so that no task is placed without them."""
+        has_reported = hello.volumes is not None or not hello.boot  # an older agent never will
+        if hello.volumes or (has_reported and hello.node_id in data_history(self._view).awaited):
+            await self._submit(ReportCopies(node_id=hello.node_id, found=hello.volumes or ()))
         registration = RegisterNode(
             id=hello.node_id,
             description=hello.description,

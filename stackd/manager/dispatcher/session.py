@@ -51,8 +51,15 @@ from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
+from stackd.engine.admit.data_inputs import (
+    ReportCopies,
+)
 from stackd.engine.admit.inputs import RegisterNode, ReportTasks, ReportVolumes
+from stackd.engine.state.data_identity import (
+    AgentHost,
+)
 from stackd.engine.state.model import Node
+from stackd.engine.state.node_features import LEVEL_6_SPECS
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import NodeCertificate, NodeDescription
 from stackd.manager.core.faults import FaultLog, Work
@@ -101,6 +108,10 @@ def node_warning(message: Hello | Heartbeat, now: Now | None) -> str:
     size = next((words for least, words in CLOCK_SKEW_THRESHOLDS if abs(off) >= least), "")
     where = "ahead of" if off > 0 else "behind"
     return "; ".join(filter(None, (f"its clock is more than {size} {where} the leader's" if size else "", message.remark)))
+
+
+def host_of(hello: Hello, address: str) -> AgentHost:
+    return AgentHost(boot=hello.boot, address=address, hostname=hello.description.hostname)
 
 
 class HeartbeatFailure(StackdError):
@@ -156,6 +167,7 @@ class AgentSession:
         self._faults = faults
         self._failed_feeds: set[Feed[Any]] = set()
         self.node_id = hello.node_id
+        self.host = host_of(hello, address)
         self._stream = stream
         self._assignments = assignments
         self._due = asyncio.Event()
@@ -208,6 +220,25 @@ class AgentSession:
         the cluster.
         """
         self._due.set()
+
+    def touch_volumes(self) -> None:
+        """Send the agent any change to the records of its volumes."""
+        self._assignments.has_stale_volumes = True
+        self._due.set()
+
+    @property
+    def has_ended(self) -> bool:
+        return self._ended.is_set()
+
+    async def responds(self, seconds: float) -> bool:
+        """Return True if the agent answers a request within `seconds`. An agent that is too old to be asked doesn't."""
+        if {LEVEL_6_SPECS, CLUSTER_NETWORKS_FEATURE}.isdisjoint(self._description.features):
+            return False
+        try:
+            await self._network_queries.query(lambda number: self._request(NetworkStatusRequest(request=number)), seconds)
+        except Unavailable:
+            return False
+        return True
 
     def mark(self, feed: Feed[C], changed: C, index: int) -> None:
         """Record that the Raft log entry `index` changed network, routing mesh or ingress state, and send the change if it
@@ -266,6 +297,7 @@ class AgentSession:
         except* StackdError as errors:
             reason = _first(errors)
         finally:
+            self._ended.set()
             queries = self._network_queries, self._swarm_queries, self._usage_queries
             for table in (self.logs, self.commands, self.volume_operations, *queries):
                 table.fail_all()
@@ -389,6 +421,8 @@ class AgentSession:
                 case Heartbeat():
                     self._renew(message.number)
                     self.ingress.record(message.traffic)
+                    if message.volumes is not None:
+                        await self._submit(ReportCopies(node_id=self.node_id, found=message.volumes))
                     await self._on_heartbeat(message)
                 case LogBlock() | LogChunk() | LogResults():
                     self.logs.on_message(message)

@@ -20,6 +20,7 @@ _PAUSE_REASONS = {
     PauseReason.RESTORING: "a restore of the volume is in progress or was interrupted",
     PauseReason.RESTORED: "the volume was restored",
     PauseReason.RELEASED: "the volume was released from its node",
+    PauseReason.FOREIGN: "the volume started empty although its target has another cluster's backup of it",
 }
 
 
@@ -57,6 +58,9 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
 
 
 def _pause_problem(pause: BackupPause, service: Service) -> ProblemView:
+    first = (
+        f"run `stackd volume restore {pause.volume}` if you want that backup; " if pause.reason is PauseReason.FOREIGN else ""
+    )
     return ProblemView(
         level="act",
         kind="backup-paused",
@@ -66,7 +70,7 @@ def _pause_problem(pause: BackupPause, service: Service) -> ProblemView:
         what=f"the scheduled backups of {pause.volume} are paused",
         why=f"{_PAUSE_REASONS[pause.reason]}, and a backup could overwrite the dump or replace a good snapshot",
         effect=f"no volume of {service.name} is backed up",
-        next=f"check the data, then run `stackd backup resume {pause.volume}`",
+        next=f"{first}check the data, then run `stackd backup resume {pause.volume}`",
         remind_daily=True,
     )
 

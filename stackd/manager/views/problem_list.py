@@ -18,6 +18,7 @@ from stackd.engine.state.view import View
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.views.certificates import certificate_problems
 from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.data_problems import data_problems
 from stackd.manager.views.disks import disk_problems
 from stackd.manager.views.ingress import name_problems
 from stackd.manager.views.network_problems import network_problems
@@ -50,6 +51,7 @@ FINDERS = (
     Finder("networks", lambda view, _now: network_problems(view)),
     Finder("certificates", certificate_problems),
     Finder("memory", oom_kill_problems),
+    Finder("data", data_problems),
     Finder("backups", backup_problems),
     Finder("jobs", run_problems),
     Finder("notifications", lambda view, _now: notification_problems(view)),

@@ -20,9 +20,14 @@ from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, Availability, NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    is_disputed,
+    is_gone,
+)
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
+from stackd.manager.volumes.histories import latest_snapshot, own_snapshots
 from stackd.manager.volumes.moves import volume_group
 from stackd.spec.stack import WhenLost
 
@@ -43,14 +48,16 @@ class LostVolumeGroup(NamedTuple):
 
 
 def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
-    """Yield the volumes to restore automatically because their node was removed or has been down for LOST_AFTER, grouped by the
-    services that use them. A group qualifies only if all its services opt in and all its volumes have a backup.
+    """Yield the volumes to restore automatically because their node was removed, or they or their node have been gone for
+    LOST_AFTER, grouped by the services that use them. A group qualifies only if all its services opt in and all its volumes
+    have a backup.
     """
     seen: set[str] = set()
     for copy in sorted(view.volumes.values(), key=lambda one: one.key):
         if not _is_lost(view, copy, now) or copy.key in seen or not copy.holders:
             continue
-        found = LostVolumeGroup(*volume_group(view, copy))
+        copies, services = volume_group(view, copy)
+        found = LostVolumeGroup([one for one in copies if _is_lost(view, one, now)], services)
         seen.update(one.key for one in found.copies)
         wants = found.services and all(service.settings.when_lost is WhenLost.RESTORE for service in found.services)
         if wants and all(_is_restorable(view, one) for one in found.copies):
@@ -58,6 +65,8 @@ def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
 
 
 def _is_lost(view: View, copy: Volume, now: Instant) -> bool:
+    if is_gone(copy) and after(copy.found_at, LOST_AFTER) <= now:  # a disk may only be mounted late
+        return True
     status = view.node_statuses.get(copy.node_id)
     return status is None or (status.state is NodeState.DOWN and after(status.at, LOST_AFTER) <= now)
 
@@ -74,7 +83,7 @@ def _is_restorable(view: View, copy: Volume) -> bool:
     """Return True if a lost node's volume can be restored automatically: it has a backup, no global service uses it, and no
     other node has a volume of the same name in use, which would conflict with the restore.
     """
-    is_alone = sum(bool(other.holders) for other in view.copies_of(copy.name)) == 1
+    is_alone = sum(bool(other.holders) or is_disputed(other) for other in view.copies_of(copy.name)) == 1
     return is_alone and all(holder.slot for holder in copy.holders) and copy.backup is not None and bool(copy.backup.at)
 
 
@@ -137,7 +146,8 @@ class AutoRestorer:
         for copy in one.copies:
             target = self._backups.target("", copy.backup)
             found = await self._backups.snapshots(target, snapshot_label(view, copy), node_id)
-            if not found:
+            latest = latest_snapshot(view, copy.name, copy, found) if own_snapshots(view, copy, found) else None
+            if latest is None:
                 raise NotFound("backup.snapshot.unknown", f"{copy.name} has no snapshot in {target.name}")
-            async for _ in self._backups.restore(copy.name, found[0], target, node_id, SYSTEM):
+            async for _ in self._backups.restore(copy.name, latest, target, node_id, SYSTEM):
                 pass

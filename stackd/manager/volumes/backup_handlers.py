@@ -7,7 +7,9 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncIterator, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
+
+import msgspec
 
 from stackd.api.agent.volumes import BACKUP_FEATURE, OpenRepository
 from stackd.api.control import backups
@@ -17,12 +19,15 @@ from stackd.api.rpc.scope import Targets
 from stackd.api.views import rfc3339
 from stackd.backup.repository import Repository, check_repository
 from stackd.backup.snapshots import MANUAL_TAG, Snapshot, short_id
-from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordAction, ResumeBackups, SetBackupTarget
 from stackd.engine.admit.policy.effects import check_volume_change
+from stackd.engine.state.data_history import (
+    undecided_volumes,
+)
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
@@ -30,10 +35,12 @@ from stackd.engine.state.view import View
 from stackd.manager.auth.scope_check import check_targets
 from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import find_node, node_name
-from stackd.manager.volumes.backup_policy import paused_schedules, settings_of
+from stackd.manager.volumes.backup_policy import paused_schedules, settings_of, target_warnings
 from stackd.manager.volumes.backups import VolumeBackups, sealing_label, snapshot_label
 from stackd.manager.volumes.dumps import dump_of
+from stackd.manager.volumes.histories import latest_snapshot, own_snapshots
 from stackd.manager.volumes.moves import VolumeMover, check_move, volume_group
+from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.manager.volumes.views import backup_view
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
@@ -45,7 +52,10 @@ class BackupHandlers:
     request.
     """
 
-    def __init__(self, view: Callable[[], View], command: Execute, sealer: SecretSealer, backups: VolumeBackups) -> None:
+    def __init__(
+        self, view: Callable[[], View], command: Execute, sealer: SecretSealer, backups: VolumeBackups, surveyor: TargetSurveyor
+    ) -> None:
+        self._surveyor = surveyor
         self._get_view = view
         self._command = command
         self._sealer = sealer
@@ -82,7 +92,9 @@ class BackupHandlers:
             parts=request.repository.parts,
         )
         await self._command(SetBackupTarget(name=request.name, target=target, principal=caller.principal))
-        return _target_view(target)
+        with suppress(Unavailable):  # it is listed again before any new volume starts
+            await self._surveyor.survey(target)
+        return msgspec.structs.replace(_target_view(target), warnings=tuple(target_warnings(self._view, target.name)))
 
     async def _open(self, repository: Repository) -> None:
         """Check that a restic repository is usable by having one node open or initialize it. If it is a directory, which may be
@@ -134,6 +146,7 @@ class BackupHandlers:
         copy = self._copy(request.volume, request.node)
         settings = settings_of(self._view, copy)
         target = self._backups.target(request.to or (settings.to if settings is not None else ""), copy.backup)
+        await self._surveyor.before_backup(copy, target)
         before, stops = request.before, request.stops
         if settings is not None and not (before or stops) and task_using(self._view, copy) is not None:
             before, stops = settings.before, settings.stops
@@ -163,10 +176,12 @@ class BackupHandlers:
         capable = self._capable_nodes()
         copies = self._copies(request.volume, request.node)
         here = next((copy.node_id for copy in copies if copy.node_id in capable), capable[0])
-        known = next((copy.backup for copy in copies if copy.backup is not None), None)
-        target = self._backups.target(request.source, known)
+        target = self._source(request.source, request.volume, copies)
         label = snapshot_label(self._view, copies[0]) if copies else request.volume
         found = await self._backups.snapshots(target, label, here)
+        own = {one.id for copy in copies for one in own_snapshots(self._view, copy, found)}
+        if request.node and copies:
+            found = [one for one in found if one.id in own or one.label == label]
         return backups.Snapshots(
             items=tuple(
                 backups.SnapshotView(
@@ -176,6 +191,7 @@ class BackupHandlers:
                     at=rfc3339(one.at),
                     node=one.node,
                     exempt="restored" if one.id in target.restored else "manual" if MANUAL_TAG in one.tags else "",
+                    history="own" if one.id in own else f"{one.cluster[:6]}-{one.lineage[:6]}" if one.cluster else "unknown",
                 )
                 for one in found
             )
@@ -189,13 +205,14 @@ class BackupHandlers:
         copies = self._copies(request.volume, "")
         check_volume_change(self._view, caller.principal, caller.role, request.name or request.volume)
         node_id = self._destination(request, copies)
-        known = next((copy.backup for copy in copies if copy.backup is not None), None)
-        target = self._backups.target(request.source, known)
-        own = next((copy for copy in copies if copy.node_id == node_id), copies[0] if copies else None)
-        found = await self._backups.snapshots(
-            target, snapshot_label(self._view, own) if own is not None else request.volume, node_id
-        )
-        snapshot = next((one for one in found if one.id.startswith(short_id(request.snapshot))), None)
+        target = self._source(request.source, request.volume, copies)
+        own = min(copies, key=lambda copy: (copy.node_id != node_id, task_using(self._view, copy) is not None), default=None)
+        label = snapshot_label(self._view, own) if own is not None else request.volume
+        found = await self._backups.snapshots(target, label, node_id)
+        if request.snapshot:
+            snapshot = next((one for one in found if one.id.startswith(short_id(request.snapshot))), None)
+        else:
+            snapshot = latest_snapshot(self._view, request.volume, own if own and own.holders else None, found)
         if snapshot is None:
             what = f"{request.volume} has no snapshot {request.snapshot}".rstrip()
             raise NotFound(
@@ -242,6 +259,12 @@ class BackupHandlers:
             async for step in steps:
                 yield backups.MoveProgress(step=step)
         yield backups.MoveProgress(moved=backups.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
+
+    def _source(self, name: str, volume: str, copies: list[Volume]) -> BackupTarget:
+        """Return the target to read a volume's snapshots from: the named one, or that of its last backup or its schedule."""
+        known = next((copy.backup for copy in copies if copy.backup is not None), None)
+        scheduled = (one.target for one in undecided_volumes(self._view) if one.name == volume and known is None)
+        return self._backups.target(name or next(scheduled, ""), known)
 
     def _dump_in(self, snapshot: Snapshot, copy: Volume | None) -> str | None:
         """Return the path of the database dump that the pre-backup command wrote into a backup snapshot: "" if the path is

@@ -10,10 +10,25 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from stackd.api.agent.volumes import BACKUP_FEATURE
-from stackd.api.views import WarningView
+from stackd.api.views import WarningView, rfc3339
 from stackd.base.time import HOUR, MINUTE, Instant, after
+from stackd.engine.schedule.data_gate import (
+    choices_for_new_volume,
+)
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.backup_pauses import backup_pause
+from stackd.engine.state.data_history import (
+    ScheduledVolume,
+    awaited_backup,
+    data_history,
+    is_new,
+    lacks_first_backup,
+    survey_of,
+    target_name,
+)
+from stackd.engine.state.data_identity import (
+    ForeignBackup,
+)
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
@@ -114,12 +129,47 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
             what = f"to the target {settings.to}, which does not exist" if settings.to else _why_no_target(len(targets))
             hint = f"run `stackd backup target add {settings.to or 'NAME'} DIR`, or use a target from `stackd backup target ls`"
             yield WarningView(message=f"{service.name} is set to be backed up {what}", hint=hint)
+        yield from _new_volume_warnings(view, service, persistent_volumes(row.spec), target_name(view, settings))
         if missing := _without_restic(view, service):
             where = ", ".join(missing)
             yield WarningView(
                 message=f"{service.name} can't be backed up on {where}: restic is not installed",
                 hint=f"run `apt install restic` on {where}",
             )
+
+
+def _new_volume_warnings(view: View, service: Service, volumes: tuple[str, ...], target: str) -> Iterator[WarningView]:
+    survey = survey_of(view, target)
+    for name in volumes if survey is not None else ():
+        is_unchecked = all(lacks_first_backup(view, copy) for copy in view.copies_of(name) if copy.holders)
+        if foreign := awaited_backup(view, ScheduledVolume(name, service, target)):
+            yield _foreign_warning(view, foreign, target, f"{service.name} won't start before you choose its data")
+        elif survey is not None and survey.error and is_unchecked and name not in data_history(view).decided:
+            yield WarningView(
+                message=f"the new volume {name} starts empty, but {target} may have an earlier backup of it: {survey.error}",
+                hint=f"make {target} reachable; the volume isn't backed up until stackd has checked it",
+            )
+
+
+def target_warnings(view: View, target: str) -> Iterator[WarningView]:
+    """Yield a warning for each volume that has to wait because a target has another cluster's backup of it."""
+    survey = survey_of(view, target)
+    for foreign in survey.foreign if survey is not None else ():
+        name = foreign.volume
+        if is_new(view, name) and name not in data_history(view).decided:
+            yield _foreign_warning(view, foreign, target, "a new volume of that name with `backup` will wait")
+        elif backup_pause(view, name) is not None:
+            hint = (
+                f"run `stackd volume restore {name} --from {target}`, or keep the present data: `stackd backup resume {name}`"
+            )
+            yield _foreign_warning(view, foreign, target, "the volume's backups are paused", hint)
+
+
+def _foreign_warning(view: View, foreign: ForeignBackup, target: str, effect: str, hint: str = "") -> WarningView:
+    return WarningView(
+        message=f"{target} has another cluster's backup of {foreign.volume}, made at {rfc3339(foreign.at)}, so {effect}",
+        hint=hint or choices_for_new_volume(view, foreign.volume, target),
+    )
 
 
 def _why_no_target(number: int) -> str:

@@ -10,16 +10,25 @@ from functools import partial
 import msgspec
 
 from stackd.api.agent.volumes import EXEMPT_FEATURE, ExpireSnapshots, ListSnapshots
+from stackd.backup.histories import is_forked
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Clock, Instant
+from stackd.engine.admit.data_inputs import (
+    ReportFork,
+)
 from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, BackupTarget, NodeState
+from stackd.engine.state.volume_copies import (
+    copy_on,
+    find_dispute,
+)
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backup_policy import ScheduledBackup, due_at, pause_of, scheduled_backups
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
 from stackd.manager.volumes.histories import history_of
+from stackd.manager.volumes.surveys import TargetSurveyor
 
 log = logging.getLogger(__name__)
 
@@ -40,6 +49,7 @@ class VolumeBackupScheduler:
         self._writer = writer
         self._backups = backups
         self._clock = clock
+        self._surveyor = TargetSurveyor(writer, backups)
         self.controller = Controller("volume-backups", self._reconcile, (), POLL_INTERVAL_SECONDS)
         self._users: Counter[str] = Counter()
         self._pending_retention: defaultdict[str, dict[str, tuple[Volume, ExpireSnapshots]]] = defaultdict(dict)
@@ -60,7 +70,9 @@ class VolumeBackupScheduler:
         found = []
         for backup in scheduled_backups(view):
             status = view.node_statuses.get(backup.copy.node_id)
-            is_there = status is not None and status.state is NodeState.READY
+            is_there = (
+                status is not None and status.state is NodeState.READY and not find_dispute(view, backup.copy.name, status.id)
+            )
             if is_there and backup.copy.key not in self.controller.jobs and self._target_name(backup) not in self._pruning:
                 with self.controller.isolated(f"schedule the backup of volume {backup.copy.name}", backup.copy.name):
                     due = self._due_at(backup)
@@ -89,7 +101,7 @@ class VolumeBackupScheduler:
         target_name = self._target_name(backup)
         self._users[target_name] += 1
         try:
-            target = await self._backups.target_or_failure(backup.copy, target_name)
+            target = await self._checked_target(backup.copy, target_name)
             steps = self._backups.back_up(
                 backup.copy, target, SYSTEM, before=backup.settings.before, stops=backup.settings.stops
             )
@@ -105,6 +117,17 @@ class VolumeBackupScheduler:
             self._users[target_name] -= 1
         if not self._users[target_name]:
             await self._apply_retention(target_name)
+
+    async def _checked_target(self, copy: Volume, name: str) -> BackupTarget:
+        """Return the target of a scheduled backup. If it can't be used, record that as a failed backup and raise."""
+        try:
+            target = self._backups.target(name, copy.backup)
+            await self._surveyor.before_backup(copy, target)
+        except StackdError as error:
+            if error.code != "backup.history.foreign":  # the pause is already a problem
+                await self._backups.record_failure(copy, name, error, SYSTEM)
+            raise
+        return target
 
     def _retention_request(self, backup: ScheduledBackup) -> ExpireSnapshots:
         """Return the request that makes a node delete a volume's expired backup snapshots. Their disk space is reclaimed
@@ -129,8 +152,12 @@ class VolumeBackupScheduler:
     async def _expire(self, copy: Volume, target: BackupTarget, work: ExpireSnapshots) -> None:
         """Have a volume's node apply the retention policy to the snapshots of the volume's own history."""
         view, operations, repository = self._writer.view, self._backups.operations(copy.node_id), self._backups.unseal(target)
+        latest = copy_on(view, copy.name, copy.node_id).backup
         found = (await operations.result(repository, ListSnapshots(label=work.label))).snapshots
         own = history_of(view, copy).select(found)
+        if latest is not None and is_forked(own, latest.snapshot):
+            await self._writer.execute(ReportFork(name=copy.name, node_id=copy.node_id))
+            return
         status = view.node_statuses.get(copy.node_id)
         features = status.description.features if status is not None else ()
         if (target.restored and EXEMPT_FEATURE not in features) or (len(own) < len(found) and LEVEL_7_SPECS not in features):

@@ -20,15 +20,29 @@ from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import decoder
 from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, RestartVolumeUsers
+from stackd.engine.state.data_history import (
+    data_history,
+    is_new,
+)
+from stackd.engine.state.data_identity import (
+    Candidacy,
+)
 from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.values import SYSTEM, BackupTarget, Principal
+from stackd.engine.state.values import BackupTarget, Principal
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    copy_on,
+    describe_dispute,
+    find_dispute,
+    identity_of,
+    replaced_copies,
+)
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.dumps import dump_of
-from stackd.manager.volumes.histories import history_of
+from stackd.manager.volumes.histories import own_snapshots, snapshot_tags
 
 _read_repository = decoder(Repository)
 
@@ -110,17 +124,8 @@ class VolumeBackups:
             )
         return targets[0]
 
-    async def target_or_failure(self, copy: Volume, name: str) -> BackupTarget:
-        """Return the destination for a volume's scheduled backup. If none can be found, record that as a failed backup of the
-        volume and raise.
-        """
-        try:
-            return self.target(name, copy.backup)
-        except StackdError as error:
-            await self._note_failure(copy, name, error, SYSTEM)
-            raise
-
-    async def _note_failure(self, copy: Volume, target: str, error: StackdError, principal: Principal) -> None:
+    async def record_failure(self, copy: Volume, target: str, error: StackdError, principal: Principal) -> None:
+        """Store that a backup of a copy has failed."""
         failed = VolumeBackup(target=target, error=error.message)
         await self._command(ReportBackup(name=copy.name, node=copy.node_id, backup=failed, principal=principal))
 
@@ -143,16 +148,20 @@ class VolumeBackups:
 
         A `manual` snapshot is exempt from retention.
         """
+        copy = self._view.volumes.get(copy.key) or copy
+        check_undisputed(self._view, copy, "back up")
         tags = (*([MANUAL_TAG] if manual else ()), *([dump_tag(dump_of(self._view, copy, before))] if before else ()))
         known = copy.backup
-        is_same = known is not None and known.target == target.name
+        # A snapshot without changes relies on its parent, so that must be one which no other history can expire.
+        is_first = copy.identity is not None and copy.identity.generation > 1 and not copy.identity.backups
+        is_same = known and known.target == target.name and known.at > data_history(self._view).restored_at and not is_first
         operation = BackUp(
             volume=copy.name,
             label=snapshot_label(self._view, copy),
             parent=known.snapshot if known is not None and is_same else "",
             before=before,
             stops=stops,
-            tags=(*tags, *history_of(self._view, copy).tags),
+            tags=(*tags, *snapshot_tags(self._view, copy)),
         )
         try:
             made: BackupResult | None = None
@@ -165,7 +174,7 @@ class VolumeBackups:
                     made = report.made
             assert made is not None
         except StackdError as error:
-            await self._note_failure(copy, target.name, error, principal)
+            await self.record_failure(copy, target.name, error, principal)
             raise
         backup = VolumeBackup(
             target=target.name,
@@ -179,12 +188,11 @@ class VolumeBackups:
         yield kept.backup if kept is not None and kept.backup is not None else backup
 
     async def snapshots(self, target: BackupTarget, label: str, node_id: NodeId) -> list[Snapshot]:
-        """Return the restorable snapshots of the volume `label` in a backup repository, newest first. restic runs on the node
-        `node_id`.
+        """Return the restorable snapshots of the volume `label` and its other copies, or of all volumes for "", newest first.
+        restic runs on the node `node_id`.
         """
-        return restorable_snapshots(
-            (await self.operations(node_id).result(self.unseal(target), ListSnapshots(label=label))).snapshots
-        )
+        report = await self.operations(node_id).result(self.unseal(target), ListSnapshots(label=label, widely=True))
+        return restorable_snapshots(msgspec.structs.replace(one, label=one.label or label) for one in report.snapshots)
 
     async def restore(
         self, name: str, snapshot: Snapshot, target: BackupTarget, node_id: NodeId, principal: Principal, beside: str = ""
@@ -195,12 +203,22 @@ class VolumeBackups:
         Yields progress messages, and finally the name of the volume that keeps the previous data, or "" if there was none.
         """
         view = self._view
-        for copy in view.copies_of(name):
-            if not beside and copy.node_id != node_id and task_using(view, copy) is not None:
+        adopters = (identity_of(copy).lineage for copy in view.copies_of(name) if own_snapshots(view, copy, [snapshot]))
+        lineage = snapshot.lineage or next(adopters, "")
+        is_in_place = bool(beside or copy_on(view, name, node_id).holders)
+        for copy in () if is_in_place else replaced_copies(view, name, node_id, lineage):
+            if task_using(view, copy) is not None:
                 hint = "scale the service to 0 first, or restore on the node where the volume is in use"
                 raise Refused("volume.in_use", f"volume {name} is in use by a task on {copy.hostname}", hint=hint)
         backup = VolumeBackup(target=target.name, at=snapshot.at, snapshot=snapshot.id)
-        record = RecordRestore(name=beside or name, node=node_id, backup=backup, principal=principal)
+        record = RecordRestore(
+            name=beside or name,
+            node=node_id,
+            backup=backup,
+            principal=principal,
+            lineage=lineage,
+            generation=snapshot.generation,
+        )
         kept = ""
         reports = self.run_restore(record, target, replaces=not beside)
         async with aclosing(reports):
@@ -272,8 +290,8 @@ class VolumeBackups:
 
     async def _move_affinity(self, name: str, node_id: NodeId, principal: Principal) -> None:
         """Make the scheduler place the tasks that use a restored volume on the node that now has the data."""
-        copies = self._view.copies_of(name)
-        if any(copy.holders and copy.node_id == node_id for copy in copies):
+        copy = copy_on(self._view, name, node_id)
+        if copy.holders or (copy.candidacy is Candidacy.RESTORED and is_new(self._view, name)):
             return
         try:
             await self._command(ReleaseVolume(name=name, principal=principal, to=node_id))
@@ -284,6 +302,13 @@ class VolumeBackups:
     async def _stop_users(self, report: VolumeReport, name: str, node_id: NodeId, why: str, principal: Principal) -> None:
         if report.stops:
             await self._command(RestartVolumeUsers(name=name, node=node_id, reason=why, principal=principal))
+
+
+def check_undisputed(view: View, copy: Volume, action: str) -> None:
+    """Raise Refused if a user must first choose which of a volume's copies holds its data."""
+    if copy.holders and (disputed := find_dispute(view, copy.name, copy.node_id)) is not None:
+        hint = "run `stackd status` for the commands that choose the data to keep"
+        raise Refused("volume.disputed", f"cannot {action} {copy.name}: {describe_dispute(disputed)}", hint=hint)
 
 
 def unused_name(view: View, name: str) -> str:

@@ -1,19 +1,117 @@
-"""Finds the history in a backup target that a volume or the cluster state belongs to. No I/O."""
+"""Relates the snapshots in a backup target to this cluster: which are a volume's own, and which is its latest. No I/O."""
 
 from __future__ import annotations
 
-from stackd.backup.histories import History, UntaggedSpan
+from collections import defaultdict
+from collections.abc import Sequence
+
+from stackd.api.views import rfc3339
+from stackd.backup.histories import History, UntaggedSpan, newest_of_each_history
+from stackd.backup.snapshots import GENERATION_TAG_PREFIX, NUMBER_TAG_PREFIX, Snapshot, restorable_snapshots
+from stackd.base.errors import Refused
+from stackd.engine.state.data_history import (
+    data_history,
+    undecided_volumes,
+)
+from stackd.engine.state.data_identity import (
+    ForeignBackup,
+)
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    identity_of,
+    new_lineage,
+)
+
+FOREIGN_MAX = 1000
+"""Maximum number of other clusters' volumes that are recorded per target. Those that this cluster needs come first."""
+
+
+def cluster_ids(view: View) -> tuple[str, ...]:
+    """Return the ID that tags this cluster's snapshots, followed by those of the clusters that it was restored from."""
+    assert view.cluster is not None
+    return (*reversed(view.cluster.data_history.restores), view.cluster.id)
 
 
 def state_history(view: View) -> History:
     """Return the history of the backups of the cluster state."""
-    assert view.cluster is not None
-    return History(view.cluster.id)
+    return History(cluster_ids(view)[0])
 
 
 def history_of(view: View, copy: Volume) -> History:
     """Return the history that the backups of one copy of a volume continue."""
+    return _histories(view, copy)[0]
+
+
+def _histories(view: View, copy: Volume) -> list[History]:
+    """Return a copy's history in this cluster, and in each that it was restored from."""
+    *restored, original = cluster_ids(view)
+    lineage = identity_of(copy).lineage
+    span = UntaggedSpan(copy.hostname, copy.since, data_history(view).tagged_since or view.now)
+    is_first_lineage = lineage == new_lineage(copy, copy.since)
+    return [*(History(one, lineage) for one in restored), History(original, lineage, span if is_first_lineage else None)]
+
+
+def snapshot_tags(view: View, copy: Volume, *, is_counted: bool = True) -> tuple[str, ...]:
+    """Return the tags that give a new snapshot the identity of a copy. The snapshot of a move isn't counted as a backup."""
+    identity = identity_of(copy)
+    number = [f"{NUMBER_TAG_PREFIX}{identity.backups + 1}"] if is_counted and copy.identity is not None else []
+    return (*history_of(view, copy).tags, f"{GENERATION_TAG_PREFIX}{identity.generation}", *number)
+
+
+def own_snapshots(view: View, copy: Volume, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
+    """Return the snapshots that hold earlier states of a copy's data, the latest first. `snapshots` are sorted newest first."""
+    present, *earlier = (history.select(snapshots) for history in _histories(view, copy))
+    recorded = [one for one in snapshots if copy.backup is not None and one.id == copy.backup.snapshot]
+    return list(dict.fromkeys((*present, *(one for history in earlier for one in history), *recorded)))
+
+
+def latest_snapshot(view: View, name: str, copy: Volume | None, snapshots: Sequence[Snapshot]) -> Snapshot | None:
+    """Return the snapshot that a restore uses by default, or None if there is none. `snapshots` are sorted newest first.
+
+    That is the latest of the copy's own. A volume without any gets this cluster's latest, as after a release, or else that of
+    the only other history. Raises Refused if that would be a guess.
+    """
+    present, *earlier = cluster_ids(view)
+    if copy is not None and (own := own_snapshots(view, copy, snapshots)):
+        latest = own[0]
+        later = [one for one in snapshots if one.at > latest.at and one.label == latest.label and one not in own]
+        # The volume may have been started again after the cluster backup.
+        choices = [latest, *(one for one in later if latest.cluster != present and one.cluster in earlier)][:2]
+    elif ours := [one for one in snapshots if _is_ours(view, one)]:
+        choices = list({one.label: one for one in reversed(ours)}.values())
+    else:
+        choices = newest_of_each_history([one for one in snapshots if one.cluster in earlier] or snapshots)
+    if len(choices) > 1:
+        listed = "; ".join(f"{one.id}, made on {one.node} at {rfc3339(one.at)}" for one in choices)
+        raise Refused(
+            "backup.snapshot.ambiguous",
+            f"the snapshots of {name} belong to several histories, whose latest are {listed}",
+            hint=f"choose one with --snapshot; `stackd volume snapshots {name}` lists all",
+        )
+    return next(iter(choices), None)
+
+
+def _is_ours(view: View, snapshot: Snapshot) -> bool:
+    """Return True if this cluster made a snapshot, and has not been restored since."""
+    if snapshot.cluster:
+        return snapshot.cluster == cluster_ids(view)[0]
     assert view.cluster is not None
-    return History(view.cluster.id, UntaggedSpan(copy.hostname, copy.since, view.now))
+    history = data_history(view)
+    is_in_time = view.cluster.created_at <= snapshot.at <= (history.tagged_since or view.now) and not history.restores
+    return is_in_time and any(one.description.hostname == snapshot.node for one in view.node_statuses.values())
+
+
+def foreign_backups(view: View, snapshots: Sequence[Snapshot]) -> tuple[ForeignBackup, ...]:
+    """Return the volumes of which a target has other clusters' snapshots, except those whose data is in use here."""
+    by_volume: defaultdict[str, list[Snapshot]] = defaultdict(list)
+    for one in restorable_snapshots(snapshots):
+        if not _is_ours(view, one):
+            by_volume[one.volume].append(one)
+    in_use = {(copy.name, identity_of(copy).lineage) for copy in view.volumes.values() if copy.holders}
+    needed = {one.name for one in undecided_volumes(view)}
+    return tuple(
+        ForeignBackup(volume=name, at=found[0].at, copies=len({one.label for one in found} - {name}) or 1)
+        for name, found in sorted(by_volume.items(), key=lambda item: (item[0] not in needed, item[0]))
+        if not any((name, one.lineage) in in_use for one in found)
+    )[:FOREIGN_MAX]

@@ -20,11 +20,15 @@ from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import Availability, BackupTarget, Principal
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    copy_on,
+    identity_of,
+)
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
-from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
-from stackd.manager.volumes.histories import history_of
+from stackd.manager.volumes.backups import VolumeBackups, check_undisputed, snapshot_label
+from stackd.manager.volumes.histories import snapshot_tags
 
 
 def volume_group(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
@@ -51,6 +55,8 @@ def check_move(view: View, copies: list[Volume], services: list[Service], to: No
     """Check that volumes can be moved to the node `to`. Raises Refused if their services cannot run there, or if that node
     already has one of the volumes in use.
     """
+    for one in copies:
+        check_undisputed(view, one, "move")
     copy = copies[0]
     where, node = node_name(view, to), view.nodes.get(to)
     taken = [one.name for one in copies if (other := view.volumes.get(f"{one.name}@{to}")) is not None and other.holders]
@@ -100,7 +106,7 @@ class VolumeMover:
             for copy in copies:
                 known = view.volumes.get(copy.key) or copy
                 parent = known.backup.snapshot if known.backup is not None and known.backup.target == target.name else ""
-                tags = history_of(view, copy).tags
+                tags = snapshot_tags(view, copy, is_counted=False)
                 operation = BackUp(volume=copy.name, label=snapshot_label(view, copy), parent=parent, leaves=True, tags=tags)
                 sessions.append(self._backups.operations(source))
                 reports = sessions[-1].run(self._backups.unseal(target), operation)
@@ -115,7 +121,7 @@ class VolumeMover:
                         made[copy.name] = report.made
             for name, backup in made.items():
                 yield f"{name}: restoring on {node_name(view, to)}"
-                await self._restore(view, name, backup, target, to, principal)
+                await self._restore(view, copy_on(view, name, source), backup, target, to, principal)
             current = self._backups.operations(source)
             if any(one is not current for one in sessions):  # the node reconnected, and the services may have resumed there
                 raise Unavailable("manager.volume.lost", f"the connection to {node_name(view, source)} was lost")
@@ -123,13 +129,15 @@ class VolumeMover:
             await self._command(MoveVolumes(names=names, node=source, to=to, principal=principal))
 
     async def _restore(
-        self, view: View, name: str, made: BackupResult, target: BackupTarget, to: NodeId, principal: Principal
+        self, view: View, copy: Volume, made: BackupResult, target: BackupTarget, to: NodeId, principal: Principal
     ) -> None:
         """Restore the final backup of a volume that is being moved on its new node. If that node has an outdated volume of the
         same name, its data is kept under another name.
         """
         backup = VolumeBackup(target=target.name, at=view.now, snapshot=made.snapshot, size_bytes=made.size_bytes)
-        record = RecordRestore(name=name, node=to, backup=backup, principal=principal, is_move=True)
+        record = RecordRestore(
+            name=copy.name, lineage=identity_of(copy).lineage, node=to, backup=backup, principal=principal, is_move=True
+        )
         async for _ in self._backups.run_restore(record, target, replaces=True):
             pass
 

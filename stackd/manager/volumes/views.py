@@ -7,6 +7,10 @@ from stackd.base.time import SECOND
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    is_disputed,
+    is_gone,
+)
 
 
 def volume_view(view: View, copy: Volume) -> VolumeView:
@@ -17,11 +21,21 @@ def volume_view(view: View, copy: Volume) -> VolumeView:
         node=copy.hostname or copy.node_id,
         node_id=copy.node_id,
         node_state=status.state if status is not None else "removed",
-        state="removing" if copy.removing else "current" if users else "orphaned" if copy.holders else "stale",
+        state=_state(copy, is_used=bool(users)),
         used_by=tuple(f"{one.service}.{one.slot}" if one.slot else one.service for one in users),
         since=rfc3339(copy.since),
         backup=backup_view(copy, copy.backup) if copy.backup is not None else None,
     )
+
+
+def _state(copy: Volume, *, is_used: bool) -> str:
+    if copy.removing:
+        return "removing"
+    if is_gone(copy):
+        return "missing"
+    if is_disputed(copy):
+        return "disputed"
+    return "current" if is_used else "orphaned" if copy.holders else str(copy.candidacy or "stale")
 
 
 def _mounts(view: View, name: str, volume: str) -> bool:

@@ -18,6 +18,7 @@ from typing import Any
 
 import pytest
 
+from stackd.agent.tasks.volume_inventory import VolumeInventory
 from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.api.agent.volumes import BackUp, Restore
@@ -49,6 +50,7 @@ class FakeNode:
             assignment=SimpleNamespace(desired=TaskState.RUNNING, id=TaskId("t1")),
         )
         self._workers = [worker]
+        self.inventory = VolumeInventory(self, MemoryTaskStates(), bool)
         self.keeper = VolumeBackupRunner(self, self, PausedTasks(MemoryTaskStates(), lambda _: worker), lambda: "east")  # type: ignore[arg-type]
 
     # Executor interface.

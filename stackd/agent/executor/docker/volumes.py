@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import os
+from collections.abc import Collection
 from pathlib import Path
+from typing import Any
 
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.errors import translate_errors
+from stackd.agent.executor.volume_marks import has_mark, inspect_folder, write_mark
 from stackd.base.errors import TaskFault
+from stackd.engine.state.data_identity import (
+    DataIdentity,
+    DiskState,
+    FoundCopy,
+)
 
 
 class DockerVolumes:
@@ -32,3 +41,32 @@ class DockerVolumes:
         if volume["Driver"] != "local" or volume.get("Options") or not folder.is_dir():
             raise TaskFault("agent.docker.volume_elsewhere", f"cannot access the files of volume {name} on this host")
         return folder
+
+    async def find_volumes(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
+        with translate_errors("agent.docker.volume"):
+            volumes = await asyncio.wrap_future(self._engine.local_volumes()) if with_marked else []
+            listed = {one["Name"] for one in volumes}
+            for name in [name for name in names if name not in listed]:
+                volumes += filter(None, [await asyncio.wrap_future(self._engine.volume(name, make=False))])
+        return await asyncio.to_thread(_inspect_all, names, {one["Name"]: one for one in volumes})
+
+    async def mark_volume(self, name: str, mark: DataIdentity) -> None:
+        if (folder := await self.volume_folder(name)) is None:
+            raise TaskFault("agent.docker.volume", f"volume {name} no longer exists")
+        await asyncio.to_thread(write_mark, folder, mark)
+
+
+def _inspect_all(names: Collection[str], volumes: dict[str, dict[str, Any]]) -> list[FoundCopy]:
+    marked = (name for name, one in volumes.items() if one["Driver"] == "local" and has_mark(Path(one["Mountpoint"])))
+    return [_inspect(name, volumes.get(name)) for name in sorted({*names, *marked})]
+
+
+def _inspect(name: str, volume: dict[str, Any] | None) -> FoundCopy:
+    if volume is None:
+        return FoundCopy(name=name, state=DiskState.ABSENT)
+    if volume["Driver"] != "local" or volume.get("Options"):
+        return FoundCopy(name=name, state=DiskState.EXTERNAL)
+    folder = Path(volume["Mountpoint"])
+    if not os.access(folder.parent.parent, os.R_OK | os.X_OK):  # the engine is remote, or the daemon isn't root
+        return FoundCopy(name=name, state=DiskState.OPAQUE)
+    return inspect_folder(name, folder)

@@ -10,6 +10,7 @@ import asyncio
 import hashlib
 import logging
 import os
+from collections.abc import Collection
 from pathlib import Path
 
 from stackd.agent.executor.base import Controller, TaskContext
@@ -18,8 +19,14 @@ from stackd.agent.executor.process.cgroups import CGROUP_ROOT, CgroupDriver, det
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.orphans import stop_orphans
+from stackd.agent.executor.process.plan.build import volume_data
 from stackd.agent.executor.process.plan.rootless import image_support_error, may_isolate
+from stackd.agent.executor.volume_marks import has_mark, inspect_folder, write_mark
 from stackd.base.ids import TaskId
+from stackd.engine.state.data_identity import (
+    DataIdentity,
+    FoundCopy,
+)
 from stackd.engine.state.values import NodeCondition, NodeDescription
 from stackd.net.ports.backend import detect_port_backend
 
@@ -104,6 +111,17 @@ class ProcessVolumes:
 
     async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
         return await asyncio.to_thread(self._host.volume_folder, name, make=make)
+
+    async def find_volumes(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
+        def inspect() -> list[FoundCopy]:
+            folders = self._host.volumes.glob("[!.]*/_data") if with_marked else ()
+            marked = (folder.parent.name for folder in folders if has_mark(folder))
+            return [inspect_folder(name, self._host.volumes / name / "_data") for name in sorted({*names, *marked})]
+
+        return await asyncio.to_thread(inspect)
+
+    async def mark_volume(self, name: str, mark: DataIdentity) -> None:
+        await asyncio.to_thread(write_mark, volume_data(self._host.volumes, name), mark)
 
 
 def detect_port_mode() -> tuple[str, str]:

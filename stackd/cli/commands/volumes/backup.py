@@ -23,7 +23,7 @@ from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
-from stackd.cli.render.formats import document, table
+from stackd.cli.render.formats import document, table, warning_lines
 from stackd.cli.render.humanize import ago
 from stackd.cli.render.lists import print_list
 
@@ -114,6 +114,8 @@ def add(
         click.echo(document("BackupTarget", one))
     else:
         click.echo(f"{one.name}: {one.location} ({', '.join(one.credentials)})")
+        for line in warning_lines(one.warnings):
+            click.echo(line, err=True)
 
 
 def _read_credentials(invocation: Invocation, location: str, credentials: str | None) -> dict[str, str]:

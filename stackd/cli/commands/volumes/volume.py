@@ -203,8 +203,8 @@ def snapshots(invocation: Invocation, name: str, source: str, node: str) -> None
     """List the snapshots of a volume, newest first."""
     with invocation.daemon() as daemon:
         found = daemon.call(SNAPSHOTS, SnapshotsRequest(volume=name, source=source, node=node)).items
-    rows = [(one.id, ago(one.at, invocation.now()), one.node, one.target, one.exempt) for one in found]
-    headers = ("SNAPSHOT", "MADE", "NODE", "TARGET", "ALWAYS KEPT")
+    rows = [(one.id, ago(one.at, invocation.now()), one.node, one.target, one.history, one.exempt) for one in found]
+    headers = ("SNAPSHOT", "MADE", "NODE", "TARGET", "HISTORY", "ALWAYS KEPT")
     print_list(invocation, "SnapshotList", found, lambda wide: table(headers, rows), (one.id for one in found))
 
 

@@ -21,6 +21,15 @@ from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.backup_pauses import backup_pause, end_pause, pause_backups
+from stackd.engine.state.data_history import (
+    data_history,
+    is_new,
+    record_decision,
+    update_data_history,
+)
+from stackd.engine.state.data_identity import (
+    Candidacy,
+)
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
@@ -28,6 +37,13 @@ from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import PauseReason
+from stackd.engine.state.volume_copies import (
+    as_next_generation,
+    copy_on,
+    identity_of,
+    lineage_on_disk,
+    new_lineage,
+)
 
 TARGETS_MAX = 64
 """Maximum number of backup targets. They are stored in the cluster record, which is always rewritten as a whole."""
@@ -38,7 +54,7 @@ restored first loses its exemption.
 """
 
 
-def set_backup_target(draft: Draft, given: SetBackupTarget) -> Applied:
+def set_backup_target(draft: Draft, dirty: Dirty, given: SetBackupTarget) -> Applied:
     """Add, replace or remove the backup target with the given name."""
     cluster = draft.cluster
     if cluster is None:
@@ -52,6 +68,8 @@ def set_backup_target(draft: Draft, given: SetBackupTarget) -> Applied:
     restored = next((one.restored for one in cluster.backup_targets if one.name == given.name), ())
     added = () if given.target is None else (msgspec.structs.replace(given.target, restored=restored),)
     draft.put(msgspec.structs.replace(cluster, backup_targets=(*others, *added)))
+    update_data_history(draft, surveys=tuple(one for one in data_history(draft).surveys if one.target != given.name))
+    dirty.capacity_changed = True  # a new volume may have waited for this target
     text = f"backup target set to {added[0].location}" if added else "backup target removed"
     draft.event("backup.target", given.name, text, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
@@ -77,13 +95,16 @@ def report_backup(draft: Draft, given: ReportBackup) -> Applied:
         backup = msgspec.structs.replace(last, failed_at=draft.now, error=backup.error)
         draft.event(f"{kind}.backup_failed", subject, backup.error, principal=given.principal)
     if isinstance(copy, Volume):
-        draft.put(msgspec.structs.replace(copy, backup=backup))
+        identity = copy.identity
+        if identity is not None and given.backup.snapshot:
+            identity = msgspec.structs.replace(identity, backups=identity.backups + 1)
+        draft.put(msgspec.structs.replace(copy, backup=backup, identity=identity))
     else:
         draft.put(msgspec.structs.replace(copy, last_backup=backup))
     return Applied(changed=True, version=draft.next_version)
 
 
-def record_restore(draft: Draft, given: RecordRestore) -> Applied:
+def record_restore(draft: Draft, dirty: Dirty, given: RecordRestore) -> Applied:
     """Record the progress of restoring a volume from a backup: add the volumes that the restore creates on the node to the
     cluster state, and delete those that the restore has removed again.
     """
@@ -101,14 +122,34 @@ def record_restore(draft: Draft, given: RecordRestore) -> Applied:
         draft.event("volume.restoring", given.name, f"restoring snapshot {given.backup.snapshot} on {hostname}")
     if given.stage != "done":
         return Applied(changed=True, version=draft.next_version)
-    for name, backup in ((given.name, given.backup), (given.kept, None)):
-        if name:
-            copy = draft.volumes.get(f"{name}@{given.node}") or Volume(name=name, node_id=given.node, hostname=hostname)
-            draft.put(msgspec.structs.replace(copy, since=copy.since or draft.now, backup=backup, removing=False))
+    _record_restored_data(draft, given)
+    dirty.capacity_changed = True
     before = f"; the previous data is in {given.kept}" if given.kept else ""
     text = f"restored from snapshot {given.backup.snapshot} on {hostname}{before}"
     draft.event("volume.restored", given.name, text, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _record_restored_data(draft: Draft, given: RecordRestore) -> None:
+    """Give a restored copy the lineage of its snapshot, and the volume that keeps the previous content the previous lineage."""
+    copy = copy_on(draft, given.name, given.node)
+    if given.kept:
+        kept = as_next_generation(draft, copy_on(draft, given.kept, given.node), lineage_on_disk(copy, draft.now))
+        draft.put(msgspec.structs.replace(kept, since=kept.since or draft.now, backup=None, removing=False, found=None))
+    lineage = given.lineage or new_lineage(copy, draft.now)
+    for other in () if given.is_move else draft.copies_of(given.name):
+        if other.candidacy is Candidacy.DISPUTED or identity_of(other).lineage == lineage:
+            draft.put(msgspec.structs.replace(other, candidacy=None))
+    draft.put(
+        msgspec.structs.replace(
+            as_next_generation(draft, copy, lineage, given.generation),
+            since=copy.since or draft.now,
+            backup=given.backup,
+            removing=False,
+            found=None,
+            candidacy=None if copy.holders or given.is_move else Candidacy.RESTORED,
+        )
+    )
 
 
 def _protect_restore(draft: Draft, given: RecordRestore) -> None:
@@ -138,6 +179,8 @@ def resume_backups(draft: Draft, given: ResumeBackups) -> Applied:
         if not draft.copies_of(given.name):
             raise Refusal("volume.unknown", f'no volume named "{given.name}"', "run `stackd volume ls` to list the volumes")
         return Applied(changed=False)
+    if not is_new(draft, given.name):
+        record_decision(draft, given.name)
     end_pause(draft, given.name)
     draft.event("volume.backups_resumed", given.name, "scheduled backups resumed", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
@@ -157,7 +200,7 @@ def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
                 f"the data of volume {name} is not on the node that it was to be moved from",
                 "run `stackd volume ls` to see which node has it",
             )
-        target_copy = draft.volumes.get(f"{name}@{given.to}") or Volume(name=name, node_id=given.to, hostname=hostname)
+        target_copy = as_next_generation(draft, copy_on(draft, name, given.to), identity_of(copy).lineage)
         since = target_copy.since or draft.now
         draft.put(msgspec.structs.replace(target_copy, holders=copy.holders, since=since, backup=copy.backup))
         draft.put(msgspec.structs.replace(copy, holders=()))

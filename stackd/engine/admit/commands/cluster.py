@@ -15,6 +15,12 @@ from stackd.engine.admit.inputs import AddFileKey, Applied, RaiseLevel, UpdateCl
 from stackd.engine.admit.policy.host_policy import update_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.volumes import track_existing_volumes
+from stackd.engine.state.data_history import (
+    update_data_history,
+)
+from stackd.engine.state.data_identity import (
+    DATA_IDENTITY_LEVEL,
+)
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist
@@ -173,6 +179,8 @@ def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
     draft.level = given.level
     if present.feature_level < Volume.needs_level <= given.level:
         track_existing_volumes(draft)
+    if present.feature_level < DATA_IDENTITY_LEVEL <= given.level:
+        update_data_history(draft, tagged_since=draft.now)
     dirty.mark_all(draft)
     return Applied(changed=True, version=draft.next_version)
 

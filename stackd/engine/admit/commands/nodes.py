@@ -44,6 +44,7 @@ def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
         is_unhealthy=given.trouble is not None,
         trouble=given.trouble.reason if given.trouble is not None and _should_evacuate(draft, before, given) else "",
         next_key=before.next_key if before is not None else "",
+        duplicates=before.duplicates if before is not None else (),
     )
     return _put_status(draft, dirty, before, status)
 

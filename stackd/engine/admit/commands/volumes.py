@@ -10,70 +10,123 @@ import msgspec
 
 from stackd.engine.admit.inputs import Applied, ReleaseVolume, RemoveVolume, ReportVolumes
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.schedule.data_gate import (
+    unreported_nodes,
+)
 from stackd.engine.slots.slots import is_lost
 from stackd.engine.slots.volumes import release_copy
-from stackd.engine.state.backup_pauses import pause_after_release
+from stackd.engine.state.backup_pauses import pause_after_release, pause_backups
+from stackd.engine.state.data_history import (
+    awaited_backup,
+    data_history,
+    foreign_backup,
+    record_decision,
+    undecided_volumes,
+)
+from stackd.engine.state.data_identity import (
+    Candidacy,
+)
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import VolumeLocation
+from stackd.engine.state.values import PauseReason, VolumeLocation
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    as_next_generation,
+    copy_on,
+    find_dispute,
+    is_gone,
+    is_stale,
+    lineage_on_disk,
+    replaced_copies,
+)
 
 
 def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
     """Unpin replicas from the node that has their volume, so that they start without the data or with the copy on the node
     `to`.
     """
-    copies = [copy for copy in _copies(draft, given.name, or_none=bool(given.to)) if copy.node_id != given.to]
-    for copy in copies:
-        _check_idle(draft, copy)
-        if copy.holders:
-            pause_after_release(draft, copy)
-        release_copy(draft, copy, *copy.holders)
     if given.to:
         message = f"the copy on {_pin_to_node(draft, given)} is used from now on"
-    elif any(copy.holders for copy in copies):
+    elif _waits_for_decision(draft, given.name):
+        pause_backups(draft, given.name, PauseReason.RELEASED)
+        message = "the new volume may start empty"
+    elif copies := [copy for copy in _copies(draft, given.name) if not is_stale(copy)]:
+        _give_up(draft, copies)
         message = "volume released; its tasks may start without the data"
     else:
         return Applied(changed=False)
+    record_decision(draft, given.name)
     draft.event("volume.released", given.name, message, principal=given.principal)
     dirty.mark_all(draft)
     return Applied(changed=True, version=draft.next_version)
 
 
+def _waits_for_decision(view: View, name: str) -> bool:
+    """Return True if a new volume can't start because its data may be in another cluster's backup, or on a silent node."""
+    if any(one.name == name and awaited_backup(view, one) for one in undecided_volumes(view)):
+        return True
+    is_foreign = any(foreign_backup(view, name, survey.target) for survey in data_history(view).surveys)
+    return all(map(is_stale, view.copies_of(name))) and (is_foreign or bool(unreported_nodes(view, name)))
+
+
+def _give_up(draft: Draft, copies: list[Volume]) -> None:
+    """Make copies stale. Raises Refusal if a task uses one."""
+    for copy in copies:
+        _check_idle(draft, copy)
+        if copy.holders:
+            pause_after_release(draft, copy)
+        release_copy(draft, msgspec.structs.replace(copy, candidacy=None), *copy.holders)
+
+
 def _pin_to_node(draft: Draft, given: ReleaseVolume) -> str:
-    """Pin every replica that uses the volume to the node `given.to`, and return that node's name."""
+    """Pin the replicas that use the volume to the node `given.to`, and return that node's name.
+
+    If replicas have separate copies, and the chosen one stands in for one of them, the other replicas keep theirs.
+    """
     if given.to not in draft.nodes:
         raise Refusal(
             "node.unknown", f"node {given.to} is not a member of this cluster", "run `stackd node ls` to list the nodes"
         )
-    users = tuple(
+    copy = copy_on(draft, given.name, given.to)
+    if copy.removing:
+        raise Refusal(
+            "volume.in_use",
+            f"volume {given.name} on {copy.hostname} is being deleted",
+            "start without the data, or restore a backup",
+        )
+    copy = msgspec.structs.replace(copy, since=copy.since or draft.now)
+    lineage = lineage_on_disk(copy, draft.now)
+    is_confirmation = bool(copy.holders) and find_dispute(draft, copy.name, copy.node_id) is not None
+    replaced = [] if is_confirmation else replaced_copies(draft, copy.name, copy.node_id, lineage)
+    others = [one for one in draft.copies_of(copy.name) if one.node_id != copy.node_id]
+    holders = (*copy.holders, *(holder for one in replaced for holder in one.holders if holder not in copy.holders))
+    if all(one in replaced for one in others if one.holders):
+        holders = _replicas_using(draft, copy.name) or holders
+    if not holders:
+        raise Refusal(
+            "volume.unused", f"no service uses the volume {given.name}", "deploy the stack that needs the volume first"
+        )
+    _give_up(draft, [*replaced, *(one for one in others if one.candidacy is Candidacy.DISPUTED)])
+    if is_confirmation:
+        pause_after_release(draft, copy)
+    draft.put(msgspec.structs.replace(as_next_generation(draft, copy, lineage), holders=tuple(dict.fromkeys(holders))))
+    return copy.hostname or given.to
+
+
+def _replicas_using(view: View, name: str) -> tuple[Holder, ...]:
+    return tuple(
         Holder(service=service.name, slot=slot)
-        for service in sorted(draft.services.values(), key=lambda service: service.name)
-        if (row := draft.specs.get(service.spec)) is not None
-        and given.name in persistent_volumes(row.spec)
+        for service in sorted(view.services.values(), key=lambda service: service.name)
+        if (row := view.specs.get(service.spec)) is not None
+        and name in persistent_volumes(row.spec)
         and service.settings.mode not in GLOBAL_MODES
         and service.one_off is None
         for slot in range(1, service.settings.replicas + 1)
     )
-    if not users:
-        raise Refusal(
-            "volume.unused", f"no service uses the volume {given.name}", "deploy the stack that needs the volume first"
-        )
-    status = draft.node_statuses.get(given.to)
-    hostname = status.description.hostname if status is not None else ""
-    copy = draft.volumes.get(f"{given.name}@{given.to}") or Volume(name=given.name, node_id=given.to, hostname=hostname)
-    if copy.removing:
-        raise Refusal(
-            "volume.in_use",
-            f"volume {given.name} on {hostname} is being deleted",
-            "start without the data, or restore a backup",
-        )
-    draft.put(msgspec.structs.replace(copy, holders=users, since=copy.since or draft.now))
-    return hostname or given.to
 
 
 def record_volume_locations(draft: Draft, locations: Iterable[VolumeLocation]) -> None:
@@ -84,16 +137,14 @@ def record_volume_locations(draft: Draft, locations: Iterable[VolumeLocation]) -
         holder, copies = Holder(service=location.service, slot=location.slot), draft.copies_of(location.volume)
         if location.node_id not in draft.nodes or any(holder in copy.holders or copy.removing for copy in copies):
             continue
-        status = draft.node_statuses.get(location.node_id)
-        hostname = status.description.hostname if status is not None else ""
-        copy = draft.volumes.get(f"{location.volume}@{location.node_id}") or Volume(
-            name=location.volume, node_id=location.node_id, hostname=hostname
-        )
+        copy = copy_on(draft, location.volume, location.node_id)
+        if copy.since and not copy.holders:
+            copy = as_next_generation(draft, copy, lineage_on_disk(copy, draft.now))
         draft.put(msgspec.structs.replace(copy, holders=(*copy.holders, holder), since=copy.since or draft.now))
 
 
-def remove_volume(draft: Draft, given: RemoveVolume) -> Applied:
-    """Mark an unused copy of a volume for deletion by its node. If the node was removed, only delete the record."""
+def remove_volume(draft: Draft, dirty: Dirty, given: RemoveVolume) -> Applied:
+    """Mark an unused or missing copy of a volume for deletion by its node. If the node was removed, only delete the record."""
     copy = next((copy for copy in _copies(draft, given.name) if copy.node_id == given.node), None)
     if copy is None:
         raise Refusal(
@@ -105,14 +156,21 @@ def remove_volume(draft: Draft, given: RemoveVolume) -> Applied:
         raise Refusal(
             "volume.template", f"{copy.name} is a template for several volumes, whose names only the node knows", hint
         )
-    if copy.holders:
+    if copy.candidacy is Candidacy.DISPUTED and copy.found is not None and copy.found.is_in_use and copy.node_id in draft.nodes:
+        hint = f"choose another copy first: `stackd volume release {given.name} --to NODE`"
+        raise Refusal("volume.in_use", f"volume {copy.name} is in use by a task on {copy.hostname}", hint)
+    if copy.holders and is_gone(copy):
+        pause_after_release(draft, copy)
+    elif copy.holders:
         users = ", ".join(f"{one.service}.{one.slot}" for one in copy.holders)
         hint = f"run `stackd volume release {given.name}` first"
         raise Refusal("volume.needed", f"volume {given.name} on {copy.hostname} holds the data of {users}", hint)
     if copy.node_id in draft.nodes:
-        draft.put(msgspec.structs.replace(copy, removing=True))
+        draft.put(msgspec.structs.replace(copy, removing=True, holders=(), candidacy=None))
     else:
         draft.delete(Volume, copy.key)
+    record_decision(draft, given.name)
+    dirty.capacity_changed = True
     draft.event("volume.removed", given.name, f"volume deleted on {copy.hostname}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
@@ -126,9 +184,9 @@ def report_volumes(draft: Draft, dirty: Dirty, given: ReportVolumes) -> Applied:
     return Applied(changed=bool(gone))
 
 
-def _copies(view: View, name: str, *, or_none: bool = False) -> list[Volume]:
+def _copies(view: View, name: str) -> list[Volume]:
     copies = sorted(view.copies_of(name), key=lambda copy: copy.key)
-    if not (copies or or_none):
+    if not copies:
         raise Refusal("volume.unknown", f'no volume named "{name}"', "run `stackd volume ls` to list the volumes")
     return copies
 

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.api.agent.volumes import BACKUP_FEATURE
+from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND, Instant
@@ -67,9 +68,10 @@ class FlakyBackups:
         return SimpleNamespace(name=known.target)
 
     async def snapshots(self, _target, _label, _node_id):
-        return ["a"]
+        return [Snapshot(id="other", at=2, tags=("cluster:other",)), Snapshot(id="a", at=1)]
 
-    async def restore(self, name, _snapshot, _target, node_id, principal):
+    async def restore(self, name, snapshot, _target, node_id, principal):
+        assert snapshot.id == "a"
         if name in self.errors:
             raise self.errors[name]
         self.cluster.submit(ReleaseVolume(name=name, to=node_id, principal=principal))

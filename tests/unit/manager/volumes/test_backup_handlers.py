@@ -75,6 +75,7 @@ class Node:
     def __init__(self) -> None:
         self.asked: list[object] = []
         self.failure = ""
+        self.snapshots = SNAPSHOTS
         self.restore_errors: list[str] = []
         self.restoring: Callable[[], object] = lambda: None
         self.works = VolumeOperations(self._hear)
@@ -94,7 +95,7 @@ class Node:
                 made = BackupResult(snapshot="dddd", size_bytes=9, added_bytes=1, held_ns=Duration(5))
                 report = msgspec.structs.replace(report, made=made)
             case ListSnapshots():
-                report = msgspec.structs.replace(report, snapshots=SNAPSHOTS)
+                report = msgspec.structs.replace(report, snapshots=self.snapshots)
             case Restore() if self.restore_errors:
                 report = msgspec.structs.replace(report, code=self.restore_errors.pop(), error="failed")
             case Restore():

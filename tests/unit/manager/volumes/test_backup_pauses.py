@@ -102,6 +102,7 @@ def test_failed_restore_and_restore_into_another_volume_do_not_pause_scheduled_b
 @pytest.mark.parametrize(("options", "before"), [({}, SCHEDULE.before), ({"before": "sync"}, "sync"), ({"stops": True}, "")])
 def test_manual_backup_uses_the_services_pre_backup_command_unless_it_is_overridden(options, before):
     async def story(manager, node):
+        node.snapshots = ()
         await schedule(manager)
         async for _ in manager.calls.stream(BACK_UP_VOLUME, BackupRequest(volume="shop_data", **options), ANN):
             pass

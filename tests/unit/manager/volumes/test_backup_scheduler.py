@@ -16,6 +16,7 @@ from stackd.manager.core.reply import accepted
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
+from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.simulation.loop import VirtualClock
 from stackd.spec.stack import (
     BackupSettings,
@@ -82,13 +83,14 @@ def test_scheduled_backups_run_and_old_snapshots_are_removed_only_while_the_repo
         await manager.calls.call(ADD_BACKUP_TARGET, nas, ANN)
         services = (a_service("db", "0 * * * *"), a_service("files", "5 */2 * * *"), a_service("mail", "0 * * * *"))
         await manager.apply(StackSpec(name="shop", services=services))
-        await manager.settle()
 
         async def command(*inputs: object) -> None:
             for reply in await manager.submit(*inputs):
                 accepted(reply)
 
         backups = VolumeBackups(lambda: manager.view, command, manager.key, manager.logs.session)
+        await TargetSurveyor(manager.writer, backups).survey(backups.target("nas"))
+        await manager.settle()
         scheduler = asyncio.create_task(VolumeBackupScheduler(manager.writer, backups, VirtualClock()).controller.run())
         await asyncio.sleep(6.5 * HOUR / SECOND)
         scheduler.cancel()

@@ -219,6 +219,10 @@ class DockerEngine:
         """Return a volume's inspect data, or None if it doesn't exist. With `make`, create a missing volume."""
         return self.submit(Lane.CONTROL, lambda client: client.find_volume(name, make=make))
 
+    def local_volumes(self) -> Future[list[Body]]:
+        """Return the inspect data of all volumes of the local driver."""
+        return self.submit(Lane.CONTROL, lambda client: client.volumes({"driver": "local"})["Volumes"] or [])
+
     def image(self, name: str) -> Future[Body]:
         """Return the `Config` section of a local image."""
         return self.submit(Lane.CREATE, lambda client: client.inspect_image(name)["Config"] or {})

@@ -1,0 +1,117 @@
+"""Compares this node's volumes with what the cluster expects of them, marks them, and collects them for the manager.
+
+A mark is written only where the disk agrees with the cluster's record, so the evidence of a mismatch is never overwritten.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+
+from msgspec.structs import replace
+
+from stackd.agent.executor.base import VolumeBackend
+from stackd.agent.tasks.state_store import TaskStateStore
+from stackd.base.errors import StackdError, TaskFault
+from stackd.engine.state.data_identity import DiskState, ExpectedCopy, FoundCopy, find_mismatch
+from stackd.util.retry import wait_event
+
+log = logging.getLogger(__name__)
+
+SCAN_INTERVAL_SECONDS = 20.0
+"""Interval at which the volumes are inspected, to notice those that were deleted or copied here by hand."""
+
+SCAN_TIMEOUT_SECONDS = 5.0
+"""Time limit of an inspection, so that a hung disk or Docker Engine doesn't keep the agent from connecting."""
+
+
+class VolumeInventory:
+    """The volumes of one node. What the cluster expects is kept in `store`, so that it is also checked without a manager."""
+
+    def __init__(self, volumes: VolumeBackend, store: TaskStateStore, is_in_use: Callable[[str], bool]) -> None:
+        self._is_in_use = is_in_use
+        self._volumes = volumes
+        self._store = store
+        self._expected = {one.name: one for one in store.load_volumes()}
+        self._due = asyncio.Event()
+        self._reported: list[FoundCopy] | None = None
+        self._unsent: tuple[FoundCopy, ...] | None = None
+
+    def expect(self, copies: tuple[ExpectedCopy, ...]) -> None:
+        """Replace what the cluster expects, and report the volumes again."""
+        if not (copies or self._expected or self._reported):
+            return
+        self._expected = {one.name: one for one in copies}
+        self._reported = self._unsent = None
+        self._due.set()
+        try:
+            self._store.save_volumes(copies)
+        except OSError as error:  # the manager sends them again in every session
+            log.warning("failed to save the list of expected volumes: error=%s", error)
+
+    def is_disputed(self, names: Iterable[str]) -> bool:
+        """Return True if a user still has to decide whether any of these copies holds the data to keep."""
+        return any(name in self._expected and self._expected[name].is_disputed for name in names)
+
+    async def check(self, names: Iterable[str]) -> None:
+        """Raise TaskFault unless the volumes hold the data that the cluster has recorded for them."""
+        if not (expected := {name: self._expected[name] for name in names if name in self._expected}):
+            return
+        try:
+            copies = await self._volumes.find_volumes(expected)
+        finally:
+            self._due.set()
+        for found in copies:
+            if mismatch := find_mismatch(expected[found.name], found):
+                raise TaskFault("agent.volume.mismatch", f"volume {found.name} {mismatch}", hint="run `stackd status`")
+
+    async def first_report(self, *, can_inspect: bool) -> tuple[FoundCopy, ...] | None:
+        """Return the volumes for the start of a session, or None if they can't be inspected now."""
+        self._reported = self._unsent = None
+        if can_inspect:
+            await self._scan(marks=False)
+        return self.take_report()
+
+    def take_report(self) -> tuple[FoundCopy, ...] | None:
+        """Return the volumes if the manager doesn't know their present state, else None."""
+        report, self._unsent = self._unsent, None
+        return report
+
+    async def run(self, on_change: Callable[[], None]) -> None:
+        """Inspect and mark the volumes during one session, until cancelled. `on_change` is called when there is a report."""
+        while True:
+            await wait_event(self._due, SCAN_INTERVAL_SECONDS)
+            self._due.clear()
+            await self._scan(marks=True)
+            if self._unsent is not None:
+                on_change()
+
+    async def _scan(self, *, marks: bool) -> None:
+        expected = self._expected
+        try:
+            async with asyncio.timeout(SCAN_TIMEOUT_SECONDS):
+                copies = await self._volumes.find_volumes(expected, with_marked=True)
+        except (StackdError, OSError) as error:  # TimeoutError is an OSError
+            log.debug("failed to inspect the volumes: error=%r", error)
+            return
+        if marks:
+            copies = [await self._mark(expected[one.name], one) if one.name in expected else one for one in copies]
+        copies = [replace(one, is_in_use=self._is_in_use(one.name)) for one in copies]
+        timeless = [replace(one, written_at=0) for one in copies]  # a write alone is no reason for a report
+        if expected is self._expected and timeless != self._reported:
+            self._reported, self._unsent = timeless, tuple(copies)
+
+    async def _mark(self, expected: ExpectedCopy, found: FoundCopy) -> FoundCopy:
+        """Write the mark that the cluster asks for, unless the disk contradicts the record or is ahead of it."""
+        mark = expected.mark
+        if mark is None or mark == found.mark or found.state not in (DiskState.EMPTY, DiskState.FILLED):
+            return found
+        if find_mismatch(expected, found) or (found.mark is not None and found.mark.follows(mark)):
+            return found
+        try:
+            await self._volumes.mark_volume(found.name, mark)
+        except (StackdError, OSError) as error:
+            log.warning("failed to write the identity of a volume: volume=%s error=%s", found.name, error)
+            return found
+        return replace(found, mark=mark)

@@ -1,0 +1,163 @@
+"""Admission of what nodes and backup targets really hold. A report changes no replica's copy: only a user does that."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+from msgspec.structs import replace
+
+from stackd.engine.admit.data_inputs import (
+    DataReport,
+    ReportClusterRestore,
+    ReportCopies,
+    ReportDuplicates,
+    ReportFork,
+    ReportSurvey,
+)
+from stackd.engine.admit.inputs import Applied
+from stackd.engine.state.backup_pauses import pause_backups
+from stackd.engine.state.data_history import (
+    data_history,
+    foreign_backup,
+    lacks_first_backup,
+    undecided_volumes,
+    update_data_history,
+)
+from stackd.engine.state.data_identity import Candidacy, DataIdentity, DiskState, FoundCopy, Mismatch, TargetSurvey
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.status import Volume
+from stackd.engine.state.values import NodeState, PauseReason
+from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    as_next_generation,
+    copy_on,
+    describe_dispute,
+    identity_of,
+    is_disputed,
+    is_gone,
+    mismatch_of,
+    new_lineage,
+    tracks_identity,
+)
+
+
+def admit_data_report(draft: Draft, dirty: Dirty, given: DataReport) -> Applied:
+    """Store a report, and retry the tasks that may have waited for it."""
+    if not tracks_identity(draft):
+        return Applied(changed=False)
+    before = draft.savepoint()
+    match given:
+        case ReportCopies():
+            _record_copies(draft, given)
+        case ReportSurvey():
+            _record_survey(draft, given.survey)
+        case ReportFork():
+            _record_fork(draft, given)
+        case ReportDuplicates():
+            _record_duplicates(draft, given)
+        case ReportClusterRestore():
+            _record_cluster_restore(draft)
+        case other:
+            assert_never(other)
+    changed = draft.savepoint() != before
+    dirty.capacity_changed |= changed
+    return Applied(changed=changed)
+
+
+def _record_copies(draft: Draft, given: ReportCopies) -> None:
+    if given.node_id not in draft.node_statuses:
+        return  # it reports again once it is registered
+    for found in given.found:
+        before = copy_on(draft, found.name, given.node_id)
+        if before.removing or not (before.since or (found.mark and not before.holders)):
+            continue
+        copy = _with_report(draft, before, found)
+        if copy.candidacy is Candidacy.FOUND and is_gone(copy):
+            draft.delete(Volume, copy.key)
+            continue
+        draft.put(copy)
+        if is_disputed(copy) and not is_disputed(before):
+            draft.event("volume.disputed", copy.name, describe_dispute(copy))
+    awaited = data_history(draft).awaited
+    update_data_history(draft, awaited=tuple(one for one in awaited if one != given.node_id and one in draft.nodes))
+
+
+def _with_report(view: View, before: Volume, found: FoundCopy) -> Volume:
+    """Return the record of a copy after its node has said what is on the disk."""
+    copy = before if found == before.found else replace(before, found=found, found_at=view.now)
+    if found.state is DiskState.ABSENT:
+        return copy
+    if (mark := found.mark) is None:
+        identity = identity_of(copy)  # adopts a volume from before the upgrade
+        confirmed = {DiskState.OPAQUE: identity, DiskState.EXTERNAL: None}.get(found.state, copy.confirmed)
+        return replace(copy, identity=identity, confirmed=confirmed)
+    identity = replace(mark, is_retired=False)
+    is_ahead = copy.identity is None or identity.follows(copy.identity)
+    if not copy.holders and (is_ahead or mismatch_of(copy) is Mismatch.REPLACED):
+        copy = replace(copy, candidacy=_candidacy(view, copy, mark), since=copy.since or view.now)
+    elif not is_ahead and identity != copy.identity:
+        return copy
+    return replace(copy, identity=identity, confirmed=identity)
+
+
+def _candidacy(view: View, copy: Volume, mark: DataIdentity) -> Candidacy | None:
+    """Judge data that the cluster didn't know by comparing it with the copies in use. Return None if it is stale."""
+    if mark.is_retired:
+        return None
+    held = [one for one in view.copies_of(copy.name) if one.holders]
+    related = [one for one in held if identity_of(one).lineage == mark.lineage]
+    current = max(related or held, key=lambda one: identity_of(one).generation, default=None)
+    if current is None:
+        return Candidacy.FOUND
+    if mark.generation != (generation := identity_of(current).generation):
+        return Candidacy.DISPUTED if mark.generation > generation else None if related else Candidacy.FOUND
+    if not related:
+        return Candidacy.FOUND
+    status = view.node_statuses.get(current.node_id)  # the disk is now in another node, or it was duplicated
+    return None if status is not None and status.state is NodeState.READY and not is_gone(current) else Candidacy.DISPUTED
+
+
+def _record_survey(draft: Draft, survey: TargetSurvey) -> None:
+    """Store a survey, and pause the backups of the volumes that started empty before it found another cluster's."""
+    targets = {one.name for one in draft.cluster.backup_targets} if draft.cluster is not None else set()
+    surveys = {one.target: one for one in data_history(draft).surveys} | {survey.target: survey}
+    update_data_history(draft, surveys=tuple(one for one in surveys.values() if one.target in targets))
+    for name, _, target in list(undecided_volumes(draft)):
+        held = [copy for copy in draft.copies_of(name) if copy.holders]
+        if held and foreign_backup(draft, name, target) and all(lacks_first_backup(draft, copy) for copy in held):
+            pause_backups(draft, name, PauseReason.FOREIGN)
+
+
+def _record_fork(draft: Draft, given: ReportFork) -> None:
+    copy = copy_on(draft, given.name, given.node_id)
+    if copy.holders and not is_disputed(copy):
+        draft.put(as_next_generation(draft, copy, new_lineage(copy, draft.now)))
+        text = "the target has a snapshot that this cluster has no record of; all snapshots so far are kept"
+        draft.event("volume.forked", copy.name, text)
+
+
+def _record_duplicates(draft: Draft, given: ReportDuplicates) -> None:
+    if (status := draft.node_statuses.get(given.node_id)) is None:
+        return
+    draft.put(replace(status, duplicates=given.hosts))
+    for host in given.hosts:
+        if host not in status.duplicates:
+            text = f"refused {host.hostname} at {host.address}, which has the same node identity"
+            draft.event("node.duplicate", status.description.hostname, text)
+
+
+def _record_cluster_restore(draft: Draft) -> None:
+    """Begin a new history of backups, and distrust everything about volumes that may have changed since the backup."""
+    update_data_history(
+        draft,
+        restores=(*data_history(draft).restores, draft.new_id()),
+        restored_at=draft.now,
+        awaited=tuple(sorted(node.id for node in draft.nodes.values())),
+        decided=(),
+        surveys=(),
+    )
+    for copy in list(draft.volumes.values()):
+        since = copy.since or draft.now  # its first task has probably started since
+        draft.put(replace(copy, since=since, removing=False, discarded=False, found=None))
+    draft.event("cluster.restored", "cluster", "the cluster state was restored from a backup")

@@ -1,0 +1,41 @@
+"""The reports about the identity of data and hosts that the engine accepts."""
+
+from __future__ import annotations
+
+from stackd.base.ids import NodeId
+from stackd.base.records import Record
+from stackd.engine.state.data_identity import AgentHost, FoundCopy, TargetSurvey
+
+
+class ReportCopies(Record):
+    """Report of the volumes on a node's disk. It says nothing about a volume that it doesn't name."""
+
+    node_id: NodeId
+    found: tuple[FoundCopy, ...]
+
+
+class ReportSurvey(Record):
+    """Report of what a backup target holds of other clusters."""
+
+    survey: TargetSurvey
+
+
+class ReportFork(Record):
+    """Report that a clone of the whole cluster also backs up a copy's lineage, so that the copy needs a new one."""
+
+    name: str
+    node_id: NodeId
+
+
+class ReportDuplicates(Record):
+    """Report of the hosts that are refused because another live host has their node identity."""
+
+    node_id: NodeId
+    hosts: tuple[AgentHost, ...]
+
+
+class ReportClusterRestore(Record):
+    """Report that the state was restored from a backup, so that it may be older than the data on the nodes."""
+
+
+DataReport = ReportCopies | ReportSurvey | ReportFork | ReportDuplicates | ReportClusterRestore

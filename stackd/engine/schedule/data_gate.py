@@ -1,0 +1,78 @@
+"""Keeps a task pending while it is uncertain which data it should start on."""
+
+from __future__ import annotations
+
+from stackd.base.ids import NodeId, TaskId
+from stackd.engine.schedule.placement import PlacementFailure
+from stackd.engine.slots.volumes import VolumeAffinity
+from stackd.engine.state.data_history import awaited_backup, awaits_survey, data_history, is_new, undecided_volumes
+from stackd.engine.state.data_identity import Candidacy
+from stackd.engine.state.model import Task
+from stackd.engine.state.values import NodeState, Role
+from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import describe_dispute, find_dispute, node_argument
+
+VOLUME_UNDECIDED = "schedule.volume_undecided"
+"""Reason code of a task that waits until a user chooses its data."""
+
+VOLUME_UNCHECKED = "schedule.volume_unchecked"
+"""Reason code of a task that waits until a backup target or a node has said which data it has."""
+
+
+def blocked_by_data(
+    view: View, tasks: list[Task], affinities: dict[TaskId, VolumeAffinity], volumes: tuple[str, ...]
+) -> dict[TaskId, PlacementFailure]:
+    """Return the tasks that might start on empty or older data in place of their own, each with the reason."""
+    blocked = {}
+    for name in volumes:
+        everywhere = _waits_for_target(view, name) or _waits_for_nodes(view, name)
+        for task in tasks:
+            node_id = affinities[task.id].copy.node_id if task.id in affinities else task.node_id
+            if (copy := find_dispute(view, name, node_id)) is not None:
+                blocked[task.id] = _failure(VOLUME_UNDECIDED, f"{describe_dispute(copy)}; `stackd status` lists the choices")
+            elif everywhere is not None:
+                blocked.setdefault(task.id, everywhere)
+    return blocked
+
+
+def _waits_for_target(view: View, name: str) -> PlacementFailure | None:
+    """Hold back every user of a new volume, also one without backup settings of its own, such as a migration."""
+    for volume in undecided_volumes(view) if is_new(view, name) else ():
+        if volume.name == name and awaited_backup(view, volume) is not None:
+            why = f"volume {name} is new, but {volume.target} has another cluster's backup of it"
+            return _failure(VOLUME_UNDECIDED, f"{why}; {choices_for_new_volume(view, name, volume.target)}")
+        if volume.name == name and awaits_survey(view, volume):
+            return _failure(VOLUME_UNCHECKED, f"checking whether {volume.target} has a backup of the new volume {name}")
+    return None
+
+
+def choices_for_new_volume(view: View, name: str, target: str) -> str:
+    """Return the commands that let a volume start although its target has another cluster's backup."""
+    restore = f"stackd volume restore {name} --from {target}{' --to NODE' if len(view.nodes) > 1 else ''}"
+    return f"restore it: `{restore}`, or start empty: `stackd volume release {name}`"
+
+
+def unreported_nodes(view: View, name: str) -> list[NodeId]:
+    """Return the workers whose report a volume waits for after a cluster restore, because they may have its latest data.
+
+    A volume with a recorded copy stops waiting for a node that is down: that copy's own mark says if it was moved away.
+    """
+    history = data_history(view)
+    if not history.awaited or name in history.decided:
+        return []
+    has_copy = any(copy.holders or copy.candidacy is Candidacy.RESTORED for copy in view.copies_of(name))
+    workers = (node.id for key in history.awaited if (node := view.nodes.get(key)) and node.role is Role.WORKER)
+    statuses = filter(None, map(view.node_statuses.get, workers))
+    return [status.id for status in statuses if not (has_copy and status.state is NodeState.DOWN)]
+
+
+def _waits_for_nodes(view: View, name: str) -> PlacementFailure | None:
+    if not (nodes := unreported_nodes(view, name)):
+        return None
+    node = node_argument(view, nodes[0])
+    why = f"the cluster was restored, and {node} hasn't reported yet whether it has volume {name}"
+    return _failure(VOLUME_UNCHECKED, f"{why}; if the node is gone, run `stackd node rm {node}`")
+
+
+def _failure(code: str, message: str) -> PlacementFailure:
+    return PlacementFailure(code, message, lacks_room=False)

@@ -1,0 +1,98 @@
+"""Keeps a node's place for the host that has it, when a copy of the node's data directory connects from another host.
+
+An agent closes its session before it opens the next. So if the present session still answers while another host says hello,
+two hosts are alive. The second stays refused for as long as it keeps trying, also while the first restarts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from stackd.api.agent.messages import DUPLICATE_NODE
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.ids import NodeId
+from stackd.engine.admit.data_inputs import (
+    ReportDuplicates,
+)
+from stackd.engine.state.data_identity import (
+    AgentHost,
+)
+from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import Submit
+from stackd.manager.dispatcher.session import AgentSession
+
+log = logging.getLogger(__name__)
+
+PROBE_SECONDS = 2.0
+"""Time that the present session has to prove that its host is alive."""
+
+FORGET_SECONDS = 30.0
+"""Time after which a refused host that no longer tries to connect is forgotten. An agent tries at least every 8 seconds."""
+
+DUPLICATES_MAX = 16
+"""Maximum number of refused hosts that are remembered for one node."""
+
+
+class DuplicateGuard:
+    """Decides whether a host may open a session for a node, during one leader term."""
+
+    def __init__(self, view: View, submit: Submit) -> None:
+        self._view = view
+        self._submit = submit
+        self._refused: dict[NodeId, dict[AgentHost, float]] = {
+            status.id: dict.fromkeys(status.duplicates, _now()) for status in view.node_statuses.values() if status.duplicates
+        }
+        """The event loop time of each refused host's last attempt."""
+        self._added = asyncio.Event()
+
+    async def check(self, node_id: NodeId, host: AgentHost, present: AgentSession | None) -> None:
+        """Raise StackdError unless `host` may take the place of the node's `present` session."""
+        if host not in self._refused.get(node_id, ()):
+            if present is None or present.host == host:
+                return
+            if not await present.responds(PROBE_SECONDS):
+                is_same_machine = host.boot == present.host.boot or host.address == present.host.address
+                if is_same_machine or present.has_ended:
+                    return
+                raise Unavailable("manager.node.silent", f"this node's session from {present.host.address} is still open")
+            log.warning(
+                "two hosts have one node identity: node=%s kept=%s refused=%s", node_id, present.host.address, host.address
+            )
+        hosts = self._refused.setdefault(node_id, {})
+        if host in hosts or len(hosts) < DUPLICATES_MAX:
+            hosts[host] = _now()
+        self._added.set()
+        await self._store(node_id)
+        status = self._view.node_statuses.get(node_id)
+        # Two daemons on one kernel may see the same containers, which the refused one must then leave alone.
+        code = DUPLICATE_NODE if present is not None and present.host.boot != host.boot else "api.access.denied"
+        raise Refused(code, f"another host, at {status.address if status else '?'}, has this node's identity")
+
+    async def run(self) -> None:
+        """Forget the refused hosts that have stopped trying, until cancelled."""
+        while True:
+            if not self._refused:
+                self._added.clear()
+                await self._added.wait()
+            await asyncio.sleep(FORGET_SECONDS / 6)
+            for node_id in list(self._refused):
+                self._refused[node_id] = {
+                    host: at for host, at in self._refused[node_id].items() if _now() - at < FORGET_SECONDS
+                }
+                try:
+                    await self._store(node_id)
+                except StackdError as error:
+                    log.info("failed to store a node's duplicates, retrying: error=%s", error)
+                    continue
+                if not self._refused[node_id]:
+                    del self._refused[node_id]
+
+    async def _store(self, node_id: NodeId) -> None:
+        status, hosts = self._view.node_statuses.get(node_id), tuple(self._refused[node_id])
+        if status is not None and status.duplicates != hosts:
+            await self._submit(ReportDuplicates(node_id=node_id, hosts=hosts))
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()

@@ -1,0 +1,140 @@
+"""Lists backup targets to find other clusters' backups, before a new volume starts empty or is first backed up."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from functools import partial
+
+from msgspec.structs import replace
+
+from stackd.api.agent.volumes import BACKUP_FEATURE
+from stackd.backup.snapshots import Snapshot
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.time import MINUTE
+from stackd.engine.admit.data_inputs import (
+    ReportSurvey,
+)
+from stackd.engine.state.backup_pauses import backup_pause
+from stackd.engine.state.data_history import (
+    awaits_survey,
+    is_new,
+    lacks_first_backup,
+    survey_of,
+    target_name,
+    undecided_volumes,
+)
+from stackd.engine.state.data_identity import (
+    TargetSurvey,
+)
+from stackd.engine.state.model import Cluster, Service
+from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.status import NodeStatus, Volume
+from stackd.engine.state.values import BackupTarget, NodeState, PauseReason
+from stackd.manager.core.controller import Controller
+from stackd.manager.core.writer import Writer
+from stackd.manager.volumes.backups import VolumeBackups
+from stackd.manager.volumes.histories import foreign_backups
+from stackd.spec.stack import StackSpec
+
+POLL_INTERVAL_SECONDS = 20.0
+RETRY = MINUTE
+
+LIST_TIMEOUT_SECONDS = 120.0
+"""Time after which a target that is still being listed counts as unreachable."""
+
+PLAN_TIMEOUT_SECONDS = 10.0
+"""Time that a plan waits for the targets. The deployment itself still waits for their answer."""
+
+
+class TargetSurveyor:
+    """Stores what each backup target holds of other clusters. Its controller does so for the volumes that wait for it."""
+
+    def __init__(self, writer: Writer, backups: VolumeBackups) -> None:
+        self._writer = writer
+        self._backups = backups
+        self.controller = Controller("backup-surveys", self._reconcile, (Cluster, Service, NodeStatus), POLL_INTERVAL_SECONDS)
+
+    async def _reconcile(self) -> None:
+        for name in sorted(self._due()):
+            self.controller.start_job(name, partial(self._survey_while_due, name))
+
+    def _due(self) -> set[str]:
+        """Return the targets that a new volume waits for, or that couldn't be listed when a volume started."""
+        view, due = self._writer.view, set()
+        for volume in undecided_volumes(view):
+            last = survey_of(view, volume.target)
+            is_open = last is None or (bool(last.error) and last.at + RETRY <= self._writer.now)
+            is_unchecked = is_open and any(lacks_first_backup(view, copy) for copy in view.copies_of(volume.name))
+            if is_unchecked or awaits_survey(view, volume):
+                due.add(volume.target)
+        return due
+
+    async def _survey_while_due(self, name: str) -> None:
+        while name in self._due():  # another service may be deployed meanwhile
+            await self.survey(self._backups.target(name))
+
+    async def before_plan(self, stacks: Sequence[StackSpec]) -> None:
+        """List the targets of the new volumes in `stacks`, so that a plan can say if they will wait."""
+        view = self._writer.view
+        volumes: dict[str, set[str]] = {}
+        for service in (service for stack in stacks for service in stack.services):
+            names = {name for name in persistent_volumes(service.task) if is_new(view, name)}
+            if names and service.settings.backup and (target := target_name(view, service.settings.backup)):
+                volumes.setdefault(target, set()).update(names)
+        with suppress(TimeoutError, Unavailable):
+            async with asyncio.timeout(PLAN_TIMEOUT_SECONDS):
+                for target, names in volumes.items():
+                    await self.survey(self._backups.target(target), names, only_news=True)
+
+    async def before_backup(self, copy: Volume, target: BackupTarget) -> None:
+        """Raise StackdError if a volume's first backup can't be checked against its target, or would hide another cluster's."""
+        view = self._writer.view
+        if not lacks_first_backup(view, copy) or all(one.name != copy.name for one in undecided_volumes(view)):
+            return
+        if error := (await self.survey(target)).error:
+            raise StackdError("backup.repository.failed", error)
+        if (pause := backup_pause(self._writer.view, copy.name)) is not None and pause.reason is PauseReason.FOREIGN:
+            hint = f"run `stackd volume restore {copy.name}`, or keep the present data: `stackd backup resume {copy.name}`"
+            raise Refused("backup.history.foreign", f"the target has another cluster's backup of {copy.name}", hint=hint)
+
+    async def survey(self, target: BackupTarget, volumes: Collection[str] = (), *, only_news: bool = False) -> TargetSurvey:
+        """List a target and store the result; with `only_news`, only if it differs. Raises Unavailable while the nodes that
+        could list it are reconnecting, which says nothing about the target.
+        """
+        at = max(self._writer.view.now, self._writer.now)
+        last = survey_of(self._writer.view, target.name) or TargetSurvey(target=target.name, at=at)
+        try:
+            async with asyncio.timeout(LIST_TIMEOUT_SECONDS):
+                snapshots = await self._list(target, volumes)
+            survey = replace(last, foreign=foreign_backups(self._writer.view, snapshots), error="")
+        except Unavailable:
+            raise
+        except StackdError as error:
+            survey = replace(last, error=error.message)
+        except TimeoutError:
+            survey = replace(last, error=f"listing {target.location} took longer than {LIST_TIMEOUT_SECONDS:.0f} s")
+        if survey != last or not only_news:
+            await self._writer.execute(ReportSurvey(survey=replace(survey, at=at)))
+        return survey
+
+    async def _list(self, target: BackupTarget, volumes: Collection[str]) -> list[Snapshot]:
+        """Ask one node for a target's snapshots, or all nodes if it is a directory, which they may not share."""
+        statuses = self._writer.view.node_statuses.values()
+        capable = [one for one in statuses if BACKUP_FEATURE in one.description.features and one.state is not NodeState.DOWN]
+        if not capable:
+            raise Refused("backup.restic.missing", "restic is not installed on any node that is up")
+        capable.sort(key=lambda one: (one.state is not NodeState.READY, LEVEL_7_SPECS not in one.description.features, one.id))
+        asked = capable if self._backups.unseal(target).is_directory else capable[:1]
+        results = await asyncio.gather(*(self._list_on(one, target, volumes) for one in asked), return_exceptions=True)
+        if isinstance(results[0], BaseException) and not any(isinstance(one, list) for one in results):
+            raise results[0]
+        return list(dict.fromkeys(snapshot for one in results if isinstance(one, list) for snapshot in one))
+
+    async def _list_on(self, node: NodeStatus, target: BackupTarget, volumes: Collection[str]) -> list[Snapshot]:
+        if LEVEL_7_SPECS in node.description.features:
+            return await self._backups.snapshots(target, "", node.id)
+        names = {*volumes, *(one.name for one in undecided_volumes(self._writer.view))}  # an older agent lists only by name
+        return [one for name in sorted(names) for one in await self._backups.snapshots(target, name, node.id)]
