@@ -15,7 +15,8 @@ from pathlib import Path
 import msgspec
 
 from stackd.base.errors import Refused
-from stackd.base.ids import NodeId, new_id
+from stackd.base.ids import Entropy, NodeId, new_id
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import Instant
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.executors import DOCKER, choose_executor, docker_host
@@ -23,11 +24,17 @@ from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.listen_addresses import Addresses, resolve_addresses
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.daemon.state.identity import Identity
-from stackd.engine.state.model import CertificateAuthority
-from stackd.engine.state.store import Store
+from stackd.engine.admit import admit
+from stackd.engine.admit.data_inputs import (
+    ReportClusterRestore,
+)
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import drafting
+from stackd.engine.state.store import Store, Tables, encode_transaction
 from stackd.engine.state.values import Role
-from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import Issuer, roots_of
+from stackd.manager.core.reply import accepted
 from stackd.raft.backup import BackupReader, content_of, open_backup, read_embedded_key_file, write_backup
 from stackd.raft.directory import DirectoryLock
 from stackd.raft.frame import Kind
@@ -90,7 +97,7 @@ def restore_node(
         port = view.cluster.data_path_port if view.cluster is not None else 0
         identity = msgspec.structs.replace(_new_identity(options, cluster, addresses), data_path_port=port)
         try:
-            _write_manager_state(directory, backup, old_keys, identity, addresses, view.authority)
+            _write_manager_state(directory, backup, old_keys, identity, addresses, view)
         except BaseException:
             directory.reset()
             raise
@@ -103,10 +110,11 @@ def _write_manager_state(
     old_keys: NodeKeys,
     identity: Identity,
     addresses: Addresses | None,
-    authority: CertificateAuthority | None,
+    view: Tables,
 ) -> None:
     """Write a manager's keys, identity, certificate and, last of all, its Raft log."""
     keys = old_keys.copy_to(directory.key)
+    authority = view.authority
     if authority is None:
         directory.save(identity)
     else:
@@ -114,8 +122,26 @@ def _write_manager_state(
         issuer = Issuer(lambda: authority, keys.cluster.sealer(Purpose.AUTHORITY), clock)
         certificate = issuer.issue_node(key.request(), identity.node_id, Role.MANAGER)
         directory.save_membership(identity, certificate, key, roots_of(authority), clock.now())
+    entry = restore_entry(view, SystemClock().now(), random.SystemRandom())
     raft_address = addresses.advertise.consensus if addresses is not None else ""
-    restore(backup, directory.log, keys.log, keys.cluster.sealer(Purpose.BACKUP), identity.node_id, raft_address)
+    restore(
+        backup,
+        directory.log,
+        keys.log,
+        keys.cluster.sealer(Purpose.BACKUP),
+        identity.node_id,
+        raft_address,
+        entry,
+    )
+
+
+def restore_entry(state: Tables, now: Instant, entropy: Entropy) -> bytes:
+    """Return the log entry that records the restore. The new manager is the only one, so it can raise the feature level."""
+    with drafting(state, max(state.now, now), entropy) as draft:
+        for given in (RaiseLevel(level=FEATURE_LEVEL), ReportClusterRestore()):
+            accepted(admit(draft, Dirty(), given))
+        transaction = draft.transaction()
+    return b"" if transaction is None else encode_transaction(transaction)
 
 
 def _new_identity(options: UpOptions, cluster: str, addresses: Addresses | None) -> Identity:
@@ -132,7 +158,7 @@ def _new_identity(options: UpOptions, cluster: str, addresses: Addresses | None)
     )
 
 
-def _state_in(backup: BackupReader) -> View:
+def _state_in(backup: BackupReader) -> Tables:
     """Return the cluster state in a backup, including its trailing log entries. This reads the whole backup."""
     snapshot = b"".join(backup.chunks())
     store = Store.restore(snapshot) if snapshot else Store()

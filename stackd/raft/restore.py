@@ -24,13 +24,15 @@ from stackd.raft.storage import read_history
 from stackd.raft.wal import WriteAheadLog
 
 
-def restore(backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member: str, address: str = "") -> RaftIdentity:
+def restore(
+    backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member: str, address: str = "", entry: bytes = b""
+) -> RaftIdentity:
     """Create the Raft directory `path` from a backup file, with `member` as the cluster's only member, and return the cluster
     ID and node ID.
 
-    `sealer` decrypts the backup, and `keys` encrypt the new files. Raises StackdError("raft.restore.not_empty") if `path` is
-    not empty, StackdError if the backup cannot be read (see `open_backup`), or StorageFailed. A failed restore leaves nothing
-    behind.
+    `entry` is appended to the log, if there is one. `sealer` decrypts the backup, and `keys` encrypt the new files. Raises
+    StackdError("raft.restore.not_empty") if `path` is not empty, StackdError if the backup cannot be read (see `open_backup`),
+    or StorageFailed. A failed restore leaves nothing behind.
     """
     if is_created(path):
         message = f"cannot restore into {path}: the directory is not empty"
@@ -39,7 +41,7 @@ def restore(backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member
         )
     with open_backup(backup_path, sealer) as backup:
         identity = RaftIdentity(backup.identity.cluster, member)
-        create_directory(path, identity, lambda disk: _write_from_backup(disk, keys, identity, backup, address))
+        create_directory(path, identity, lambda disk: _write_from_backup(disk, keys, identity, backup, address, entry))
     return identity
 
 
@@ -70,7 +72,9 @@ def recover_disk(disk: Disk, keys: Keyring, identity: RaftIdentity, initial: Mem
         raise StorageFailed(f"cannot recover {disk.path_of('')}: {os_error_text(exc)}") from exc
 
 
-def _write_from_backup(disk: Disk, keys: Keyring, identity: RaftIdentity, backup: BackupReader, address: str) -> None:
+def _write_from_backup(
+    disk: Disk, keys: Keyring, identity: RaftIdentity, backup: BackupReader, address: str, last_entry: bytes
+) -> None:
     """Write the backup's snapshot and entries to `disk`, followed by a single-member membership entry."""
     WriteAheadLog.create(disk, keys, identity)
     at, membership = backup.position, backup.membership
@@ -88,6 +92,8 @@ def _write_from_backup(disk: Disk, keys: Keyring, identity: RaftIdentity, backup
             if entry.kind is Kind.MEMBERS:
                 membership = decode_membership(entry.body)
         _append_sole_membership(log, identity.member, membership, address)
+        if last_entry:
+            log.append([FileRecord(Kind.ENTRY, log.state.last.index + 1, log.state.last.term, last_entry)])
     finally:
         log.close()
 
