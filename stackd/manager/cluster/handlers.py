@@ -272,8 +272,13 @@ class ClusterHandlers:
 
     @handles(cluster.LEAVE)
     async def leave(self, request: cluster.LeaveRequest, caller: Caller) -> Empty:
-        """Let the calling node leave the cluster. Raises Refused with node.demote.last or node.demote.quorum."""
+        """Let the calling node leave the cluster. Raises Refused with node.demote.* or node.duplicate."""
         node_id = _calling_node(caller)
+        if (status := self._view.node_statuses.get(node_id)) is not None and status.duplicates:
+            hint = "on the host that is a copy, run `stackd cluster leave --force`"
+            raise Refused(
+                "node.duplicate", "cannot leave: another host has this node's identity, and would leave too", hint=hint
+            )
         await self._check_demotion(node_id)
         await self._execute(LeaveCluster(id=node_id, principal=caller.principal))
         return Empty()
