@@ -24,6 +24,7 @@ from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.views import API_VERSION
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.time import Duration, Instant
+from stackd.cli.core.input_files import read_limited
 from stackd.security.authority import BACKDATED_NS, RootCertificate
 from stackd.security.identity import read_certificate
 from stackd.util.files import write_atomic
@@ -115,7 +116,7 @@ def read_context(path: Path) -> Context:
     """Read manager addresses and credentials from a CLI context file. Raises the same errors as `load_context`."""
     try:
         with path.open("rb") as file:
-            context = msgspec.json.decode(file.read(), type=Context)
+            context = msgspec.json.decode(read_limited(file, file.name), type=Context)
             if context.key:
                 _check_mode(path, os.fstat(file.fileno()).st_mode)
     except OSError as error:

@@ -15,6 +15,7 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import SECOND, Duration
 from stackd.cli.commands.cluster.ingress_options import ingress_options
 from stackd.cli.core.groups import LazyGroup
+from stackd.cli.core.input_files import read_limited
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, SIZE, example, host_option, output_option
 from stackd.cli.render.cluster import format_cluster_info, format_settings, format_unlock_key
@@ -205,9 +206,11 @@ def update(
         disallow=disallow,
         acme_email="" if acme_email == "off" else acme_email,
         acme_directory=acme_directory,
-        acme_roots=acme_roots.read() if acme_roots is not None else b"",
+        acme_roots=read_limited(acme_roots, "--acme-roots") if acme_roots is not None else b"",
         acme_eab_kid=acme_eab_kid,
-        acme_eab_key=acme_eab_key_file.read().decode(errors="replace").strip() if acme_eab_key_file is not None else "",
+        acme_eab_key=read_limited(acme_eab_key_file, "--acme-eab-key-file").decode(errors="replace").strip()
+        if acme_eab_key_file is not None
+        else "",
         acme_challenge=acme_challenge,
         acme_hook="" if acme_hook == "off" else acme_hook,
         backup_to="" if backup_to == "off" else backup_to,

@@ -5,13 +5,13 @@ from __future__ import annotations
 import tomllib
 from collections.abc import Callable
 from functools import wraps
-from pathlib import Path
 from typing import Any
 
 import click
 
 from stackd.api.control.service import IngressRequest
 from stackd.base.errors import StackdError
+from stackd.cli.core.input_files import read_path
 from stackd.spec import shorthand
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
@@ -83,7 +83,7 @@ def _read_middlewares(files: tuple[str, ...]) -> dict[str, str]:
 
 def _parse_file(file: str) -> Any:
     try:
-        data = Path(file).read_bytes()
+        data = read_path(file)
         if file.lower().endswith(".toml"):
             return tomllib.loads(data.decode("utf-8-sig"))
     except (OSError, ValueError) as error:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable
-from pathlib import Path
 from typing import Any, TypeVar
 
 import click
@@ -14,9 +13,11 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ConfigView, SecretView
 from stackd.base.errors import NotFound
 from stackd.base.time import Duration
+from stackd.cli.core.input_files import MAX_INPUT_BYTES, read_limited, read_path
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, override_option, wait_options
 from stackd.cli.wait.service_change import change_services
+from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from stackd.spec.stack import ExternalKind
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
@@ -34,12 +35,12 @@ def parse_key_values(texts: Iterable[str]) -> dict[str, str]:
     return {key: value for key, _, value in (text.partition("=") for text in texts)}
 
 
-def read_file_or_stdin(path: str) -> bytes:
-    """Read a file, or stdin if `path` is "-". Raises click.BadParameter if the file can't be read."""
+def read_file_or_stdin(path: str, limit: int = MAX_INPUT_BYTES) -> bytes:
+    """Read a file, or stdin if `path` is "-". Raises click.BadParameter if it can't be read, and Refused if it is too large."""
     if path == "-":
-        return sys.stdin.buffer.read()
+        return read_limited(sys.stdin.buffer, "stdin", limit)
     try:
-        return Path(path).read_bytes()
+        return read_path(path, limit)
     except OSError as error:
         raise click.BadParameter(f"{path}: {error.strerror}", param_hint="FILE") from None
 
@@ -58,7 +59,7 @@ def find_by_name_or_id(items: Iterable[Any], kind: ExternalKind, name: str) -> A
 
 def update_command(kind: ExternalKind) -> click.Command:
     """Build the `update NAME FILE` command for configs or secrets."""
-    file = "./nginx.conf" if kind is ExternalKind.CONFIG else "./password.txt"
+    file, limit = ("./nginx.conf", MAX_CONFIG_BYTES) if kind is ExternalKind.CONFIG else ("./password.txt", MAX_SECRET_BYTES)
 
     @click.command(
         "update",
@@ -74,7 +75,7 @@ def update_command(kind: ExternalKind) -> click.Command:
     @host_option
     @pass_invocation
     def update(invocation: Invocation, name: str, path: str, detach: bool, timeout: Duration) -> None:
-        request = ContentRequest(kind=kind, name=name, data=read_file_or_stdin(path))
+        request = ContentRequest(kind=kind, name=name, data=read_file_or_stdin(path, limit))
         with invocation.daemon() as daemon:
             users = next((one.services for one in _list_objects(daemon, kind) if one.name == name), ())
             if not users:

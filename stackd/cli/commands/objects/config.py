@@ -20,6 +20,7 @@ from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import config_table, format_config
+from stackd.spec.files import MAX_CONFIG_BYTES
 from stackd.spec.stack import ExternalKind
 
 
@@ -71,6 +72,8 @@ def create(invocation: Invocation, name: str, path: str, template_driver: str, l
 
     Stack files refer to it with `external: true`.
     """
-    request = FileRequest(name=name, data=read_file_or_stdin(path), labels=parse_key_values(labels), template=template_driver)
+    request = FileRequest(
+        name=name, data=read_file_or_stdin(path, MAX_CONFIG_BYTES), labels=parse_key_values(labels), template=template_driver
+    )
     with invocation.daemon() as daemon:
         click.echo(daemon.call(CREATE_CONFIG, request).name)

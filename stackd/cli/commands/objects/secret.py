@@ -21,6 +21,7 @@ from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import format_secret, secret_table
+from stackd.spec.files import MAX_SECRET_BYTES
 from stackd.spec.stack import ExternalKind
 
 
@@ -72,6 +73,8 @@ def create(invocation: Invocation, name: str, path: str, template_driver: str, l
 
     Stack files refer to it with `external: true`.
     """
-    request = FileRequest(name=name, data=read_file_or_stdin(path), labels=parse_key_values(labels), template=template_driver)
+    request = FileRequest(
+        name=name, data=read_file_or_stdin(path, MAX_SECRET_BYTES), labels=parse_key_values(labels), template=template_driver
+    )
     with invocation.daemon() as daemon:
         click.echo(daemon.call(CREATE_SECRET, request).name)

@@ -23,6 +23,7 @@ import click
 from stackd.api.control.service import FILE_KEYS, OPEN_FILE_KEY, OpenFileKeyRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
+from stackd.cli.core.input_files import read_path
 from stackd.cli.core.invocation import Invocation
 from stackd.security import age
 from stackd.security.sops.env_warnings import env_file_warnings, escaped_newline_warnings
@@ -49,7 +50,7 @@ def encryption_policy(invocation: Invocation, path: Path) -> CreationRule:
         config = folder / FILE
         if config.is_file():
             found = find_creation_rule(
-                config.read_bytes(), os.path.relpath(config), posixpath.join(*full.relative_to(folder).parts)
+                read_path(config), os.path.relpath(config), posixpath.join(*full.relative_to(folder).parts)
             )
             if found is not None:
                 return found
@@ -118,7 +119,7 @@ def _own_identities(environment: Mapping[str, str]) -> Iterator[str]:
     home = environment.get("XDG_CONFIG_HOME") or os.path.join(environment.get("HOME", ""), ".config")
     for path in (environment.get("SOPS_AGE_KEY_FILE"), os.path.join(home, "sops", "age", "keys.txt")):
         if path and os.path.isfile(path):
-            yield from age.parse_identities(Path(path).read_text(errors="replace"))
+            yield from age.parse_identities(read_path(path).decode(errors="replace"))
 
 
 def run_editor(content: bytes, name: str, environment: Mapping[str, str]) -> bytes:

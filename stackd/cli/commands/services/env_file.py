@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from stackd.base.errors import StackdError
+from stackd.cli.core.input_files import read_path
 from stackd.spec.environment import parse
 from stackd.spec.load_context import FileText
 from stackd.spec.problems import Problems
@@ -17,7 +18,7 @@ from stackd.spec.report import format_problems
 def read_env_file(path: Path) -> dict[str, str]:
     """Parse an env file and return its variables. Warnings are printed to stderr. Raises StackdError."""
     try:
-        text = FileText(path.read_bytes(), str(path))
+        text = FileText(read_path(path), str(path))
     except OSError as error:
         raise StackdError("cli.option.bad", f"--env-file: cannot read {path}: {error.strerror}") from error
     problems = Problems()

@@ -205,3 +205,9 @@ def test_secret_encrypt_warns_about_likely_mistakes_in_an_env_file(keeper: CliRu
     assert (ended.code, "hunter" in ended.err) == (0, False)
     for text in (":1:1: warning[spec.env_file.literal]: the quotes", "comment becomes part of the value of B", "line break"):
         assert text in ended.err
+
+
+@pytest.mark.parametrize("command", ["secret create big", "config create big", "secret update big", "secret encrypt"])
+def test_endless_file_is_refused_with_the_limit(keeper: CliRunner, command: str) -> None:
+    ended = keeper(*command.split(), "/dev/zero")
+    assert (ended.code, "larger than the limit" in ended.err) == (3, True)
