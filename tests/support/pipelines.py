@@ -44,6 +44,7 @@ def _actions_job(
     pipeline: Any, name: str, event: Event, issuer: OidcIssuer, settings: Mapping[str, str]
 ) -> tuple[list[str], dict[str, str]]:
     job = pipeline["jobs"][name]
+    issuer.job["event_name"] = "pull_request" if event.number else "push"
     issuer.job["ref"] = f"refs/pull/{event.number}/merge" if event.number else "refs/heads/main"
     expressions = {"github.sha": event.commit, "github.event.pull_request.number || 0": str(event.number)}
     expressions |= dict.fromkeys(("github.actor", "github.repository_owner", "github.token", "secrets.REGISTRY_TOKEN"), "ann")
@@ -73,5 +74,10 @@ def _gitlab_job(
     variables = predefined | {key: Template(text).substitute(predefined) for key, text in written.items()}
     for variable, wanted in job.get("id_tokens", {}).items():
         audience = Template(wanted["aud"]).substitute(variables)
-        variables[variable] = issuer.token(audience, project_id="4711", ref_protected=str(not event.number).lower())
+        variables[variable] = issuer.token(
+            audience,
+            project_id="4711",
+            ref_protected=str(not event.number).lower(),
+            pipeline_source="merge_request_event" if event.number else "push",
+        )
     return [*job.get("before_script", ()), *job["script"]], variables

@@ -13,6 +13,20 @@ _SECURE_URL = re.compile(
     r"(https://([A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])|http://(localhost|127\.0\.0\.\d{1,3}|\[::1\]))(:\d{1,5})?(/[!-~]*)?", re.ASCII
 )
 
+_ACTIONS_CLAIMS = ("repository_id", "repository", "repository_owner_id", "repository_owner", "workflow_ref")
+_GITLAB_CLAIMS = ("project_id", "project_path", "namespace_id", "namespace_path")
+_PUBLIC_ISSUERS = {
+    "https://token.actions.githubusercontent.com": (*_ACTIONS_CLAIMS, "enterprise_id", "enterprise"),
+    "https://codeberg.org/api/actions": _ACTIONS_CLAIMS,
+    "https://gitlab.com": (*_GITLAB_CLAIMS, *(f"job_{name}" for name in _GITLAB_CLAIMS)),
+    "https://agent.buildkite.com": ("organization_slug", "organization_id", "pipeline_id"),
+}
+"""Issuers that sign tokens for anybody, with the claims that name a repository or its owner. `job_workflow_ref` doesn't,
+because any repository can call a public workflow.
+"""
+
+_OWNED_SUBJECT = re.compile(r"(^|:)(repo|organization|repository(_owner)?(_id)?|project_(path|id)):[^:]")
+
 
 class StackLimit(Record):
     """The restrictions of a user who may access only some stacks. In a pattern, `*` matches any text.
@@ -51,6 +65,13 @@ class OidcBinding(Record):
 
     issuer: str
     claims: Pairs
+
+    @property
+    def missing_claim(self) -> str:
+        """Return a claim to add if the issuer is public and anybody's repository can match, and otherwise ""."""
+        owned, claims = _PUBLIC_ISSUERS.get(self.issuer.lower().replace(":443", "").rstrip("/"), ()), dict(self.claims)
+        is_open = owned and claims.keys().isdisjoint(owned) and not _OWNED_SUBJECT.search(claims.get("sub", ""))
+        return owned[0] if is_open else ""
 
 
 def matches_stack(patterns: tuple[str, ...], stack: str) -> bool:

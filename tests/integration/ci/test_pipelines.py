@@ -52,9 +52,15 @@ class Runner:
     def set_up(self, forge: str) -> None:
         """Run the README's commands as the cluster's admin, with its claims for the forge."""
         readme = (EXAMPLE / "README.md").read_text()
-        repository, main = re.findall(rf"\({forge}.yml\) \| `.*?` \| `(.*?)` \| `(.*?)` \|", readme)[0]
+        repository, main, push = re.findall(rf"\({forge}.yml\) \| `.*?` \| `(.*?)` \| `(.*?)` \| `(.*?)` \|", readme)[0]
         self._issuer.job["repository"] = "example/shop"
-        variables = {"ISSUER": self._issuer.url, "REPOSITORY": repository, "MAIN": main, "STACKD_HOST": self.node.host}
+        variables = {
+            "ISSUER": self._issuer.url,
+            "REPOSITORY": repository,
+            "MAIN": main,
+            "PUSH": push,
+            "STACKD_HOST": self.node.host,
+        }
         done = self._shell(re.findall(r"```sh\n(.*?)```", readme, re.DOTALL)[0], variables, Path(STACKD[0]).parent)
         assert done.returncode == 0, done.stderr
         subprocess.run(["chmod", "-R", "a+rX", self.checkout], check=True)  # as after a commit and a checkout

@@ -7,9 +7,12 @@ from typing import Any
 import pytest
 
 from stackd.engine.admit.inputs import PutUser, Rejected, RemoveUser
+from stackd.engine.state.model import User
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import UserRole
+from stackd.manager.views.users import user_problems
 from tests.support.builders.engine import TEST_USER, ToyCluster
+from tests.support.builders.routes import RoutedCluster
 
 SHOP = StackLimit(stacks=("shop",))
 
@@ -76,3 +79,26 @@ def test_stack_and_host_patterns_of_a_restricted_user_match_whole_names_only() -
     hosts = ("pr-7.example.com", "pr-7.a.example.com", "*.example.com", "pr-7.example.com.test")
     assert list(filter(limit.covers_host, hosts)) == ["pr-7.example.com"]
     assert not StackLimit(stacks=("*",)).covers("")
+
+
+GITHUB = "https://token.actions.githubusercontent.com"
+
+
+@pytest.mark.parametrize(
+    ("issuer", "claim", "is_open"),
+    [
+        (GITHUB, ("ref", "refs/heads/main"), True),
+        (f"{GITHUB}/", ("job_workflow_ref", "a/b/.github/workflows/c.yml@refs/heads/main"), True),
+        (GITHUB, ("sub", "environment:production"), True),
+        ("https://gitlab.com", ("ref_protected", "true"), True),
+        (GITHUB, ("sub", "repo:a/b:ref:refs/heads/main"), False),
+        (GITHUB, ("repository_owner_id", "1"), False),
+        ("https://ci.test", ("ref", "refs/heads/main"), False),
+    ],
+)
+def test_user_whom_any_repository_matches_is_refused_if_new_and_a_problem_otherwise(issuer, claim, is_open) -> None:
+    shop, oidc = RoutedCluster(), binding(issuer, claim)
+    assert put(shop.cluster, oidc=oidc) == "cluster.user.oidc" * is_open
+    shop.put(User(name="ci", role=UserRole.DEPLOYER, created_at=shop.now, oidc=oidc))
+    assert put(shop.cluster, oidc=oidc) == ""
+    assert [one.subject for one in user_problems(shop.view)] == ["ci"] * is_open

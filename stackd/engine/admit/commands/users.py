@@ -38,6 +38,9 @@ def put_user(draft: Draft, given: PutUser) -> Applied:
     _check_restrictions(given, present)
     limit = given.limit and _validated_limit(given.limit)
     oidc = given.oidc and _validated_binding(given.oidc)
+    if oidc is not None and oidc.missing_claim and (present is None or present.oidc != oidc):
+        message = f"cannot add {given.name}: anybody can get tokens with these claims from {oidc.issuer}"
+        raise Refusal("cluster.user.oidc", message, f"name your repository or its owner: `--claim {oidc.missing_claim}=VALUE`")
     if present is not None and (present.role, present.limit, present.oidc) == (given.role, limit, oidc):
         issued = "certificate" if oidc is None else "context"
         draft.event("cluster.user", given.name, f"issued another {issued} with the role {given.role}")
