@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import BinaryIO
+from typing import IO
 
 from stackd.base.errors import Refused
 
@@ -11,7 +11,7 @@ MAX_INPUT_BYTES = 16 * 1024 * 1024
 """Default limit. It is far above the size of any key, certificate or settings file that stackd accepts."""
 
 
-def read_limited(file: BinaryIO, name: object, limit: int = MAX_INPUT_BYTES) -> bytes:
+def read_limited(file: IO[bytes], name: object, limit: int = MAX_INPUT_BYTES) -> bytes:
     """Read an open file. Raises Refused("object.size") as soon as it exceeds the limit, also for a pipe without an end."""
     data = file.read(limit + 1)
     if len(data) > limit:

@@ -19,6 +19,7 @@ from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import DAY, SECOND, Duration, Instant
 from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, DataHistory
+from stackd.engine.state.environment_keys import EnvironmentKey
 from stackd.engine.state.environments import Preview
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.log_retention import LogRetention
@@ -156,6 +157,7 @@ class Cluster(Record, tag="cluster"):
     docker_ingress: Annotated[NetworkSpec | None, since(DOCKER_API_LEVEL)] = None
     data_history: Annotated[DataHistory, since(DATA_IDENTITY_LEVEL)] = DataHistory()
     failed_lookups: Annotated[tuple[TagLookup, ...], since(TAG_LOOKUPS_LEVEL)] = ()
+    environment_keys: Annotated[tuple[EnvironmentKey, ...], since(7)] = ()
 
 
 ENTRY_LABEL = "stackd.entry"
@@ -249,6 +251,10 @@ class Service(Record, tag="service"):
     """
     stopped_run: Annotated[StoppedRun | None, since(DEPLOYED_RUNS_LEVEL)] = None
     skipped_run: Annotated[SkippedRun | None, since(DEPLOYED_RUNS_LEVEL)] = None
+    orders_routers: Annotated[bool, since(7)] = False
+    """True once its Traefik routers are chosen as Traefik does, and fail closed (`manager.ingress.host_plan`)."""
+    default_rule: Annotated[str, since(7)] = ""
+    """The cluster's default rule for Traefik routers when the service was last changed."""
 
     @property
     def key(self) -> str:

@@ -500,12 +500,14 @@ class IngressSettings(Record):
     - `trusted_proxies`: the networks whose X-Forwarded-* headers are trusted.
     - `header_limit`: the largest size of a request's or response's headers, in bytes.
     - `middlewares`: definitions that every route may name, in the form of Traefik labels.
+    - `default_rule`: the template of the rule for Traefik routers that have none.
     """
 
     trusted_proxies: tuple[str, ...] = ()
     access_log: bool = False
     header_limit: int = 56 * 1024
     middlewares: Pairs = ()
+    default_rule: Annotated[str, since(7)] = ""
 
 
 class Acme(Record):
