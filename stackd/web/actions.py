@@ -37,7 +37,7 @@ class ActionParams(msgspec.Struct, frozen=True, kw_only=True):
     node: str = ""
     value: int = 0
     plan: str = ""
-    """For an approval, the digest of the plan that the user has seen."""
+    """The digest of the plan that the user has seen, or "" to act without one."""
 
 
 ACTIONS: Mapping[str, Callable[[ActionParams], tuple[Unary[Any, Any], Any]]] = {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import mimetypes
 import time
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable
 from contextlib import aclosing, asynccontextmanager
 from importlib.resources import files
 from typing import Any
@@ -16,10 +16,11 @@ from stackd.api.control.service import WHO
 from stackd.api.control.stats import STATS_HISTORY, StatsHistoryRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Unary
-from stackd.base.errors import StackdError
+from stackd.base.errors import Refused, StackdError
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.http.routes import Route, Routes
 from stackd.http.server import serve_tcp
+from stackd.web.action_plans import plan_action
 from stackd.web.actions import ACTIONS, ActionParams
 from stackd.web.cluster_client import Connect, ThreadedClusterClient
 from stackd.web.compression import compress_response
@@ -81,6 +82,7 @@ class DashboardApp:
             Route("GET", "/{home}/why", self._why),
             Route("GET", "/{home}/plan", self._plan),
             Route("GET", "/{home}/node-loss", self._node_loss),
+            Route("POST", "/{home}/plan/{action}", self._plan_action),
             Route("POST", "/{home}/do/{action}", self._run_action),
             Route("GET", "/{home}/{name}", self._file),
             Route("GET", "/{home}/{folder}/{name}", self._file),
@@ -156,15 +158,29 @@ class DashboardApp:
             session, PLAN_NODE_LOSS, PlanNodeLossRequest(node=given.get("node", ""), drain="drain" in given)
         )
 
+    async def _plan_action(self, request: Request, home: str, action: str) -> Response:
+        session = self._signin.authenticate_change(request.head, home)
+        return await _as_json(plan_action(session.cluster, action, await _action_params(request, action)))
+
     async def _run_action(self, request: Request, home: str, action: str) -> Response:
         session = self._signin.authenticate_change(request.head, home)
-        if action not in ACTIONS:
-            raise HttpError(404, "unknown action")
-        try:
-            params = msgspec.json.decode(await request.body(BODY_BYTES), type=ActionParams)
-        except msgspec.MsgspecError as exc:
-            raise HttpError(400, f"invalid request body: {exc}") from None
-        return await _call_as_json(session, *ACTIONS[action](params))
+        return await _as_json(_run_as_planned(session, action, await _action_params(request, action)))
+
+
+async def _action_params(request: Request, action: str) -> ActionParams:
+    if action not in ACTIONS:
+        raise HttpError(404, "unknown action")
+    try:
+        return msgspec.json.decode(await request.body(BODY_BYTES), type=ActionParams)
+    except msgspec.MsgspecError as exc:
+        raise HttpError(400, f"invalid request body: {exc}") from None
+
+
+async def _run_as_planned(session: BrowserSession, action: str, params: ActionParams) -> object:
+    """Run an action unless its plan has changed. The manager checks an approval's plan itself."""
+    if params.plan and action != "approve" and (await plan_action(session.cluster, action, params)).digest != params.plan:
+        raise Refused("plan.stale", "nothing was done, because the effect has changed", hint="review the new plan")
+    return await session.cluster.call(*ACTIONS[action](params))
 
 
 async def _current_user(session: BrowserSession) -> dict[str, str]:
@@ -176,11 +192,14 @@ async def _current_user(session: BrowserSession) -> dict[str, str]:
 
 
 async def _call_as_json(session: BrowserSession, method: Unary[Any, Any], request: object) -> Response:
-    """Make an RPC to the cluster as the user who is signed in to the web dashboard. Return the result as a JSON HTTP response,
-    or the error as JSON with status 409.
-    """
+    """Make an RPC to the cluster as the user who is signed in to the web dashboard."""
+    return await _as_json(session.cluster.call(method, request))
+
+
+async def _as_json(call: Awaitable[object]) -> Response:
+    """Return the result of a call as a JSON HTTP response, or its error as JSON with status 409."""
     try:
-        return _response(msgspec.json.encode(await session.cluster.call(method, request)), "application/json")
+        return _response(msgspec.json.encode(await call), "application/json")
     except StackdError as error:
         error_body = {"code": error.code, "message": error.message, "hint": error.hint}
         return _response(msgspec.json.encode(error_body), "application/json", status=409)

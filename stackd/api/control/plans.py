@@ -1,10 +1,13 @@
-"""Control service methods that predict the effect of a commit, or of the loss of a node. None of them changes anything."""
+"""Control service methods that predict the effect of a commit, a command or the loss of a node. They change nothing."""
 
 from __future__ import annotations
 
+import enum
+
 from stackd.api.rpc.method import Message, Unary, methods_in
+from stackd.api.rpc.scope import NAMED_SERVICE
 from stackd.api.views import PlanView, View
-from stackd.engine.state.values import UserRole
+from stackd.engine.state.values import Availability, UserRole
 from stackd.spec.stack import StackSpec
 
 PLAN_SECONDS = 360.0
@@ -41,7 +44,8 @@ class Checkout(Message, frozen=True, kw_only=True):
 class PlanSourceRequest(Message, frozen=True, kw_only=True):
     """Request for a dry run of a deployment from the git source `source`. It plans the newest commit, or the result of merging
     `ref` into it, or the local working tree `checkout`. If `commit` is set, the request is refused unless that is the commit
-    being planned. With `hide_values`, the plan has only what may be posted, whatever the caller's role.
+    being planned. With `hide_values`, the plan has only what may be posted, whatever the caller's role. `approve_prune` and
+    `resumes` plan `stackd sync --approve-prune` and `stackd source resume`.
     """
 
     source: str
@@ -49,6 +53,36 @@ class PlanSourceRequest(Message, frozen=True, kw_only=True):
     commit: str = ""
     checkout: Checkout | None = None
     hide_values: bool = False
+    approve_prune: bool = False
+    resumes: bool = False
+
+
+class ServiceCommand(enum.StrEnum):
+    SCALE = "scale"
+    RESTART = "restart"
+    ROLLBACK = "rollback"
+    PAUSE = "pause"
+    RESUME = "resume"
+
+
+class PlanServiceCommandRequest(Message, frozen=True, kw_only=True):
+    """Request to predict a manual command for the service `name`, as with `--override`. `replicas` is for scaling."""
+
+    name: str
+    command: ServiceCommand
+    replicas: int = 0
+
+
+class PlanAvailabilityRequest(Message, frozen=True, kw_only=True):
+    node: str
+    availability: Availability
+
+
+class CommandPlan(View, frozen=True, kw_only=True):
+    """The predicted effect of a command, in words. `digest` changes when that effect does."""
+
+    lines: tuple[str, ...]
+    digest: str
 
 
 class PlanNodeLossRequest(Message, frozen=True, kw_only=True):
@@ -88,5 +122,9 @@ class NodeLossView(View, frozen=True, kw_only=True):
 
 PLAN_SOURCE = Unary("Control.PlanSource", PlanSourceRequest, PlanView, needs=UserRole.VIEWER, timeout_seconds=PLAN_SECONDS)
 PLAN_NODE_LOSS = Unary("Control.PlanNodeLoss", PlanNodeLossRequest, NodeLossView, needs=UserRole.VIEWER)
+PLAN_SERVICE_COMMAND = Unary(
+    "Control.PlanServiceCommand", PlanServiceCommandRequest, CommandPlan, needs=UserRole.DEPLOYER, scope=NAMED_SERVICE
+)
+PLAN_AVAILABILITY = Unary("Control.PlanAvailability", PlanAvailabilityRequest, CommandPlan)
 
 PLAN_METHODS = methods_in(globals())

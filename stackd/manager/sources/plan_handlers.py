@@ -1,24 +1,42 @@
-"""Handlers for `stackd plan --source` and `stackd plan --without`."""
+"""Handlers for `stackd plan --source`, `stackd plan --without` and the plans of the dashboard's actions."""
 
 from __future__ import annotations
 
 import asyncio
 import threading
-from functools import partial
+from collections.abc import Callable
+from typing import TypeVar
 
-from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, NodeLossView, PlanNodeLossRequest, PlanSourceRequest
+from stackd.api.control.plans import (
+    PLAN_AVAILABILITY,
+    PLAN_NODE_LOSS,
+    PLAN_SERVICE_COMMAND,
+    PLAN_SOURCE,
+    CommandPlan,
+    NodeLossView,
+    PlanAvailabilityRequest,
+    PlanNodeLossRequest,
+    PlanServiceCommandRequest,
+    PlanSourceRequest,
+    ServiceCommand,
+)
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
+from stackd.engine.admit.inputs import ForceUpdate, Input, PauseService, RollbackService, ScaleService, UpdateNode
+from stackd.engine.state.store import Store
 from stackd.manager.core.interfaces import OffLoop
-from stackd.manager.core.lookup import find_node
+from stackd.manager.core.lookup import find_node, find_service
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.command_plans import plan_command
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.sources.planner import SourcePlanner
 
+T = TypeVar("T")
+
 
 class PlanHandlers:
-    """RPC handlers that predict the effect of a commit or of a lost node."""
+    """RPC handlers that predict the effect of a commit, a command or a lost node."""
 
     def __init__(self, writer: Writer, planner: SourcePlanner, off_loop: OffLoop) -> None:
         self._writer = writer
@@ -32,11 +50,33 @@ class PlanHandlers:
 
     @handles(PLAN_NODE_LOSS)
     async def plan_node_loss(self, request: PlanNodeLossRequest, caller: Caller) -> NodeLossView:
+        node = find_node(self._writer.view, request.node)
+        return await self._predict(lambda copy, abandoned: node_loss(copy, node.id, abandoned, drain=request.drain))
+
+    @handles(PLAN_SERVICE_COMMAND)
+    async def plan_service_command(self, request: PlanServiceCommandRequest, caller: Caller) -> CommandPlan:
+        name, principal = find_service(self._writer.view, request.name).name, caller.principal
+        commands: dict[ServiceCommand, Input] = {
+            ServiceCommand.SCALE: ScaleService(name=name, principal=principal, replicas=request.replicas, override=True),
+            ServiceCommand.RESTART: ForceUpdate(name=name, principal=principal),
+            ServiceCommand.ROLLBACK: RollbackService(name=name, principal=principal, override=True),
+            ServiceCommand.PAUSE: PauseService(name=name, principal=principal),
+            ServiceCommand.RESUME: PauseService(name=name, principal=principal, resume=True),
+        }
+        return await self._predict(lambda copy, abandoned: plan_command(copy, commands[request.command], name, abandoned))
+
+    @handles(PLAN_AVAILABILITY)
+    async def plan_availability(self, request: PlanAvailabilityRequest, caller: Caller) -> CommandPlan:
+        node = find_node(self._writer.view, request.node)
+        command = UpdateNode(id=node.id, availability=request.availability, principal=caller.principal)
+        return await self._predict(lambda copy, abandoned: plan_command(copy, command, "", abandoned))
+
+    async def _predict(self, predict: Callable[[Store, Callable[[], bool]], T]) -> T:
+        """Call `predict` in a thread, with a copy of the state and a function that says whether the caller has left."""
         async with self._lock:
-            node, abandoned = find_node(self._writer.view, request.node), threading.Event()
-            predict = partial(node_loss, self._writer.store.fork(), node.id, abandoned.is_set, drain=request.drain)
+            abandoned = threading.Event()
             try:
-                found: NodeLossView = await self._off_loop(predict)
+                found: T = await self._off_loop(predict, self._writer.store.fork(), abandoned.is_set)
             finally:
                 abandoned.set()
         return found

@@ -85,6 +85,8 @@ class SourcePlanner:
         source = self._writer.view.sources.get(request.source)
         if source is None:
             raise NotFound("source.not_found", f'there is no source "{request.source}"', hint="run `stackd source ls`")
+        if request.resumes:  # a hold outlasts a suspension
+            source = replace(source, suspension=None, hold=source.hold if source.suspension else None)
         preview = await self._read(source, request)
         snapshot = preview.snapshot
         if request.commit not in ("", snapshot.label):
@@ -93,7 +95,7 @@ class SourcePlanner:
         if snapshot.problems:
             raise SpecErrors(snapshot.problems)
         async with self._lock:
-            decision, snapshot = await select_stacks(source.name, snapshot, self._deployer)
+            decision, snapshot = await select_stacks(source.name, snapshot, self._deployer, approve_prune=request.approve_prune)
             plan = await self._plan(source, snapshot, decision, values=values, is_trusted=values or request.checkout is None)
         commit = PlannedCommitView(
             source=source.name, id=snapshot.label, author=snapshot.author, subject=snapshot.subject, merged_into=preview.base

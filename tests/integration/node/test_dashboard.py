@@ -83,6 +83,7 @@ def test_dashboard_shows_services_and_failures_and_updates_live(process_node: Ru
         browser.run("[...document.querySelectorAll('button')].find(one => one.textContent == 'Scale…').click()")
         browser.wait_for(f"stackd service scale work_job={replicas} --override")
         browser.run("{const i = document.querySelector('dialog input'); i.value = 1; i.dispatchEvent(new Event('input'))}")
+        browser.wait_for(f"deploy.replicas: {replicas} -> 1")
         browser.run("document.querySelector('dialog button[type=submit]').click()")
         node.until(lambda services: services["work_job"].replicas == 1, "the dashboard has scaled the service")
         browser.wait_for("work_job was changed by hand")
@@ -97,3 +98,29 @@ def test_dashboard_shows_services_and_failures_and_updates_live(process_node: Ru
         home = browser.run("location.href.split('#')[0]")
         assert host.call(lambda: http_status(f"{home}watch")) == 403  # without the cookie
         assert host.call(lambda: http_status(link.partition("#")[0], Host="evil.example")) == 403
+
+
+def test_dashboard_action_does_nothing_if_its_plan_has_changed_and_then_does_what_it_shows(process_node, host, tmp_path):
+    node = process_node
+    click = "[...document.querySelectorAll('button')].findLast(one => one.textContent.startsWith('%s')).click()"
+
+    def deploy(replicas):
+        node.write("work.yaml", workers(replicas=replicas))
+        node.until(lambda services: "work_job" in services and services["work_job"].replicas == replicas, "it is deployed")
+
+    deploy(1)
+    deploy(2)
+    node.where = host.enter
+    with node.cli_in_background("ui", "--no-browser") as ui, Browser(tmp_path / "browser", enter=host.enter) as browser:
+        node.where = ()
+        browser.open(link_of(ui), "Stacks")
+        browser.run("location.hash = '#/history'")
+        browser.wait_for("Roll back to")
+        browser.run(click % "Roll back to")
+        browser.wait_for("work_job deploy.replicas: 2 -> 1")
+        deploy(3)
+        browser.run(click % "Roll back")
+        assert "nothing was done" in browser.wait_for("work_job deploy.replicas: 3 -> 1")
+        assert node.services()["work_job"].replicas == 3
+        browser.run(click % "Roll back")
+        node.until(lambda services: services["work_job"].replicas == 1, "the dashboard has rolled back")

@@ -1,9 +1,9 @@
-// Dashboard actions. Each one opens a confirmation dialog that shows its effect and the equivalent CLI command.
+// Dashboard actions. Each one opens a confirmation dialog that shows the server's plan and the equivalent CLI command.
 
 import { h, patch } from './dom.js';
-import { loadDrain, loadPlan, lossDetails, planDetails } from './forecasts.js';
-import { csrf, slotsByService, state } from './store.js';
-import { plural, shortHash, tag } from './format.js';
+import { planDetails } from './forecasts.js';
+import { csrf, state } from './store.js';
+import { shortHash } from './format.js';
 
 const RANK = { viewer: 0, deployer: 1, admin: 2 };
 
@@ -13,37 +13,27 @@ const ACTIONS = {
     role: 'deployer',
     cli: ({ source }) => `stackd sync ${source}`,
     title: ({ source }) => `Sync source ${source} now?`,
-    describe: () => ['New changes are deployed immediately. Manual changes are reverted to match the source.'],
   },
   prune: {
     label: 'Remove stacks…',
     role: 'deployer',
     danger: true,
     cli: ({ source }) => `stackd sync ${source} --approve-prune`,
-    title: ({ source }) => `Remove ${plural(state.sources.get(source).held_prune.length, 'stack')}?`,
-    describe: ({ source }) => [
-      h(
-        'ul',
-        {},
-        state.sources.get(source).held_prune.map((name) => h('li', {}, name)),
-      ),
-      'Their volumes are kept.',
-    ],
+    title: ({ source }) => `Remove the stacks that ${source} no longer has?`,
+    note: 'Their volumes are kept.',
   },
   approve: {
     label: 'Approve…',
     role: 'deployer',
     cli: ({ source, commit }) => `stackd approve ${source} ${shortHash(commit ?? '')}`,
     title: ({ commit }) => `Deploy ${shortHash(commit ?? '')}?`,
-    load: loadPlan,
-    describe: (_, plan) => ['The changes are deployed as soon as their deployment windows allow.', planDetails(plan)],
+    note: 'The changes are deployed as soon as their deployment windows allow.',
   },
   follow: {
     label: 'Resume source…',
     role: 'deployer',
     cli: ({ source }) => `stackd source resume ${source}`,
     title: ({ source }) => `Resume syncing ${source}?`,
-    describe: () => ['The latest commit of the source is deployed.'],
   },
   rollback: {
     label: 'Roll back…',
@@ -51,27 +41,19 @@ const ACTIONS = {
     isHidden: ({ service }) => state.services.get(service)?.has_previous === false,
     cli: ({ service }) => `stackd service rollback ${service} --override`,
     title: ({ service }) => `Roll back ${service}?`,
-    describe: ({ service }) => [
-      `Tasks that run ${tag(state.services.get(service).image)} are replaced by the previous version.`,
-      DRIFT_NOTE,
-    ],
   },
   revision: {
     label: 'Roll back',
     role: 'deployer',
-    cli: ({ commit }) => `stackd rollback ${shortHash(commit)}`,
+    cli: ({ commit, source }) => `stackd rollback ${shortHash(commit)}${source ? ` --source ${source}` : ''}`,
     title: ({ commit }) => `Roll back to ${shortHash(commit)}?`,
-    describe: () => ['All stacks of the source are rolled back to this revision until there is a newer commit.'],
+    note: 'A source stays at that revision until it has a newer commit.',
   },
   restart: {
     label: 'Restart…',
     role: 'deployer',
     cli: ({ service }) => `stackd service update ${service} --force`,
     title: ({ service }) => `Restart ${service}?`,
-    describe: ({ service }) => [
-      `${plural(slotsByService.get(service)?.size ?? 0, 'task is', 'tasks are')} replaced ` +
-        `in a rolling update, without changing the spec.`,
-    ],
   },
   scale: {
     label: 'Scale…',
@@ -79,62 +61,33 @@ const ACTIONS = {
     cli: ({ service }, value) => `stackd service scale ${service}=${value} --override`,
     title: ({ service }) => `Scale ${service}`,
     value: ({ service }) => state.services.get(service).replicas,
-    describe: () => [DRIFT_NOTE],
   },
   pause: {
     label: 'Pause',
     role: 'deployer',
     cli: ({ service }) => `stackd service pause ${service}`,
     title: ({ service }) => `Pause the update of ${service}?`,
-    describe: () => ['Old and new tasks keep running until the update is resumed.'],
+    note: 'Old and new tasks keep running until the update is resumed.',
   },
   resume: {
     label: 'Resume',
     role: 'deployer',
     cli: ({ service }) => `stackd service resume ${service}`,
     title: ({ service }) => `Resume the update of ${service}?`,
-    describe: ({ service }) => [
-      state.services.get(service)?.rollout?.canary?.tasks.length
-        ? 'The canary ends, and the old tasks are replaced.'
-        : 'Failed tasks are retried.',
-    ],
   },
   drain: {
     label: 'Drain…',
     role: 'admin',
     cli: ({ node }) => `stackd node update --availability drain ${node}`,
     title: ({ node }) => `Drain ${node}?`,
-    load: loadDrain,
-    describe: ({ node }, loss) => [describeDrain(node), lossDetails(loss)],
   },
   activate: {
     label: 'Activate…',
     role: 'admin',
     cli: ({ node }) => `stackd node update --availability active ${node}`,
     title: ({ node }) => `Activate ${node}?`,
-    describe: () => ['New tasks can be scheduled on this node. Running tasks are not moved.'],
   },
 };
-
-const DRIFT_NOTE = 'The next commit or sync reverts this change. To keep it, edit the stack file.';
-
-function describeDrain(node) {
-  const names = new Set(
-    [...state.tasks.values()].filter((task) => task.node === node && task.state === 'running').map((task) => task.service),
-  );
-  const singleReplica = [...names].filter(
-    (name) => state.services.get(name)?.replicas === 1 && state.services.get(name).mode === 'replicated',
-  );
-  return [
-    `Tasks of ${plural(names.size, 'service')} are stopped on this node and rescheduled on other nodes, where possible.`,
-    singleReplica.length > 0 &&
-      h(
-        'strong',
-        {},
-        ` ${singleReplica.join(' and ')} ${singleReplica.length > 1 ? 'have' : 'has'} only one replica and will be unavailable at least briefly.`,
-      ),
-  ];
-}
 
 /** Return the button for an action. If the user's role is insufficient, it is disabled and its tooltip says why. */
 export function actionButton(name, params, label = ACTIONS[name].label) {
@@ -154,20 +107,35 @@ export function actionButton(name, params, label = ACTIONS[name].label) {
   );
 }
 
-/** Counts the confirmations, so that a late prediction doesn't appear in a later one. */
-let openings = 0;
+/** Send a request about an action. The result has `error` if it has failed. */
+async function post(path, body) {
+  const response = await fetch(path, {
+    method: 'POST',
+    headers: { 'Content-Type': 'application/json', 'X-Stackd-Csrf': csrf() },
+    body: JSON.stringify(body),
+  }).catch(() => null);
+  if (!response) return { error: 'No response from the server.' };
+  const found = await response.json().catch(() => ({}));
+  return response.ok ? { lines: found.lines, digest: found.digest } : { error: found.message ?? 'The request was rejected.' };
+}
 
 function confirmAction(name, params) {
   const action = ACTIONS[name],
     dialog = document.getElementById('dialog');
   let value = action.value?.(params),
-    loaded;
-  const show = (error) =>
+    plan,
+    error,
+    isSending = false,
+    requests = 0;
+  const key = Symbol(name),
+    isShown = () => dialog.shown[0].key === key,
+    body = () => ({ ...params, value: value == null ? undefined : Number(value) });
+  const show = () =>
     patch(
       dialog,
       h(
         'form',
-        { key: name, method: 'dialog', onsubmit: send },
+        { key, method: 'dialog', onsubmit: send },
         h('h2', { id: 'dialog-title' }, action.title(params)),
         action.value &&
           h(
@@ -176,46 +144,52 @@ function confirmAction(name, params) {
             'Replicas ',
             h('input', {
               type: 'number',
+              required: true,
               min: 0,
               max: 1000,
               value,
               oninput: (event) => {
                 value = event.target.value;
-                show();
+                loadPlan();
               },
             }),
           ),
-        h('div.description', {}, action.describe(params, loaded)),
+        h('div.description', { 'aria-live': 'polite' }, planDetails(plan), action.note && h('p', {}, action.note)),
         h('p.muted', {}, 'CLI equivalent: ', h('code', {}, action.cli(params, value))),
         error && h('p.error-message', { role: 'alert' }, error),
         h(
           'p.actions',
           {},
-          h('button' + (action.danger ? '.danger' : '.strong'), { type: 'submit' }, action.label.replace('…', '')),
+          h(
+            'button' + (action.danger ? '.danger' : '.strong'),
+            { type: 'submit', 'aria-disabled': plan && !isSending ? null : 'true' },
+            action.label.replace('…', '') + (plan?.error ? ' without a plan' : ''),
+          ),
           h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel'),
         ),
       ),
     );
+  const loadPlan = async () => {
+    const request = ++requests;
+    plan = undefined;
+    show();
+    const found = await post('plan/' + name, body());
+    if (request !== requests || !isShown()) return;
+    plan = found;
+    show();
+  };
   const send = async (event) => {
     event.preventDefault();
-    const response = await fetch('do/' + name, {
-      method: 'POST',
-      headers: { 'Content-Type': 'application/json', 'X-Stackd-Csrf': csrf() },
-      body: JSON.stringify({ ...params, plan: loaded?.digest, value: value == null ? undefined : Number(value) }),
-    }).catch(() => null);
-    if (response?.ok) dialog.close();
-    else
-      show(
-        response
-          ? ((await response.json().catch(() => ({}))).message ?? 'The request was rejected.')
-          : 'No response from the server. The change may not have been applied.',
-      );
+    if (!plan || isSending) return;
+    isSending = true;
+    show();
+    const result = await post('do/' + name, { ...body(), plan: plan.digest });
+    isSending = false;
+    error = result.error;
+    if (!isShown()) return;
+    if (!error) dialog.close();
+    else loadPlan(); // it has changed or, after a lost response, shows whether the action is still needed
   };
-  show();
+  loadPlan();
   dialog.showModal();
-  const opening = ++openings;
-  action.load?.(params).then((found) => {
-    loaded = found;
-    if (opening === openings && dialog.shown[0].key === name) show();
-  });
 }

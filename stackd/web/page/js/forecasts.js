@@ -1,4 +1,4 @@
-// What the cluster predicts: the plan of a commit (`stackd plan --source`) and the loss of a node (`stackd plan --without`).
+// What the cluster predicts: the plan of an action and the loss of a node (`stackd plan --without`).
 
 import { h, patch } from './dom.js';
 import { ago } from './format.js';
@@ -10,15 +10,12 @@ async function predict(path, query) {
   return response?.ok && found ? found : { error: found?.message ?? 'No response from the server.' };
 }
 
-export const loadPlan = ({ source, commit }) => predict('plan', { source, commit: commit ?? '' });
-export const loadDrain = ({ node }) => predict('node-loss', { node, drain: 1 });
-
 const pending = (found) =>
   !found ? h('p.muted', {}, 'Planning…') : found.error && h('p.error-message', {}, `No plan: ${found.error}`);
 
-export const planDetails = (plan) => pending(plan) || h('div.scroll', {}, h('pre', {}, plan.outline.join('\n') || 'No changes.'));
+export const planDetails = (plan) => pending(plan) || h('div.scroll', {}, h('pre', {}, plan.lines.join('\n') || 'No changes.'));
 
-export const lossDetails = (loss) =>
+const lossDetails = (loss) =>
   pending(loss) ||
   h(
     'ul',

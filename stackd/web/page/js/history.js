@@ -4,11 +4,12 @@ import { actionButton } from './actions.js';
 import { h } from './dom.js';
 import { field } from './problems.js';
 import { state } from './store.js';
-import { ago, authorOf, badge, duration, plural, shortHash } from './format.js';
+import { ago, authorOf, badge, duration, shortHash } from './format.js';
 
 export function historyView(ui) {
   const revisions = [...state.revisions.values()].sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
-  const [to, from] = ui.pair ?? [revisions[0]?.id, revisions[1]?.id];
+  const before = revisions.slice(1).find((revision) => revision.source === revisions[0].source) ?? revisions[1];
+  const [to, from] = ui.pair ?? [revisions[0]?.id, before?.id];
   const pick = (which, id) => ui.set({ pair: which ? [to, id] : [id, from] });
   const radio = (which, revision) =>
     h('input', {
@@ -48,7 +49,7 @@ export function historyView(ui) {
                   'div',
                   {},
                   h('p', {}, h('code', {}, shortHash(revision.commit)), ' ', revision.subject),
-                  h('p.muted', {}, authorOf(revision), ', ', ago(revision.deployed_at)),
+                  h('p.muted', {}, revision.source && `${revision.source}: `, authorOf(revision), ', ', ago(revision.deployed_at)),
                 ),
                 h(
                   'div',
@@ -76,7 +77,10 @@ function compare(revisions, from, to) {
   const at = (id) => revisions.findIndex((revision) => revision.id === id);
   const [newer, older] = [at(to), at(from)].sort((a, b) => a - b);
   const fields = new Map();
-  for (const revision of revisions.slice(newer, older).reverse())
+  const { source } = revisions[older],
+    isComparable = source === revisions[newer].source;
+  const between = revisions.slice(newer, older).filter((revision) => isComparable && revision.source === source);
+  for (const revision of between.reverse())
     for (const change of revision.changes) {
       const name = change.service + ' ' + change.field;
       fields.set(name, { ...change, before: fields.get(name)?.before ?? change.before });
@@ -107,7 +111,7 @@ function compare(revisions, from, to) {
             ),
           ),
         )
-      : h('p', {}, 'No differences.'),
+      : h('p', {}, isComparable ? 'No differences.' : 'These revisions come from different sources.'),
     h(
       'p.actions',
       {},
@@ -117,7 +121,6 @@ function compare(revisions, from, to) {
           { commit: revisions[older].commit, source: revisions[older].source },
           `Roll back to ${shortHash(revisions[older].commit)}…`,
         ),
-      h('span.muted', {}, `${plural(services.length, 'service')} would change`),
     ),
   );
 }

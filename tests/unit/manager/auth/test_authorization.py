@@ -103,7 +103,7 @@ DEPLOYER = f"""{VIEWER}
     Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork CreateConfig
     Control: CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack Pause
     Control: PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
-    Control: ResumeBackups
+    Control: ResumeBackups PlanServiceCommand
     Content: Send
 """
 LIMITED = """
@@ -111,7 +111,7 @@ LIMITED = """
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls Plan Snapshots
     Control: Picture ReadDocker WriteDocker Stats StatsHistory
-    Control: Apply Sync Scale Update Pause Rollback RemoveService RemoveStack
+    Control: Apply Sync Scale Update Pause Rollback RemoveService RemoveStack PlanServiceCommand
     Control: CreateNetwork CreateConfig CreateSecret UpdateContent RemoveObject PushImages UnpushImage
     Control: ReleaseVolume RemoveVolume BackUpVolume RestoreVolume ResumeBackups MoveVolume
     Content: Send
@@ -119,7 +119,7 @@ LIMITED = """
 """The calls of a deployer who is limited to some stacks. `test_stack_limits` checks that each stays within them."""
 ADMIN = f"""{DEPLOYER}
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput RunCommand
-    Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest
+    Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest PlanAvailability
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users
     Cluster: RemoveUser Backup IssueRestrictedUser
 """

@@ -184,7 +184,7 @@ def test_dashboard_allows_each_role_only_its_operations(who: str) -> None:
 
 def test_every_dashboard_route_and_action_is_covered_by_the_table_of_required_roles() -> None:
     app = DashboardApp(SessionStore(DashboardAddress(origins=tuple, sign_in_hint=""), lambda: 0.0))
-    paths = {route.path for route in app.routes()._routes} - DASHBOARD_FILES - {"/{home}/do/{action}"}
+    paths = {route.path for route in app.routes()._routes} - DASHBOARD_FILES - {"/{home}/do/{action}", "/{home}/plan/{action}"}
     assert {path.removeprefix("/{home}/") for path in paths} | set(ACTIONS) == set(operations(DASHBOARD))
 
 
