@@ -43,6 +43,7 @@ from stackd.manager.notify.pull_requests import PullRequestPlans
 from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.planner import SourcePlanner, SourcePreviews
+from stackd.manager.sources.promotion_watch import PromotionWatch
 from stackd.manager.usage.monitor import UsageMonitor
 from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
@@ -126,6 +127,7 @@ class Manager:
             Controller("certificates", certificates.reconcile, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
             sender.controller,
             *((PullRequestPlans(writer, key, clock, self.planner, sender.report_plan_error).controller,) if previews else ()),
+            PromotionWatch(writer, clock).controller,
             CanaryJudge(writer).controller,
             acme_orders.controller,
             acme_orders.renewal_controller,

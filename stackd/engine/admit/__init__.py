@@ -35,6 +35,7 @@ from stackd.engine.admit.commands.nodes import register_node, remove_node, repor
 from stackd.engine.admit.commands.notifications import report_cluster_notifications
 from stackd.engine.admit.commands.objects import create_file, create_network, relabel_file, remove_object
 from stackd.engine.admit.commands.one_offs import release_one_off, start_one_off, stop_attached
+from stackd.engine.admit.commands.promotion import report_candidate
 from stackd.engine.admit.commands.registries import set_images, set_login
 from stackd.engine.admit.commands.removal import remove_service, remove_stack
 from stackd.engine.admit.commands.rollout_pause import pause_service
@@ -126,6 +127,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.policy.effects import with_checked_effects
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.validation import validate
+from stackd.engine.admit.promotion_inputs import ReportCandidate
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
@@ -234,6 +236,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return pause_service(draft, dirty, given)
         case JudgeCanary():
             return judge_canary(draft, dirty, given)
+        case ReportCandidate():
+            return report_candidate(draft, given)
         case ScheduledTime():
             return serve_scheduled_time(draft, dirty, given)
         case StartRun():

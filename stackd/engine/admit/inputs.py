@@ -21,6 +21,7 @@ from stackd.engine.admit.data_inputs import (
     ReportFork,
     ReportSurvey,
 )
+from stackd.engine.admit.promotion_inputs import ReportCandidate
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import FileManifest, StackManifest
@@ -714,6 +715,7 @@ Input = (
     | RollbackService
     | PauseService
     | JudgeCanary
+    | ReportCandidate
     | ScheduledTime
     | StartRun
     | StopRun
@@ -791,6 +793,7 @@ OBSERVATIONS = (
     ReportClusterRestore,
     ReportBackup,
     JudgeCanary,
+    ReportCandidate,
 )
 """Input types that report observed state, as opposed to commands that request a change."""
 

@@ -42,6 +42,8 @@ def _state_of(revision: Revision, left_ns: int) -> tuple[str, str]:
         return "incomplete", f"not deployed there: {', '.join(revision.left)}"
     if revision.stacks and not revision.manifests:
         return "incomplete", "its image digests are no longer stored"
+    if revision.problem:
+        return "unhealthy", revision.problem
     if not revision.healthy_since:
         return "unhealthy", "not healthy there, or changed by hand"
     unit, name = (MINUTE, "minute") if left_ns > MINUTE else (SECOND, "second")

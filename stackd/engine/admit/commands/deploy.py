@@ -18,6 +18,7 @@ from stackd.engine.admit.commands.changes import ChangeCollector
 from stackd.engine.admit.commands.content_updates import update_content_users
 from stackd.engine.admit.commands.handover import begin_handovers
 from stackd.engine.admit.commands.previews import check_preview_hosts, check_previews, preview_after
+from stackd.engine.admit.commands.promotion import inherited_problem
 from stackd.engine.admit.commands.removal import drop_stack
 from stackd.engine.admit.commands.services import change_service, drop_service, existing_spec
 from stackd.engine.admit.commands.sources import approver_of, check_source_may_deploy, hold_source, reverts_on_failure
@@ -498,5 +499,6 @@ class _Deployment:
             approved_by=approver_of(self._draft, given),
             left=given.left,
             reverts=given.reverts or reverts_on_failure(self._draft, given),
+            problem=inherited_problem(self._draft, given.source),
             is_preview=any(row.preview is not None for row in rows),
         )

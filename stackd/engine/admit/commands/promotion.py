@@ -7,6 +7,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import DAY, Instant
+from stackd.engine.admit.inputs import Applied
+from stackd.engine.admit.promotion_inputs import ReportCandidate
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revision_results import has_converged_now, is_redefined
 from stackd.engine.outcome.revisions import latest_revision
@@ -111,6 +113,25 @@ def forget_health(draft: Draft, name: str) -> None:
         draft.put(replace(row, healthy_since=Instant(0)))
 
 
+def report_candidate(draft: Draft, given: ReportCandidate) -> Applied:
+    """Stop the promotion clock of a source's latest revision, or let it start again. Below feature level 7, the problem isn't
+    stored, and each report of it resets the clock instead.
+    """
+    revision = draft.revisions.get(given.revision)
+    if revision is None or revision.problem == given.problem or latest_revision(draft, revision.source) != revision:
+        return Applied(changed=False)
+    draft.put(replace(revision, problem=given.problem, healthy_since=Instant(0)))
+    return Applied(changed=True)
+
+
+def inherited_problem(view: View, source: str) -> str:
+    """Return the problem with which a source's new revision begins. It is its predecessor's until the leader has looked again,
+    so that a commit which fixes nothing can't be promoted in between.
+    """
+    latest = latest_revision(view, source) if source and any(one.after == source for one in view.sources.values()) else None
+    return latest.problem if latest is not None else ""
+
+
 def track_health(draft: Draft, dirty: Dirty) -> None:
     """Update `Revision.healthy_since` for the latest revision of each git source whose commits may be promoted to another
     source.
@@ -120,7 +141,7 @@ def track_health(draft: Draft, dirty: Dirty) -> None:
     marked = [row for row in rows if row is not None]
     for name in sorted(names) if marked or draft.changed(Revision) or draft.changed(Source) else ():
         revision = latest_revision(draft, name)
-        if revision is None or revision.state is not RevisionState.CONVERGED:
+        if revision is None or revision.state is not RevisionState.CONVERGED or revision.problem:
             continue
         stacks = set(revision.stacks)
         own = [row for row in marked if row.stack in stacks]

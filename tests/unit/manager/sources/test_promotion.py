@@ -20,11 +20,15 @@ from stackd.api.control.sources import (
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE
-from stackd.engine.admit.inputs import ReportTasks, ScaleService, SuspendSource
+from stackd.engine.admit.inputs import ReportTasks, ScaleService, SuspendSource, UpdateNode
+from stackd.engine.admit.run_inputs import StartRun
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.manifest_retention import REVISIONS_KEPT_WHOLE
+from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState
-from stackd.simulation.loop import run
+from stackd.ingress.traffic import STATUS_CLASSES, TrafficReport
+from stackd.manager.sources.promotion_watch import PromotionWatch
+from stackd.simulation.loop import VirtualClock, run
 from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, NODE, play
@@ -286,5 +290,64 @@ def test_a_branch_that_is_tried_on_staging_does_not_reach_production():
         await pipeline.push("app:2")
         await suspend(resume=True)
         assert (await pipeline.image_after(0), await pipeline.image_after(31)) == ("app:1", "app:2")
+
+    with_pipeline(story)
+
+
+async def watch(pipeline, seconds=10):
+    """Let the leader look at staging's problems for a while."""
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(PromotionWatch(pipeline.manager.writer, VirtualClock()).follow(), seconds)
+
+
+def a_job(image):
+    return app(image, "deploy: {mode: replicated-job}, x-stackd: {run: by-hand}")
+
+
+def a_site(image):
+    return app(image, "x-stackd: {route: {host: '${STACKD_ENVIRONMENT}.test', port: 80, tls: off}}")
+
+
+async def fail_a_run(pipeline):
+    commit = await pipeline.push("app:2", other=a_job("bad"))
+    await pipeline.manager.submit(StartRun(name="other-staging_web", principal=ANN.principal))
+    return commit
+
+
+async def answer_with_errors(pipeline):
+    manager = pipeline.manager
+    await manager.submit(UpdateNode(id=NODE, labels=((ENTRY_LABEL, "on"),), principal=ANN.principal))
+    commit = await pipeline.push("app:2", other=a_site("site:1"))
+    counts = tuple(57 * (status == "5xx") for status in STATUS_CLASSES)
+    report = TrafficReport(routes=(("staging.test", counts),), tasks=((manager.tasks("other-staging_web")[0].id, counts),))
+    manager.writer.ingress_activity.record(report, {"staging.test"}, manager.view)
+    return commit
+
+
+@pytest.mark.parametrize(
+    ("fail", "fix", "words"), [(fail_a_run, a_job("job:2"), "last run"), (answer_with_errors, a_site("site:2"), "server error")]
+)
+def test_problem_on_staging_stops_the_clock_until_a_commit_changes_its_stack(fail, fix, words):
+    async def story(pipeline):
+        await fail(pipeline)
+        await watch(pipeline)
+        assert words in await pipeline.waits()
+        await pipeline.push("app:3")
+        await watch(pipeline)
+        assert words in await pipeline.waits()
+        await pipeline.push("app:3", other=fix)
+        await watch(pipeline)
+        assert any(words in one.what for one in (await pipeline.manager.calls.call(STATUS, Empty(), ANN)).problems)
+        assert await pipeline.image_after(31) == "app:3"
+
+    with_pipeline(story)
+
+
+def test_commit_with_a_problem_on_staging_is_promoted_only_by_approve_now():
+    async def story(pipeline):
+        commit = await fail_a_run(pipeline)
+        await watch(pipeline)
+        assert await pipeline.image_after(31) == "app:1"
+        assert (await pipeline.approve_now(commit), await pipeline.image_after(0)) == ("", "app:2")
 
     with_pipeline(story)
