@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from stackd.api.views import ProblemView
+from stackd.api.views import ProblemView, ServiceView
 from stackd.base.formatting import format_binary_size, without_numbers
 from stackd.cli.render.problems import evidence_lines, sentence
 from stackd.cli.wait.verdict import RolloutResult, Verdict
@@ -51,6 +51,14 @@ def restart_phases(verdicts: Iterable[Verdict]) -> dict[str, str]:
     return {one.name: "restarting" for one in verdicts if one.problem and _is_explained(one) and one.problem.kind == "failing"}
 
 
+def startup_phases(services: Sequence[ServiceView]) -> dict[str, str]:
+    """Return a phase for each of several new services whose tasks are on their way. A line for every step of each would push
+    the first cause off the screen.
+    """
+    new = (one for one in services if one.health == "progressing" and not (one.rollout or one.running or one.waits_for))
+    return {one.name: "starting" for one in new} if len(services) > 1 else {}
+
+
 def quote_evidence(problem: ProblemView | None) -> str:
     """Format the end of a problem's evidence as a suffix for an error message, or return "" if there is none."""
     if problem is None:
@@ -58,6 +66,7 @@ def quote_evidence(problem: ProblemView | None) -> str:
     log = problem.evidence[:-1] if problem.failed_check else problem.evidence
     parts = [f'its log ends with "{log[-1]}"'] if log else []
     parts += [f'its health check says "{problem.failed_check}"'] if problem.failed_check else []
+    parts += ["it exited with code 0"] if problem.exit_code == 0 and problem.kind in ("failing", "unavailable") else []
     parts += [f"its memory limit is {format_binary_size(problem.memory_limit_bytes)}"] if problem.memory_limit_bytes else []
     return f" ({'; '.join(parts)})" if parts else ""
 

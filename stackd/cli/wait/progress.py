@@ -25,7 +25,7 @@ from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.core.options import DefaultTimeout
 from stackd.cli.core.output import raw_stream
 from stackd.cli.core.reconnect import stream_with_reconnect
-from stackd.cli.wait.causes import CauseReporter, quote_evidence, restart_phases, without_causes
+from stackd.cli.wait.causes import CauseReporter, quote_evidence, restart_phases, startup_phases, without_causes
 from stackd.cli.wait.results import command_result, verdicts, will_end
 from stackd.cli.wait.verdict import (
     RolloutExpectation,
@@ -184,7 +184,7 @@ def _follow(
     try:
         for snapshot in snapshots:
             evaluated = verdicts(snapshot.items, expectation)
-            phases = canary_phases(snapshot.items) | restart_phases(evaluated)
+            phases = canary_phases(snapshot.items) | startup_phases(snapshot.items) | restart_phases(evaluated)
             display.show(progress_lines(without_causes(evaluated), snapshot.items), phases)
             for text in causes.news(evaluated):
                 display.note(text)

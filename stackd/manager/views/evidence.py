@@ -23,6 +23,14 @@ from stackd.manager.views.tasks import task_name
 STARTING = "starting"
 """Kind of the problem of a task that hasn't become healthy or completed yet."""
 
+_CRASHES = {
+    132: "SIGILL: the program may need a newer CPU",
+    134: "SIGABRT: the program aborted",
+    135: "SIGBUS: /dev/shm may be too small",
+    139: "SIGSEGV: a segmentation fault",
+}
+"""The meanings of the exit codes of crashes that often leave nothing in the log."""
+
 
 def current_witness(view: View, service: Service) -> Witness | None:
     """Return the task of the current spec that best shows why a service hasn't converged, whatever happened to it earlier."""
@@ -57,9 +65,10 @@ def with_evidence(view: View, problem: ProblemView, task: Task | None) -> Proble
         )
         status = replace(status, failed_check=next((one for one in checks if one not in " ".join(status.error.split())), ""))
     limit = row.spec.limits.memory_bytes if row is not None and status.oom_kills else 0
+    note = f"it reached its memory limit of {format_binary_size(limit)}" if limit else _CRASHES.get(status.exit_code or 0)
     return replace(
         problem,
-        why=f"{problem.why} (it reached its memory limit of {format_binary_size(limit)})".lstrip() if limit else problem.why,
+        why=f"{problem.why} ({note})".lstrip() if note else problem.why,
         next=RAISE_MEMORY_LIMIT if limit else problem.next,
         evidence=output_of(status),
         task=task_name(view, problem.subject, task),

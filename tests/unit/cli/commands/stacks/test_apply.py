@@ -86,6 +86,14 @@ def test_timeout_has_the_evidence_as_text_and_as_data(stackd, shop):
     assert error["problems"][0]["evidence"] == list(problem.evidence)
 
 
+def test_several_new_services_get_one_line_each_until_they_run(stackd, shop):
+    names, new = ("shop_web", "shop_db"), {"converged": False, "health": "progressing", "running": 0, "updated": 0}
+    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=names)
+    steps = ([a_service(name, message=step, **new) for name in names] for step in ("assigned", "preparing", "starting"))
+    stackd.control.pushed = (*steps, list(map(a_service, names)))
+    assert stackd("apply", "-f", shop).err.count("0 running") == 2
+
+
 def test_apply_sends_the_stack_and_its_file_path(stackd: CliRunner, shop: str) -> None:
     stackd("apply", "-f", shop)
     (request,) = applied(stackd)
