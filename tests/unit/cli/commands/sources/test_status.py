@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from stackd.api.control.service import LOGS, EventsRequest, LogsRequest, SyncRequest
+from stackd.api.control.urls import URLS, Urls, UrlView
 from stackd.api.views import EventView, HoldView, LogLineView, WarningView
 from stackd.base.errors import Unavailable
 from stackd.base.time import MILLISECOND, MINUTE, SECOND
@@ -109,6 +110,16 @@ def test_sync_command_syncs_only_the_named_git_source_and_prints_the_status(stac
     assert ended.code == 0
     assert stackd.control.requests == [SyncRequest(source="main", approve_prune=True)]
     assert ended.out.startswith("Cluster    c1uster")
+
+
+def test_sync_wait_prints_the_urls_of_the_sources_stacks(stackd):
+    stackd.control.state = a_status(stacks=(a_stack(name="shop", source="main"), a_stack(name="manual", source="")))
+    stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
+    stackd.control.handlers[URLS] = lambda asked: Urls(
+        items=tuple(UrlView(service="web", stack=one, url=f"http://{one}.test") for one in asked.stacks)
+    )
+    assert stackd("sync", "--wait").out.endswith("URLs:\n  web  http://shop.test\n")
+    assert [one["url"] for one in json.loads(stackd("sync", "--wait", "-o", "json").out)["urls"]] == ["http://shop.test"]
 
 
 def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: CliRunner) -> None:
