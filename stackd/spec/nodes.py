@@ -6,6 +6,7 @@ shared, and its position is that of its definition.
 
 from __future__ import annotations
 
+import difflib
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -141,8 +142,6 @@ def describe(node: Node) -> str:
 
 def nearest(text: str, choices: Iterable[str]) -> str | None:
     """Return the closest match to `text` among `choices`, if any. Upper case in `text` is ignored."""
-    import difflib  # imported lazily: only needed for errors
-
     folded = text[:80].lower()
     known = {choice if text[:80] == folded else choice.lower(): choice for choice in choices}
     close = difflib.get_close_matches(folded, list(known), n=1)

@@ -10,6 +10,7 @@ import logging
 import time
 from pathlib import Path
 from typing import assert_never
+from zoneinfo import ZoneInfo
 
 from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.api.agent.messages import FromAgent, FromManager
@@ -125,8 +126,6 @@ async def _list_snapshots(restic: Restic, work: ListSnapshots) -> tuple[Snapshot
 
 
 async def _apply_retention(restic: Restic, work: ExpireSnapshots) -> None:
-    from zoneinfo import ZoneInfo  # only nodes that make backups need it
-
     try:
         zone = ZoneInfo(work.time_zone)
     except (ValueError, OSError, KeyError):
