@@ -19,7 +19,6 @@ import sys
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
-from types import FrameType
 
 from benchmarks.support.figures import figure
 from stackd.base.ids import NodeId
@@ -209,47 +208,6 @@ def measure_failures(nodes: int) -> None:
     figure(f"one_failed_task_replaced_on_{nodes}_nodes", (time.process_time() - begin) / len(tasks) * 1000, "cpu_ms")
 
 
-def measure_exit_in_update() -> None:
-    """Count the engine's function calls for the exit report of a new task that fails during a rolling update."""
-    bench = EngineHarness(3)
-    key = RootKey(bytes(32))
-    for image in ("img:v1", "img:v2"):
-        prepared = prepare([(a_stack("bench", a_service(image=image, replicas=4)), Owner())], key)
-        deployment = DeployRevision(label=image, source="", stacks=prepared.manifests, principal=PRINCIPAL)
-        bench.decide([StageContent(specs=prepared.specs), deployment])
-        while (failing := _next_to_fail(bench, image)) is None:
-            for task in list(bench.store.view.tasks.values()):
-                state = min(task.desired, TaskState.SHUTDOWN)
-                if bench.store.view.status_of(task.id).state < state:
-                    bench.report([task], state)
-    calls = 0
-
-    def count(frame: FrameType, event: str, _argument: object) -> None:
-        nonlocal calls
-        code = frame.f_code
-        calls += event == "call" and "/stackd/" in code.co_filename and not code.co_name.startswith("<")
-
-    sys.setprofile(count)
-    try:
-        bench.report([failing], TaskState.FAILED)
-    finally:
-        sys.setprofile(None)
-    figure("one_exit_report_calls", calls, "")
-
-
-def _next_to_fail(bench: EngineHarness, image: str) -> Task | None:
-    """Return the next task for the benchmark to fail: a running task of `image`, or None. For the first image, return None
-    until all four replicas are running.
-    """
-    view = bench.store.view
-    running = [
-        task
-        for task in view.tasks.values()
-        if view.status_of(task.id).state is TaskState.RUNNING and view.specs[task.spec].spec.container.image == image
-    ]
-    return running[0] if len(running) >= (4 if image == "img:v1" else 1) else None
-
-
 def measure_modes(slots: int) -> None:
     """Measure one completion in a job with `slots` replicas, and one task replacement in a global service on `slots` nodes.
 
@@ -341,7 +299,6 @@ def main(arguments: list[str]) -> int:
     measure_reports(Case("reports_1k_nodes_10k_tasks", 1_000, 10_000, 1))
     for nodes in (10, 1_000, 5_000):
         measure_failures(nodes)
-    measure_exit_in_update()
     for slots in (10, 1_000):
         measure_modes(slots)
     measure_unplaceable(100_000)

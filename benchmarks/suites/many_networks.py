@@ -41,7 +41,6 @@ def stack(name: str) -> str:
             "image": "busybox",
             "command": ["busybox", "nc", "-ll", "-p", "80", "-e", "echo", f"{name}_s{number}"],
             "stop_grace_period": "0s",
-            "deploy": {"update_config": {"monitor": "0s"}},
         }
         for number in range(SERVICES)
     }

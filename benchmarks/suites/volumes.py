@@ -49,7 +49,6 @@ STACK = {
             "command": ["python3", "-c", SERVICE],
             "volumes": ["data:/data"],
             "stop_grace_period": "1s",
-            "deploy": {"update_config": {"monitor": "0s"}},
         }
     },
     "volumes": {"data": {}},
