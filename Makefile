@@ -34,7 +34,7 @@ define environment
 endef
 
 .PHONY: help env demo lint quick test test-long test-current test-lowest test-targets test-vm deb check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
-  churn attack soak commits mutants release-record cli-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
+  churn attack soak commits mutants mutants-quick release-record cli-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 help:            ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*##/\t/' | expand -t 16
@@ -186,6 +186,9 @@ commits: $(STAMP) ## SEED=1 COUNT=10: simulate 200 commits with faults, and chec
 mutants: $(STAMP) ## SEED=1 COUNT=60: check that the tests detect planted bugs (ARGS='--only TEXT') and generated mutations
 	$(BIN)/python -m tests.mutants.planted $(ARGS)
 	$(BIN)/python -m tests.mutants.generated --seed $(or $(SEED),1) --count $(or $(COUNT),60) $(GENERATED)
+
+mutants-quick: $(STAMP)  ## count the planted bugs that `make quick` detects (ARGS='--only TEXT')
+	$(BIN)/python -m tests.mutants.quick $(ARGS)
 
 release-record: $(STAMP)  ## COMMIT=1234567: record a release's interfaces and data for the compatibility tests; needs root
 	$(BIN)/python -m tests.released.record $(COMMIT) $(ARGS)
