@@ -30,6 +30,8 @@ class DockerRequest(Message, frozen=True, kw_only=True):
     """If True, image tags are not resolved to digests."""
     seconds: float | None = None
     """Duration for which to follow events, or None to follow until the client disconnects."""
+    resolves_again: bool = False
+    """If True, the image tag of an updated service is resolved even if it is unchanged."""
 
     def __repr__(self) -> str:
         return f"DockerRequest(method={self.method!r}, path={self.path!r})"

@@ -6,10 +6,12 @@ from collections.abc import Callable, Iterable
 
 import click
 
-from stackd.api.control.service import SERVICES, ListRequest
+from stackd.api.control.service import SERVICES, STATUS, ListRequest
+from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView
 from stackd.base.time import Duration
 from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.render.problems import problem_lines
 from stackd.cli.wait.progress import NullProgress, create_display, wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
@@ -23,14 +25,17 @@ def change_services(
     timeout: Duration,
     is_rollback: bool = False,
     quiet: bool = False,
+    resolves_image: bool = False,
 ) -> None:
     """Call `change` to modify the services named in `requested`, such as by scaling them, then wait for their rollouts to
-    finish unless `detach` is set. `quiet` suppresses progress output.
+    finish unless `detach` is set. `quiet` suppresses progress output. With `resolves_image`, a failed lookup is printed.
     """
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest(names=requested)).items
         changed = tuple(change(daemon))
         names = tuple(one.name for one in changed)
+        if resolves_image:
+            _print_failed_lookups(daemon, invocation, {one.stack for one in changed})
         if not detach:
             expectation = RolloutExpectation(
                 services=names,
@@ -42,3 +47,9 @@ def change_services(
             wait_for(daemon, NullProgress() if quiet else create_display(invocation), expectation, timeout)
     for name in names:
         click.echo(name if detach else f"{name} converged")
+
+
+def _print_failed_lookups(daemon: Daemon, invocation: Invocation, stacks: set[str]) -> None:
+    for problem in daemon.call(STATUS, Empty()).problems or ():
+        if problem.kind == "image" and problem.stack in stacks:
+            click.echo(problem_lines(problem, invocation.now()), err=True)

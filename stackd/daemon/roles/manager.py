@@ -250,7 +250,8 @@ async def run_manager(
         )
         source_controller = SourceController(controls.options, deps.node_id, keys.cluster, clock)
         tag_lookup = RegistryTagLookup(home, lambda: manager.writer.view, keys.cluster.open_blob)
-        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve, tag_lookup.is_missing, tag_lookup.is_local)
+
+        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve)
         controllers = (source_controller.controller, tags.controller)
         previews = MirrorPreviews(controls.options, deps.node_id, keys.cluster, lambda: manager.writer, lambda: contents)
         manager: Manager = Manager(

@@ -7,19 +7,21 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from urllib.parse import quote
 
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import BlobDigest
+from stackd.base.truncation import truncate_middle
 from stackd.daemon.engine_proxy import EngineProxy
 from stackd.daemon.executors import DOCKER, PROCESS
 from stackd.daemon.state.data_dir import DataDir
+from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.view import View
-from stackd.images.logins import RegistryLogin, registry_of
+from stackd.images.logins import RegistryLogin
 from stackd.images.reference import parse_reference
+from stackd.manager.deploy.image_tags import REGISTRY_TIMEOUT_SECONDS
 from stackd.manager.images.registry_logins import login_for
 from stackd.util.threads import run_detached
 
@@ -28,76 +30,36 @@ log = logging.getLogger(__name__)
 DISABLE_VARIABLE = "STACKD_RESOLVE_IMAGE"
 """Environment variable that disables registry lookups when set to `never`."""
 
-CACHE_SECONDS = 60.0
-"""Cache lifetime of a resolved digest. One commit may change many services that use the same image."""
-
-UNREACHABLE_SECONDS = 300.0
-"""Time for which an unreachable registry is skipped."""
-
-REGISTRY_TIMEOUT_SECONDS = 4.0
+MAX_MESSAGE_LENGTH = 300
 
 _CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]
 """The entry in the `DriverStatus` of a Docker Engine that uses the containerd image store."""
 
 
 class RegistryTagLookup:
-    """Resolves image tags to digests, with a cache. `open_blob` decrypts the registry logins stored in `view`."""
+    """Resolves image tags to digests. Nothing is cached, because a tag may just have been pushed.
+    `open_blob` decrypts the registry logins stored in `view`.
+    """
 
     def __init__(self, data_dir: DataDir, view: Callable[[], View], open_blob: Callable[[bytes, BlobDigest], bytes]) -> None:
         self._data_dir = data_dir
         self._view = view
         self._open_blob = open_blob
-        self._cache: dict[str, tuple[str, float]] = {}
-        self._unreachable_until: dict[str, float] = {}
-        self._missing: dict[str, float] = {}
-        self._local: frozenset[str] = frozenset()
 
-    def is_missing(self, image: str) -> bool:
-        """Return True if the registry has just answered that it doesn't have the image."""
-        return time.monotonic() < self._missing.get(image, 0.0)
-
-    def is_local(self, image: str) -> bool:
-        """Return True if the last lookup found that this image was built, loaded or tagged on this node, rather than pulled
-        from its registry.
-        """
-        return image in self._local
-
-    async def resolve(self, image: str) -> str:
-        """Return the image's digest, or "" if it is a local image or can't be resolved."""
+    async def resolve(self, image: str) -> TagLookup:
+        """Look up an image's tag. A failure is returned, not raised."""
         if os.environ.get(DISABLE_VARIABLE) == "never":
-            return ""
-        now = time.monotonic()
-        self._missing = {name: until for name, until in self._missing.items() if until > now and name != image}
-        is_local = False
+            return TagLookup(image=image)
         try:
-            is_local = await self._is_local_image(image)  # never cached: a user may just have built the image
-            return "" if is_local else await self._registry_digest(image)
+            if await self._is_local_image(image):
+                return TagLookup(image=image, is_local=True)
+            return TagLookup(image=image, digest=await self._registry_digest(image))
         except StackdError as error:
             log.info("failed to resolve image digest: image=%s code=%s reason=%s", image, error.code, error.message)
-            if error.code == "image.registry.missing":
-                self._missing[image] = now + CACHE_SECONDS
-            return ""
-        finally:
-            self._local = self._local | {image} if is_local else self._local - {image}
+            return TagLookup(image=image, code=error.code, message=truncate_middle(error.message, MAX_MESSAGE_LENGTH))
 
     async def _registry_digest(self, image: str) -> str:
-        """Return the digest that the registry has for an image name, from the cache if it is recent. Return "" while the
-        registry is skipped as unreachable. Raises StackdError.
-        """
-        now, registry = time.monotonic(), registry_of(image)
-        self._cache = {name: known for name, known in self._cache.items() if known[1] > now}
-        if image in self._cache:
-            return self._cache[image][0]
-        if now < self._unreachable_until.get(registry, 0.0):
-            return ""
-        try:
-            digest = await _query_registry(image, login_for(self._view(), image, self._open_blob))
-        except StackdError as error:
-            if error.code == "image.registry.unreachable":
-                self._unreachable_until[registry] = now + UNREACHABLE_SECONDS
-            raise
-        self._cache[image] = digest, time.monotonic() + CACHE_SECONDS
-        return digest
+        return await _query_registry(image, login_for(self._view(), image, self._open_blob))
 
     async def _is_local_image(self, image: str) -> bool:
         """Return True if this node has an image with that name that was never in its registry. Raises StackdError."""

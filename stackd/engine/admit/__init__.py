@@ -36,7 +36,7 @@ from stackd.engine.admit.commands.notifications import report_cluster_notificati
 from stackd.engine.admit.commands.objects import create_file, create_network, relabel_file, remove_object
 from stackd.engine.admit.commands.one_offs import release_one_off, start_one_off, stop_attached
 from stackd.engine.admit.commands.promotion import report_candidate
-from stackd.engine.admit.commands.registries import set_images, set_login
+from stackd.engine.admit.commands.registries import report_tag_lookups, set_images, set_login
 from stackd.engine.admit.commands.removal import remove_service, remove_stack
 from stackd.engine.admit.commands.rollout_pause import pause_service
 from stackd.engine.admit.commands.runs import serve_scheduled_time, start_run, stop_run
@@ -138,6 +138,7 @@ from stackd.engine.state.dirty import UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.faults import FAULT, describe_fault
 from stackd.engine.state.model import Cluster
+from stackd.engine.state.tag_lookups import ReportTagLookups
 
 __all__ = ["admit"]
 
@@ -314,6 +315,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return approve_source(draft, given)
         case ReportSource():
             return report_source(draft, given)
+        case ReportTagLookups():
+            return report_tag_lookups(draft, given)
         case ReportNotifications():
             return report_notifications(draft, given) if given.name else report_cluster_notifications(draft, given)
         case other:

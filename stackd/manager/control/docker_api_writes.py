@@ -171,6 +171,8 @@ class DockerWrites:
                     wanted = wanted if request.as_written else replace(wanted, spec=await self._tags.pin_spec(wanted.spec))
                 elif row is not None:
                     wanted = replace(wanted, spec=with_digest(wanted.spec, row.spec.container.digest))
+                    if request.resolves_again:
+                        wanted = replace(wanted, spec=await self._tags.pin_again(wanted.spec))
                 if request.node and row is not None and row.spec.log is not None:
                     wanted = replace(wanted, spec=_with_default_log_driver(view, wanted.spec))
                 merged = _merged(view, service, wanted)

@@ -13,6 +13,7 @@ from stackd.api.control.service import APPLY, PLAN, ApplyRequest, ApplyResponse,
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
+from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused
 from stackd.base.records import encode
 from stackd.engine.admit.commands.previews import preview_id_of
@@ -29,11 +30,14 @@ from stackd.manager.deploy.environments import as_preview, deploy_environment, p
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.sops import SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
+from stackd.manager.views.image_lookups import lookup_warnings
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.spec.mounts import contents_of
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import StackSpec
 from stackd.spec.time_zones import check_time_zones
+
+MAX_SUBJECT_LENGTH = 400
 
 
 class DeployHandlers:
@@ -73,6 +77,8 @@ class DeployHandlers:
         command = self._deployment(prepared, caller, adopt=request.adopt)
         command = msgspec.structs.replace(
             command,
+            author=escape_line(request.author)[:MAX_SUBJECT_LENGTH],
+            subject=escape_line(request.subject)[:MAX_SUBJECT_LENGTH] or command.subject,
             base_version=request.base_version,
             places=request.places,
             reverts=request.reverts,
@@ -86,7 +92,11 @@ class DeployHandlers:
             self._view.full_service_name(stack.name, service.name) for stack in request.stacks for service in stack.services
         ]
         submissions = tuple(self._submission(name, reply) for name in names)
-        return ApplyResponse(revision=reply.revision, changed=reply.changed, services=tuple(names), submissions=submissions)
+        warnings = tuple(lookup_warnings(self._view, prepared.lookups, (stack.name for stack in request.stacks)))
+        await self._tags.record(prepared.lookups)
+        return ApplyResponse(
+            revision=reply.revision, changed=reply.changed, services=tuple(names), submissions=submissions, warnings=warnings
+        )
 
     def _submission(self, name: str, reply: Applied) -> int:
         """Return the spec version that the deployment in `reply` gave the service `name`, or 0 if a concurrent deployment has
@@ -135,9 +145,8 @@ class DeployHandlers:
         prepared, ignored_keys, refusal = self._prepare(request.stacks, owners, environment)
         if refusal is not None:
             return plan.refused_plan(self._view, refusal)
-        prepared = self._tags.pin_known(prepared) if request.as_written else await self._tags.pin_deployed(prepared)
-        if caller.sees_values and not (request.as_written or request.brief):
-            await self._tags.pin_all(prepared)  # finds the tags that don't exist
+        pin = self._tags.pin_all if caller.sees_values and not request.brief else self._tags.pin_deployed
+        prepared = self._tags.pin_known(prepared) if request.as_written else await pin(prepared)
         command = msgspec.structs.replace(
             self._deployment(prepared, caller, adopt=request.adopt), ignored_keys=ignored_keys, environment=environment
         )
@@ -145,9 +154,7 @@ class DeployHandlers:
         async with self._planning:
             before, copy = self._writer.store.freeze().view, self._writer.store.fork()
             abandoned = threading.Event()
-            options = plan.PlanOptions(
-                caller.sees_values, request.brief, not request.brief, is_missing=self._tags.is_missing, now=self._writer.now
-            )
+            options = plan.PlanOptions(caller.sees_values, request.brief, not request.brief, now=self._writer.now)
             try:
                 made: PlanView = await self._off_loop(
                     plan.make_plan, before, copy, prepared, command, abandoned.is_set, options

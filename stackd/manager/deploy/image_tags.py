@@ -1,29 +1,35 @@
 """Resolution of image tags to digests.
 
-A tag is resolved once, when a service is created or changed, so that all its tasks run the same image and unrelated deployments
-do not replace them. With `pin_image`, it is resolved again only when the tag changes. The leader periodically checks for newer
-images. Registry lookups time out quickly: a new tag that is not resolved runs as it is, using the node's cached or pulled copy.
+A tag is resolved when a service is created or changed, so that all its tasks run the same image and unrelated deployments do
+not replace them. The other services of its stack that name the tag move with it. With `pin_image`, it is resolved again only
+when the tag changes. A lookup that fails doesn't stop a deployment, but is reported until a later one succeeds.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 import msgspec
 
+from stackd.base.errors import StackdError
 from stackd.base.ids import SpecDigest
 from stackd.engine.state.definitions import is_same_spec
 from stackd.engine.state.executor_choice import has_command
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service, SpecRow
+from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, ReportTagLookups, TagLookup
 from stackd.engine.state.view import View
+from stackd.images.logins import registry_of
 from stackd.images.reference import normalize_image_name
 from stackd.manager.core.controller import Controller
-from stackd.manager.deploy.moved_tags import deployed_digest
+from stackd.manager.deploy.moved_tags import deployed_digest, reason_to_stay
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.manager.views.image_lookups import submitted_specs
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import CONTAINER, TaskSpec
 
@@ -36,13 +42,14 @@ LEVEL = 4
 REGISTRY_TIMEOUT_SECONDS = 4.0
 """Maximum time that a deployment waits for registries. A nearby registry responds in about 0.1 s."""
 
-FIRST_CHECK_SECONDS = 60.0
-CHECK_INTERVAL_SECONDS = 6 * 3600.0
-"""Interval between checks for newer images."""
+RETRY_SECONDS = 60.0
+"""Interval at which failed lookups are repeated."""
 
-ResolveDigest = Callable[[str], Awaitable[str]]
-"""Returns an image's current digest (`sha256:...`), or "" if the lookup fails or the image exists only locally."""
+PASSES_PER_CHECK = 360
+"""Number of those intervals between checks for newer images, which makes six hours."""
 
+LookUp = Callable[[str], Awaitable[TagLookup]]
+Submit = Callable[[ReportTagLookups], Awaitable[object]]
 
 FixedDigest = Callable[[str, str, str], str]
 """Returns the digest that a deployment must use for a stack's service and its image, or "" if it may resolve the tag."""
@@ -52,32 +59,23 @@ def no_fixed_digest(stack: str, service: str, image: str) -> str:
     return ""
 
 
-async def resolve_nothing(image: str) -> str:
-    return ""
+async def resolve_nothing(image: str) -> TagLookup:
+    return TagLookup(image=image)
 
 
 class TagResolver:
-    """Pins the image tags of services to digests. `view` returns the cluster state. `ask` looks up a tag's digest in its
-    registry; it applies its own timeouts and never raises. `is_missing` tells whether the last lookup found no such tag,
-    and `is_local` whether it found an image that was built or loaded on this node.
+    """Pins the image tags of services to digests. `view` returns the cluster state. `ask` looks up a tag in its registry, and
+    never raises. `submit` stores the failed lookups.
     """
 
-    def __init__(
-        self,
-        view: Callable[[], View],
-        ask: ResolveDigest = resolve_nothing,
-        is_missing: Callable[[str], bool] = lambda _image: False,
-        is_local: Callable[[str], bool] = lambda _image: False,
-    ) -> None:
-        self.is_missing = is_missing
-        self._is_local = is_local
+    def __init__(self, view: Callable[[], View], ask: LookUp = resolve_nothing, submit: Submit | None = None) -> None:
         self._get_view = view
         self._resolve = ask
+        self._submit = submit
+        self._passes = itertools.count()
         self._latest: dict[str, str] = {}
-        """Digests found by the last check for newer images, by image name."""
-        self.controller = Controller(
-            "image-tags", self.check_for_updates, (), CHECK_INTERVAL_SECONDS, delay_seconds=FIRST_CHECK_SECONDS
-        )
+        """The digest that each tag had when it was last looked up."""
+        self.controller = Controller("image-tags", self.check_for_updates, (), RETRY_SECONDS, delay_seconds=RETRY_SECONDS)
 
     # Pinning digests at deployment
 
@@ -101,43 +99,30 @@ class TagResolver:
         """
         view = self._get_view()
         kept = _kept_digests(view, prepared)
-        specs = {row.digest: row.spec for row in prepared.specs}
-        for stack in prepared.manifests:
-            for one in stack.services:
-                key, spec = (stack.name, one.name), specs[one.spec]
-                digest = fixed(*key, spec.container.image)
-                if digest and _has_tag(view, spec) and not (one.settings.pin_image and kept.get(key)):
-                    kept[key] = digest
-        unresolved = {
-            (stack.name, one.name): (specs[one.spec].container.image, deployed_digest(view, stack, one, specs[one.spec]))
-            for stack in prepared.manifests
-            for one in stack.services
-            if (stack.name, one.name) not in kept and _has_tag(view, specs[one.spec])
-        }
-        found = await self._resolve_all(image for image, known in unresolved.values() if known or not only_deployed)
-        return _with_digests(prepared, kept | {key: self._next_digest(found, *one) for key, one in unresolved.items()})
-
-    def _next_digest(self, found: Mapping[str, str], image: str, known: str) -> str:
-        """Return the image digest to pin, given the registry lookups in `found`: none for a local image, and `known` if the
-        lookup failed.
-        """
-        return "" if image in found and self._is_local(image) else found.get(image) or known
+        stacks = list(_tagged_services(view, prepared))
+        tagged = [one for services in stacks for one in services]
+        for one in tagged:
+            if (digest := fixed(*one.key, one.image)) and not (one.manifest.settings.pin_image and kept.get(one.key)):
+                kept[one.key] = digest
+        unresolved = [one for one in tagged if one.key not in kept]
+        deployed = {one.image for one in tagged if one.deployed}
+        found = await self._resolve_all(one.image for one in unresolved if one.image in deployed or not only_deployed)
+        digests = kept | {one.key: _next_digest(found.get(one.image), one.deployed) for one in unresolved}
+        for services in stacks:
+            digests |= _moved_along([one for one in services if not fixed(*one.key, one.image)], kept, found)
+        pinned = _with_digests(prepared, digests)
+        return msgspec.structs.replace(pinned, lookups=tuple(found.values())) if found else pinned
 
     async def pin_again(self, spec: TaskSpec) -> TaskSpec:
         """Return a task spec with its image tag resolved again. If the lookup fails, the spec keeps its digest."""
         image = spec.container.image
         found = await self._resolve_all([image]) if _has_tag(self._get_view(), spec) else {}
-        return with_digest(spec, self._next_digest(found, image, spec.container.digest))
-
-    async def digest_for_spec(self, spec: TaskSpec) -> str:
-        """Look up the digest to pin for a task spec's image tag. Return "" if the lookup fails or the image is not one that
-        nodes pull by a mutable tag.
-        """
-        return await self.digest(spec.container.image) if _has_tag(self._get_view(), spec) else ""
+        await self.record(found.values())
+        return with_digest(spec, _next_digest(found.get(image), spec.container.digest))
 
     async def digest(self, image: str) -> str:
         """Return an image's current digest, or "" if it cannot be resolved."""
-        return (await self._resolve_all([image])).get(image, "")
+        return (await self._resolve_all([image]))[image].digest
 
     async def pin_spec(self, spec: TaskSpec) -> TaskSpec:
         """Return a task spec with its image tag pinned to the current digest.
@@ -148,25 +133,49 @@ class TagResolver:
         name, at, digest = spec.container.image.partition("@")
         if at and _has_tag(self._get_view(), _with_image(spec, name)) and await self.digest(name) == digest:
             return with_digest(_with_image(spec, name), digest)
-        return with_digest(spec, await self.digest_for_spec(spec))
+        return await self.pin_again(with_digest(spec, ""))
 
-    async def _resolve_all(self, images: Iterable[str]) -> dict[str, str]:
-        """Look up the digests of image tags concurrently, and return those that arrive within REGISTRY_TIMEOUT_SECONDS, by
-        image name.
-        """
+    async def _resolve_all(self, images: Iterable[str]) -> dict[str, TagLookup]:
+        """Look up image tags concurrently, for at most REGISTRY_TIMEOUT_SECONDS."""
         lookups = {image: asyncio.ensure_future(self._resolve(image)) for image in dict.fromkeys(images)}
         if not lookups:
             return {}
         done, late = await asyncio.wait(lookups.values(), timeout=REGISTRY_TIMEOUT_SECONDS)
         for one in late:
             one.cancel()
-        return {image: lookup.result() for image, lookup in lookups.items() if lookup in done}
+        return {image: lookup.result() if lookup in done else _timed_out(image) for image, lookup in lookups.items()}
+
+    async def record(self, lookups: Collection[TagLookup]) -> None:
+        """Remember the lookups of a deployment, so that `stackd status` shows those that have failed."""
+        self._latest |= {one.image: one.digest for one in lookups if one.digest}
+        cluster, failed = self._get_view().cluster, self._failed()
+        news = tuple(one for one in lookups if one.code != failed.get(one.image, ""))
+        if news and self._submit is not None and cluster is not None and cluster.feature_level >= TAG_LOOKUPS_LEVEL:
+            try:
+                await self._submit(ReportTagLookups(lookups=news))
+            except StackdError as error:  # the deployment itself is stored, and must not be reported as failed
+                log.warning("failed to store the results of image lookups: reason=%s", error.message)
+
+    def _failed(self) -> dict[str, str]:
+        cluster = self._get_view().cluster
+        return {one.image: one.code for one in cluster.failed_lookups} if cluster is not None else {}
 
     # Checking for newer images
 
     async def check_for_updates(self) -> None:
-        images = sorted({spec.container.image for _, spec in self._pinned()})
-        self._latest = {image: digest for image in images if (digest := await self._resolve(image))}
+        """Repeat the failed lookups and, every PASSES_PER_CHECK calls, those of all pinned images. An outage of a registry is
+        reported only if it has affected a deployment, and a refused login always.
+        """
+        is_full, failed = next(self._passes) % PASSES_PER_CHECK == 0, self._failed()
+        used = {spec.container.image for _, spec in submitted_specs(self._get_view())} if failed or is_full else set()
+        await self.record([TagLookup(image=image) for image in sorted(failed.keys() - used)])
+        pinned = {spec.container.image for _, spec in self._pinned()} if is_full else set()
+        if is_full:
+            self._latest = {image: digest for image, digest in self._latest.items() if image in used}
+        for image in sorted(pinned | (failed.keys() & used)):
+            lookup = await self._resolve(image)
+            if image in failed or lookup.digest or lookup.is_denied:
+                await self.record([lookup])
 
     def newer(self) -> Mapping[str, tuple[str, ...]]:
         """Return the images that have a newer digest, each with the services that still run the old one."""
@@ -178,14 +187,55 @@ class TagResolver:
         return found
 
     def _pinned(self) -> list[tuple[Service, TaskSpec]]:
-        view = self._get_view()
-        rows = (
-            (service, view.specs.get(service.spec))
-            for service in view.services.values()
-            if not (service.removing or service.one_off)
-        )
-        found = [(service, row.spec) for service, row in rows if row is not None and row.spec.container.digest]
+        found = [(service, spec) for service, spec in submitted_specs(self._get_view()) if spec.container.digest]
         return sorted(found, key=lambda one: one[0].name)
+
+
+class _Tagged(NamedTuple):
+    """A service to deploy whose image has a mutable tag. `key` is (stack, service), and `deployed` its current digest."""
+
+    key: tuple[str, str]
+    manifest: ServiceManifest
+    spec: TaskSpec
+    deployed: str
+
+    @property
+    def image(self) -> str:
+        return self.spec.container.image
+
+
+def _tagged_services(view: View, prepared: PreparedStacks) -> Iterator[list[_Tagged]]:
+    """Yield the services with mutable tags, stack by stack."""
+    specs = {row.digest: row.spec for row in prepared.specs}
+    for stack in prepared.manifests:
+        yield [
+            _Tagged((stack.name, one.name), one, spec, deployed_digest(view, stack, one, spec))
+            for one in stack.services
+            if _has_tag(view, spec := specs[one.spec])
+        ]
+
+
+def _moved_along(
+    services: Sequence[_Tagged], kept: Collection[tuple[str, str]], found: Mapping[str, TagLookup]
+) -> dict[tuple[str, str], str]:
+    """Return new digests for the unchanged services of a stack whose tag another of its services has just resolved. Otherwise
+    an application would get a new build without its migration. A tag that was never resolved isn't known to have moved.
+    """
+    fresh = {one.image: found[one.image].digest for one in services if one.key not in kept and one.image in found}
+    moved = {one.image for one in services if fresh.get(one.image) and one.deployed not in ("", fresh[one.image])}
+    return {one.key: fresh[one.image] for one in services if one.image in moved and not reason_to_stay(one.manifest, one.spec)}
+
+
+def _next_digest(lookup: TagLookup | None, deployed: str) -> str:
+    """Return the digest to pin: none for a local image, and the `deployed` one if the tag is unresolved."""
+    if lookup is None:
+        return deployed
+    return "" if lookup.is_local else lookup.digest or deployed
+
+
+def _timed_out(image: str) -> TagLookup:
+    message = f"{registry_of(image)} did not respond within {REGISTRY_TIMEOUT_SECONDS:g} seconds"
+    return TagLookup(image=image, code="image.registry.unreachable", message=message)
 
 
 def pin_unchanged(view: View, prepared: PreparedStacks) -> PreparedStacks | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import NamedTuple
 
 from stackd.api.views import WarningView
@@ -13,7 +13,7 @@ from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.spec.stack import TaskSpec
+from stackd.spec.stack import MountType, TaskSpec
 
 _SHORT_DIGEST = len("sha256:") + 12
 
@@ -21,7 +21,7 @@ _SHORT_DIGEST = len("sha256:") + 12
 class MovedTag(NamedTuple):
     """A service whose image tag is unchanged, but would run the digest `after` instead of `before`. `after` is "" if each node
     would look up the tag by itself. `before` is "" for an image that was pushed to the cluster, which has no digest. `volumes`
-    are the service's persistent volumes.
+    are the service's persistent volumes. `is_unchanged` means that only the image changes.
     """
 
     service: str
@@ -29,6 +29,7 @@ class MovedTag(NamedTuple):
     before: str
     after: str
     volumes: tuple[str, ...]
+    is_unchanged: bool
 
     @property
     def description(self) -> str:
@@ -37,6 +38,8 @@ class MovedTag(NamedTuple):
         if not self.after:
             return f"the tag {self.image} is no longer pinned, so this change may also update the image"
         digests = f"{self.before[:_SHORT_DIGEST]} -> {self.after[:_SHORT_DIGEST]}"
+        if self.is_unchanged:
+            return f"the tag {self.image} has moved, so this service moves with the others that use it ({digests})"
         return f"the tag {self.image} has moved to a newer image, so this change also updates the image ({digests})"
 
 
@@ -52,8 +55,47 @@ def moved_tags(view: View, prepared: PreparedStacks) -> list[MovedTag]:
             before, after = deployed_digest(view, stack, one, spec), spec.container.digest
             if (before and before != after) or _was_pushed_again(view, stack, one, spec):
                 name = view.full_service_name(stack.name, one.name)
-                found.append(MovedTag(name, spec.container.image, before, after, persistent_volumes(spec)))
+                found.append(
+                    MovedTag(
+                        name, spec.container.image, before, after, persistent_volumes(spec), _is_unchanged(view, name, spec)
+                    )
+                )
     return found
+
+
+def _is_unchanged(view: View, name: str, spec: TaskSpec) -> bool:
+    service = view.service_named(name)
+    row = view.specs.get(service.submitted.spec) if service is not None else None
+    return row is not None and is_same_spec(row.spec, spec)
+
+
+def reason_to_stay(service: ServiceManifest, spec: TaskSpec) -> str:
+    """Return why an unchanged service must not follow a moved tag with the rest of its stack, or "" if it may."""
+    if service.settings.pin_image:
+        return "it has pin_image"
+    writable = (one for one in spec.container.mounts if one.type in (MountType.VOLUME, MountType.BIND) and not one.read_only)
+    return next((f"it keeps data in {one.source or one.target}" for one in writable), "")
+
+
+def left_behind_warnings(view: View, prepared: PreparedStacks, moved: Container[str]) -> Iterator[WarningView]:
+    """Yield a warning for each service that keeps its build while others of its stack, which are new or `moved`, get another
+    build of the same tag.
+    """
+    specs = {row.digest: row.spec for row in prepared.specs}
+    for stack in prepared.manifests:
+        services = {view.full_service_name(stack.name, one.name): (one, specs[one.spec]) for one in stack.services}
+        new = {name for name, (_, spec) in services.items() if spec.container.digest and view.service_named(name) is None}
+        builds = {
+            spec.container.image: spec.container.digest for name, (_, spec) in services.items() if name in moved or name in new
+        }
+        for name, (one, spec) in services.items():
+            image, digest = spec.container.image, spec.container.digest
+            if name not in moved and image in builds and not (digest and digest == builds[image]):
+                why = reason_to_stay(one, spec) or "the builds have no digests to compare"
+                yield WarningView(
+                    message=f"{name} keeps its build of {image} while other services of {stack.name} get a new one: {why}",
+                    hint="give each build its own tag, with `stackd image set`",
+                )
 
 
 def _was_pushed_again(view: View, stack: StackManifest, one: ServiceManifest, spec: TaskSpec) -> bool:

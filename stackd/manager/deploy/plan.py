@@ -23,7 +23,7 @@ from stackd.engine.state.store import Store, View
 from stackd.engine.state.task_state import TaskState
 from stackd.manager import views
 from stackd.manager.core.lookup import node_name
-from stackd.manager.deploy.moved_tags import moved_tag_warnings, moved_tags
+from stackd.manager.deploy.moved_tags import left_behind_warnings, moved_tag_warnings, moved_tags
 from stackd.manager.deploy.orphaned_volumes import orphan_warnings, orphaned_volumes
 from stackd.manager.deploy.plan_changes import (
     ReadArchive,
@@ -36,6 +36,7 @@ from stackd.manager.deploy.plan_changes import (
 from stackd.manager.deploy.plan_failures import crash_outcomes, new_loss_warnings
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.canaries import describe_planned_canary
+from stackd.manager.views.image_lookups import lookup_warnings
 from stackd.manager.views.ingress import wildcard_warnings
 from stackd.manager.views.runs import planned_times
 from stackd.manager.views.warnings import warnings_of
@@ -54,15 +55,14 @@ class PlanOptions:
     """Level of detail of the deployment preview that `stackd plan` prints.
 
     Without `values`, it hides passwords that exist only in the cluster. With `brief`, it lists the changes without simulating
-    the rollout. With `failures`, it also predicts a crash of the release and the loss of a node. `is_missing` tells whether an
-    image is known not to exist, and `sign` returns the digest of the plan's effect.
+    the rollout. With `failures`, it also predicts a crash of the release and the loss of a node.
+    `sign` returns the digest of the plan's effect.
     """
 
     values: bool = True
     brief: bool = False
     failures: bool = False
     read_archive: ReadArchive = lambda _digest: None
-    is_missing: Callable[[str], bool] = lambda _image: False
     sign: Callable[[object], str] = lambda _effect: ""
     now: Instant = Instant(0)
     """The time from which the upcoming runs of scheduled jobs are listed. The cluster state's timestamp can't be used, because
@@ -114,7 +114,8 @@ def make_plan(
         prune=command.prune,
         warnings=(
             *orphan_warnings(orphans),
-            *_missing_images(after, changed, asked.is_missing),
+            *lookup_warnings(after, prepared.lookups, stacks),
+            *left_behind_warnings(before, prepared, moved),
             *moved_tag_warnings(moved.values()),
             *(one for stack in (touched if command.source else command.stacks) for one in warnings_of(after, stack.name)),
             *wildcard_warnings(after, {stack.name for stack in (touched if command.source else command.stacks)}),
@@ -133,16 +134,6 @@ def _effect(before: View, after: View, plan: ServicePlanView) -> object:
     old, new = (row.submitted if (row := view.service_named(plan.name)) else None for view in (before, after))
     changes = _changes(before, after, old, new, values=True, from_source=True)
     return plan.name, plan.action, [(one.field, one.before, one.after) for one in changes], bool(plan.blocked)
-
-
-def _missing_images(view: View, services: Iterable[str], is_missing: Callable[[str], bool]) -> Iterator[WarningView]:
-    for name in services:
-        spec = spec_of(view, row.submitted) if (row := view.service_named(name)) and not row.removing else None
-        if spec is not None and is_missing(spec.container.image):
-            yield WarningView(
-                message=f"the image {spec.container.image} of {name} does not exist in its registry",
-                hint="correct the tag, or push the image before deploying",
-            )
 
 
 def refused_plan(view: View, refusal: Rejected, prune: tuple[str, ...] = ()) -> PlanView:

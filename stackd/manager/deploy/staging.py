@@ -20,6 +20,7 @@ from stackd.engine.admit.inputs import DeployRevision, Input, Rejected, Reply, S
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.store import View
+from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.values import Owner
 from stackd.manager.core.inbox import encoded_size
 from stackd.manager.core.interfaces import SecretSealer
@@ -52,12 +53,13 @@ class Submitter(Protocol):
 
 class PreparedStacks(msgspec.Struct, frozen=True, kw_only=True):
     """Stacks in the form in which they are deployed: one manifest per stack, which refers to task specs, configs and secrets by
-    digest, and all of that referenced data.
+    digest, and all of that referenced data. `lookups` are the registry lookups that were made to pin their images.
     """
 
     manifests: tuple[StackManifest, ...]
     specs: tuple[SpecRow, ...]
     blobs: tuple[Blob, ...]
+    lookups: tuple[TagLookup, ...] = ()
 
 
 def prepare(stacks: Iterable[tuple[StackSpec, Owner]], sealer: SecretSealer) -> PreparedStacks:

@@ -128,7 +128,9 @@ class SourceDeployer:
         if isinstance(drafted, DeployResult):
             return drafted
         await self._replicate(self._new_contents(drafted.prepared))
-        return DeployResult(await deploy(self._writer, drafted.prepared, drafted.command, drafted.changed), drafted.waits)
+        reply = await deploy(self._writer, drafted.prepared, drafted.command, drafted.changed)
+        await self._tags.record(drafted.prepared.lookups)
+        return DeployResult(reply, drafted.waits)
 
     async def draft(
         self,

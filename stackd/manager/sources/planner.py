@@ -71,7 +71,6 @@ class SourcePlanner:
     ) -> None:
         self._writer = writer
         self._sealer = sealer
-        self._tags = tags
         self._previews = previews
         self._off_loop = off_loop
         self._deployer = SourceDeployer(writer, sealer, tags=tags, off_loop=off_loop, dry_run=True)
@@ -156,7 +155,6 @@ class SourcePlanner:
             values=values,
             failures=True,
             read_archive=self._previews.archive if self._previews is not None else lambda _digest: None,
-            is_missing=self._tags.is_missing,
             now=writer.now,
             sign=lambda effect: self._sign(source.name, changed, decision.prune, decision.held, effect),
         )

@@ -52,7 +52,9 @@ class StackDrafts:
         whole = merge([*(one.prepared for one in self._drafts if not one.is_changed), pinned])
         new = iter(pinned.manifests)
         return replace(
-            whole, manifests=tuple(next(new) if one.is_changed else one.prepared.manifests[0] for one in self._drafts)
+            whole,
+            manifests=tuple(next(new) if one.is_changed else one.prepared.manifests[0] for one in self._drafts),
+            lookups=pinned.lookups,
         )
 
 

@@ -20,6 +20,7 @@ from stackd.manager.views.certificates import certificate_problems
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.data_problems import data_problems
 from stackd.manager.views.disks import disk_problems
+from stackd.manager.views.image_lookups import lookup_problems
 from stackd.manager.views.ingress import name_problems
 from stackd.manager.views.network_problems import network_problems
 from stackd.manager.views.oom_kills import oom_kill_problems
@@ -53,6 +54,7 @@ FINDERS = (
     Finder("memory", oom_kill_problems),
     Finder("data", data_problems),
     Finder("backups", backup_problems),
+    Finder("images", lambda view, _now: lookup_problems(view)),
     Finder("jobs", run_problems),
     Finder("notifications", lambda view, _now: notification_problems(view)),
 )

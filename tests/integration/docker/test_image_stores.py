@@ -38,7 +38,8 @@ def test_locally_built_image_wins_over_the_registrys_but_a_pulled_one_does_not(
     lookup = RegistryTagLookup(data_dir, lambda: Store().view, lambda sealed, _: sealed)
 
     def resolve(image: str) -> tuple[str, bool]:
-        return asyncio.run(lookup.resolve(image)), lookup.is_local(image)
+        found = asyncio.run(lookup.resolve(image))
+        return found.digest, found.is_local
 
     with registry.serving() as address:
         image = f"{address}/shop/web:dev"

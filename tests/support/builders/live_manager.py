@@ -26,6 +26,7 @@ from stackd.engine.slots.health import ServiceHealth, service_health
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Changes, Store
+from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.task_state import Step, TaskState, next_step
 from stackd.engine.state.values import NodeDescription, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View
@@ -183,6 +184,8 @@ class LiveManager:
         self.stops = 0
         self.registry: dict[str, str] = {}
         """Fake registry: the digest of each image tag."""
+        self.registry_errors: dict[str, str] = {}
+        """The tags whose lookup fails, each with `missing`, `denied` or `unreachable`."""
         self.local_images: set[str] = set()
         """The image tags that were built on the manager's node."""
         self._threads = threads
@@ -205,7 +208,7 @@ class LiveManager:
             node_idle=self._idle,
             stop=self._stop,
             off_loop=asyncio.to_thread if self._threads else at_once,
-            tags=TagResolver(lambda: self.view, self._ask, is_local=self.local_images.__contains__),
+            tags=TagResolver(lambda: self.view, self._ask),
         )
         self.handlers = control.handlers
         self.calls = RpcRouter(self.handlers, access=Authorizer(lambda: self.view))
@@ -231,8 +234,12 @@ class LiveManager:
         )
         return RegisterNode(id=NODE, description=description, node=a_node(1))
 
-    async def _ask(self, image: str) -> str:
-        return "" if image in self.local_images else self.registry.get(image, "")
+    async def _ask(self, image: str) -> TagLookup:
+        if image in self.local_images:
+            return TagLookup(image=image, is_local=True)
+        if error := self.registry_errors.get(image):
+            return TagLookup(image=image, code=f"image.registry.{error}", message=error)
+        return TagLookup(image=image, digest=self.registry.get(image, ""))
 
     async def _idle(self) -> None:
         """Return at once, because the fake node has nothing to clean up."""

@@ -40,9 +40,8 @@ class PlannedSource:
         self.branches: dict[str, dict[str, str]] = {}
         self.commits: dict[str, dict[str, str]] = {}
         self.variables: dict[str, str] = {}
-        self.missing: set[str] = set()
         self._archives: dict[str, dict[str, bytes]] = {}
-        self._tags = TagResolver(lambda: manager.view, self._digest, self.missing.__contains__)
+        self._tags = TagResolver(lambda: manager.view, manager._ask)
         self.planner = SourcePlanner(manager.writer, manager.key, self._tags, self, at_once)
 
     async def add(self, location: str = "x", **settings) -> PlannedSource:
@@ -102,9 +101,6 @@ class PlannedSource:
         label = hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()
         self.commits[label] = files
         return reading.snapshot(label)
-
-    async def _digest(self, image: str) -> str:
-        return self.manager.registry.get(image, "")
 
     async def _replicate(self, contents) -> None:
         """Replicate mounted files, which takes nothing with one manager."""

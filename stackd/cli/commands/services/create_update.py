@@ -111,7 +111,9 @@ def create(
         response = daemon.call(APPLY, ApplyRequest(stacks=(stack,), files=(file,), alone=True, as_written=no_resolve_image))
         return daemon.call(SERVICES, ListRequest(names=response.services)).items
 
-    change_services(invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet)
+    change_services(
+        invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet, resolves_image=not no_resolve_image
+    )
 
 
 def _mode(mode: str, replicas: int | None) -> dict[str, Any]:
@@ -215,6 +217,7 @@ def update(
         override=override,
         as_written=no_resolve_image,
     )
+    resolves = image is not None and not no_resolve_image
     if has_options(said) or any(value is not None for value in (args, replicas, max_concurrent)):
         said |= {"env_add": env_add, "env_rm": env_rm, "update_order": update_order}
         said["update_parallelism"] = None if update_parallelism is None else str(update_parallelism)
@@ -226,14 +229,22 @@ def update(
             return changed
 
         def change(daemon: Daemon) -> list[ServiceView]:
-            return [_update_via_docker_api(daemon, name, edit, override=override, as_written=no_resolve_image)]
+            return [
+                _update_via_docker_api(daemon, name, edit, override=override, as_written=no_resolve_image, resolves=resolves)
+            ]
 
-        change_services(invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet)
+        change_services(invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet, resolves_image=resolves)
         return
     if request == UpdateRequest(name=name, override=override, as_written=no_resolve_image):
         raise click.UsageError("nothing to update: specify --image, --env-add, --env-rm, --update-... or --force")
     change_services(
-        invocation, (name,), lambda daemon: [daemon.call(UPDATE, request)], detach=detach, timeout=timeout, quiet=quiet
+        invocation,
+        (name,),
+        lambda daemon: [daemon.call(UPDATE, request)],
+        detach=detach,
+        timeout=timeout,
+        quiet=quiet,
+        resolves_image=resolves,
     )
 
 
@@ -275,7 +286,13 @@ def _apply_extra_options(
 
 
 def _update_via_docker_api(
-    daemon: Daemon, name: str, edit: Callable[[dict[str, Any]], dict[str, Any]], *, override: bool, as_written: bool
+    daemon: Daemon,
+    name: str,
+    edit: Callable[[dict[str, Any]], dict[str, Any]],
+    *,
+    override: bool,
+    as_written: bool,
+    resolves: bool,
 ) -> ServiceView:
     """Update a service as Docker clients do: read its spec in Docker's JSON format, pass it through `edit` and send it back.
     stackd-specific settings, which that format can't express, are preserved.
@@ -287,7 +304,9 @@ def _update_via_docker_api(
     body = msgspec.json.encode(edit(current["Spec"]))
     version = {"version": str(current["Version"]["Index"])}
     path = ("services", current["ID"], "update")
-    request = DockerRequest(method="POST", path=path, query=version, body=body, override=override, as_written=as_written)
+    request = DockerRequest(
+        method="POST", path=path, query=version, body=body, override=override, as_written=as_written, resolves_again=resolves
+    )
     _call_docker_api(daemon, request)
     return daemon.call(SERVICES, ListRequest(service=current["ID"])).items[0]
 

@@ -27,6 +27,7 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
+from stackd.cli.ci_job import ci_job
 from stackd.cli.commands.stacks.build import build_images, push_images
 from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of, request_plan
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
@@ -145,6 +146,7 @@ def apply(
         confirmed = _confirm(daemon, invocation, files, plan, replaced_names(present), adopt=adopt, yes=yes)
         names = tuple(f"{file.spec.name}_{service.name}" for file in files for service in file.spec.services)
         earlier = daemon.call(SERVICES, ListRequest(names=names)).items
+        job = ci_job(invocation.environment)
         request = ApplyRequest(
             stacks=tuple(file.spec for file in files),
             files=tuple(file.path for file in files),
@@ -155,6 +157,8 @@ def apply(
             places=tuple(place for file in files for place in key_positions(file.spec, file.position)),
             homes=migration.volume_affinities if migration else (),
             lists_compose_keys=True,
+            author=job.actor,
+            subject=job.subject,
             environment=selection.environment,
             suffix=selection.suffix,
             preview_ns=preview,
@@ -251,6 +255,8 @@ def _adopted_stacks(daemon: Daemon, files: tuple[StackFile, ...]) -> tuple[str, 
 
 
 def _print_summary(response: ApplyResponse, plan: PlanView) -> None:
+    for line in warning_lines([one for one in response.warnings if one not in plan.warnings]):
+        click.echo(line, err=True)
     click.echo(summary(plan) if response.changed else "No changes: the cluster already has this configuration.", err=True)
 
 
@@ -283,6 +289,7 @@ def _print_result(
             "converged": waited is not None,
             "services": list(response.services),
             "urls": urls,
+            **({"warnings": response.warnings} if response.warnings else {}),
             **({"previews": previews} if previews else {}),
         }
         click.echo(document("ApplyResult", result))

@@ -8,6 +8,7 @@ from stackd.engine.admit.inputs import Applied, SetImages, SetLogin
 from stackd.engine.admit.policy.image_limits import limited_push
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.tag_lookups import ReportTagLookups
 
 LOGINS_MAX = 64
 """Maximum number of registry logins. They are stored in the cluster record, which is always rewritten as a whole."""
@@ -17,6 +18,8 @@ IMAGES_MAX = 256
 """Maximum number of images pushed directly to the cluster. Every manager stores all of them on disk, and the cluster record
 lists them.
 """
+
+FAILED_LOOKUPS_MAX = 100
 
 
 def set_login(draft: Draft, given: SetLogin) -> Applied:
@@ -70,3 +73,13 @@ def set_images(draft: Draft, given: SetImages) -> Applied:
     for name in given.removed:
         draft.event("image.removed", name, "image removed from the cluster", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def report_tag_lookups(draft: Draft, given: ReportTagLookups) -> Applied:
+    """Store the lookups that have failed, and forget earlier failures of the others."""
+    if (cluster := draft.cluster) is None:
+        return Applied(changed=False)
+    latest = {one.image: one for one in (*cluster.failed_lookups, *given.lookups)}
+    failed = tuple(one for one in latest.values() if one.code)[-FAILED_LOOKUPS_MAX:]
+    draft.put(msgspec.structs.replace(cluster, failed_lookups=failed))
+    return Applied(changed=failed != cluster.failed_lookups)

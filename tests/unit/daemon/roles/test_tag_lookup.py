@@ -28,23 +28,21 @@ def lookup(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> RegistryTagLookup
     return RegistryTagLookup(DataDir(tmp_path), lambda: Store().view, lambda sealed, _: sealed)
 
 
-def test_resolved_image_digest_is_cached(lookup: RegistryTagLookup, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_lookup_finds_the_build_that_was_pushed_last(lookup: RegistryTagLookup, monkeypatch: pytest.MonkeyPatch) -> None:
     registry = FakeRegistry()
-    digest = registry.tag("1", registry.blobs.put_image([b"layer"], {}))
     with registry.serving() as address:
         image = f"{address}/shop/web:1"
-        assert [asyncio.run(lookup.resolve(image)) for _ in range(2)] == [digest, digest]
-        assert len(registry.requests) == 1
-        assert asyncio.run(lookup.resolve(f"{address}/shop/web:2")) == ""
+        assert asyncio.run(lookup.resolve(image)).is_missing
+        for layer in (b"first", b"second"):
+            digest = registry.tag("1", registry.blobs.put_image([layer], {}))
+            assert asyncio.run(lookup.resolve(image)).digest == digest
         monkeypatch.setenv(DISABLE_VARIABLE, "never")
-        assert asyncio.run(lookup.resolve(f"{address}/shop/web:3")) == ""
-        assert len(registry.requests) == 2
+        assert (asyncio.run(lookup.resolve(image)).digest, len(registry.requests)) == ("", 3)
 
 
-def test_unreachable_registry_is_skipped_by_later_digest_lookups(lookup: RegistryTagLookup) -> None:
-    address = f"127.0.0.1:{free_port()}"
-    assert asyncio.run(lookup.resolve(f"{address}/web:1")) == ""
-    assert list(lookup._unreachable_until) == [address]
+def test_every_lookup_in_an_unreachable_registry_says_so(lookup: RegistryTagLookup) -> None:
+    image = f"127.0.0.1:{free_port()}/web:1"
+    assert [asyncio.run(lookup.resolve(image)).code for _ in range(2)] == ["image.registry.unreachable"] * 2
 
 
 @pytest.mark.needs("root")
@@ -59,4 +57,4 @@ def test_image_loaded_from_an_oci_archive_is_treated_as_local_rather_than_from_a
     load(open_image_store(tmp_path / PROCESS), file, platform, "", lambda _: None)
     data_dir = SimpleNamespace(path=tmp_path, saved_identity=SimpleNamespace(executor=PROCESS))
     lookup = RegistryTagLookup(data_dir, lambda: Store().view, lambda sealed, _: sealed)
-    assert (asyncio.run(lookup.resolve(image)), lookup.is_local(image)) == ("", True)
+    assert asyncio.run(lookup.resolve(image)).is_local

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
+import pytest
 
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
 from stackd.api.control.service import STATUS, UPDATE, UpdateRequest
@@ -118,6 +119,14 @@ def test_docker_api_resolves_digests_and_accepts_tag_at_digest_images() -> None:
             version = str(manager.service("web").version)
             assert (await asked(manager, "POST", "services", "web", "update", body=shown["Spec"], version=version))[0] == 200
             assert digest(manager, "web") == now
+        manager.registry["nginx:1"] = OLD
+        body, query = (
+            msgspec.json.encode(shown["Spec"]).replace(f"@{NEW}".encode(), b""),
+            {"version": str(manager.service("web").version)},
+        )
+        again = DockerRequest(method="POST", path=("services", "web", "update"), query=query, body=body, resolves_again=True)
+        await manager.calls.call(WRITE_DOCKER, again, ANN)
+        assert digest(manager, "web") == OLD
 
     play(story)
 
@@ -194,5 +203,27 @@ def test_plan_warns_when_a_change_picks_up_an_image_that_was_pushed_again() -> N
         await push()
         assert (await manager.plan(shop(a_database(image="db:1")))).services[0].moved_tag == ""
         assert any("db:1 was pushed again" in one.message for one in (await manager.plan(changed)).warnings)
+
+    play(story)
+
+
+@pytest.mark.parametrize("change", [a_service(env=("A=1",)), a_service("added")])
+def test_moved_tag_moves_the_unchanged_services_of_its_stack_unless_they_have_data_or_a_pin(change) -> None:
+    async def story(manager: LiveManager) -> None:
+        await ready(manager)
+        pinned = msgspec.structs.replace(a_service("pinned"), settings=ServiceSettings(pin_image=True))
+        others = (a_service("worker"), a_database("db"), pinned)
+        blog = StackSpec(name="blog", services=(a_service(),))
+        await manager.apply(shop(a_service(), *others), blog)
+        manager.registry["nginx:1"] = NEW
+        plan = await manager.plan(shop(change, *others))
+        assert [one.name for one in plan.services if "moves with the others" in one.moved_tag] == ["shop_worker"]
+        assert [one.message.split()[0] for one in plan.warnings if "keeps its build" in one.message] == [
+            "shop_db",
+            "shop_pinned",
+        ]
+        await manager.apply(shop(change, *others), blog)
+        names = (f"shop_{change.name}", "shop_worker", "shop_db", "shop_pinned", "blog_web")
+        assert [digest(manager, name) for name in names] == [NEW, NEW, OLD, OLD, OLD]
 
     play(story)

@@ -21,7 +21,7 @@ def planned(first, second, *, values=True):
         source = await PlannedSource(manager).add()
         await source.push(first)
         source.commit(second)
-        source.missing.add("app:typo")
+        manager.registry_errors["app:typo"] = "missing"
         index = manager.log.last_index
         plan = await source.plan(values=values)
         assert manager.log.last_index == index
@@ -76,7 +76,7 @@ def test_plan_for_the_viewer_role_has_the_same_digest_but_hides_field_values() -
 
 def test_plan_warns_about_a_tag_that_does_not_exist() -> None:
     (warning,) = planned(THREE, {"shop.yaml": app("app:typo")}).warnings
-    assert warning.message == "the image app:typo of shop_web does not exist in its registry"
+    assert warning.message.startswith("the image app:typo of shop_web does not exist in its registry")
 
 
 def test_plan_names_the_update_setting_that_would_roll_back_a_crashing_version() -> None:
