@@ -16,7 +16,7 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import Availability, NodeState, RevisionState
 from stackd.engine.state.view import View
-from stackd.spec.stack import RestartCondition, ServiceMode
+from stackd.spec.stack import RestartCondition, ServiceMode, UpdateOrder
 
 EVICTION_SECONDS = 20
 """Time within which a simulated cluster must evict a task from a drained or down node. Eviction needs a leader and one pass of
@@ -129,6 +129,11 @@ def _may_be_moved(view: View, task: Task) -> bool:
     service = view.services.get(task.service_id)
     if service is None or service.frozen or service.settings.drain_start_first:
         return False
+    attempts = (one for one in view.transitioning_tasks(service.id) if one.replaces == task.id)
+    if service.settings.update.order is UpdateOrder.START_FIRST and any(
+        one.order is UpdateOrder.START_FIRST for one in attempts
+    ):
+        return False  # it is being moved start-first
     return task.desired <= TaskState.COMPLETE and TaskState.ASSIGNED <= view.status_of(task.id).state <= TaskState.RUNNING
 
 

@@ -29,6 +29,8 @@ _SECTIONS = {
     "each_deploy": "x-stackd.run",
     "run": "x-stackd.run",
     "backup": "x-stackd.backup",
+    "drain_start_first": "x-stackd.drain",
+    "drain_stop_first": "x-stackd.drain",
     "pin_image": "x-stackd.pin_image",
     "canary": "x-stackd.update.canary",
     "canary.waits": "x-stackd.update.canary.then",

@@ -71,15 +71,17 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
     deploy, extension = service.deploy, service.extension
     mode = mode_of(service)
     replicas = next((number for number in (deploy.replicas, service.scale) if number is not None), 1)
+    update = _update(deploy.update_config, service)
     return ServiceSettings(
         mode=mode,
         replicas=0 if mode in GLOBAL_MODES else replicas,
-        update=_update(deploy.update_config, service),
+        update=update,
         rollback=_update(deploy.rollback_config, service),
         labels=pairs(deploy.labels),
         endpoint_mode=enum_or_default(EndpointMode, deploy.endpoint_mode.lower(), EndpointMode.VIP),
         depends_on=tuple(_dependency(name, document) for name, document in sorted(service.depends_on.items())),
         drain_start_first=extension.drain == "start-first",
+        drain_stop_first=extension.drain == "stop-first" and update.order is UpdateOrder.START_FIRST,
         when_lost=enum_or_default(WhenLost, extension.when_lost, WhenLost.WAIT),
         each_deploy=extension.run == "each-deploy",
         run=extension.trigger,

@@ -495,12 +495,17 @@ class Route(Record):
         return self.host if self.path == "/" else f"{self.host}{self.path}"
 
 
+DRAIN_ORDER_LEVEL = 7
+"""Cluster feature level from which a service can opt out of start-first drains, so that drains can follow its update order."""
+
+
 class ServiceSettings(Record):
     """The service settings that change in place, without replacing tasks.
 
     - `replicas`: 0 and unused in the global modes. For a replicated job, the number of completions.
     - `max_concurrent`: 0 runs all completions of a job at once.
     - `drain_start_first`: start a task's replacement before stopping it on a drained node.
+    - `drain_stop_first`: don't, although the service updates start-first.
     - `each_deploy`: rerun a job whenever anything else in its stack is deployed.
     - `run`: set for a job that runs on a schedule or by hand.
     - `job_timeout_ns`: the time after which an attempt of any other job is stopped; 0 is no limit.
@@ -527,6 +532,7 @@ class ServiceSettings(Record):
     canary: Annotated[CanarySettings | None, since(6)] = None
     run: Annotated[RunSettings | None, since(6)] = None
     job_timeout_ns: Annotated[Duration, since(7)] = Duration(0)
+    drain_stop_first: Annotated[bool, since(DRAIN_ORDER_LEVEL)] = False
 
 
 class KeyEffect(enum.StrEnum):

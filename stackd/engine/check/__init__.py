@@ -14,7 +14,7 @@ from stackd.engine.check.allocation import check_allocation, check_placements
 from stackd.engine.check.services import check_services
 from stackd.engine.schedule.node_info import shared_listeners
 from stackd.engine.slots.rollout import update_config_of
-from stackd.engine.slots.slots import DesiredSpec, accepts_tasks, is_live, slots_of, task_eviction_reason
+from stackd.engine.slots.slots import DesiredSpec, accepts_tasks, is_live, is_unplaceable, slots_of, task_eviction_reason
 from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.state.ledger import UNUSED, Listener, Usage, charge_of, listeners
 from stackd.engine.state.model import Service, Task
@@ -173,7 +173,7 @@ def _check_parallelism(old: View, new: View) -> Iterator[str]:
             continue
         config = update_config_of(service, new.rollouts.get(service.id))
         width = config.parallelism or len(slots_of(new, service))
-        moving = _slots_in_transition(new, service)
+        moving = _slots_in_transition(old, new, service)
         if moving > width:
             yield f"{moving} slots of {service.name} are being updated at once, but the parallelism is {width}"
 
@@ -198,11 +198,11 @@ def _was_replaced(old: View, new: View, task: Task) -> bool:
     return not task_eviction_reason(new, task) and new.status_of(task.id).state is TaskState.RUNNING
 
 
-def _slots_in_transition(view: View, service: Service) -> int:
+def _slots_in_transition(old: View, view: View, service: Service) -> int:
     """Count the replica slots whose new task was allowed to start by the rolling updater but is not running yet.
 
-    A task of an update that a newer one has superseded counts only once it is starting. Slots of a global service whose node
-    accepts no more tasks are ignored.
+    Tasks of a superseded update, tasks that had no node, and slots of a global service whose node accepts no more tasks are
+    ignored.
     """
     moving: set[tuple[int, NodeId]] = set()
     wanted = DesiredSpec(view, service)
@@ -210,6 +210,6 @@ def _slots_in_transition(view: View, service: Service) -> int:
         for task in slot.live if accepts_tasks(view, service, wanted.spec, key) else ():
             state = view.status_of(task.id).state
             released = task.replaces and not slot.is_held(task) and state < TaskState.RUNNING
-            if released and (wanted.is_up_to_date(task) or state >= TaskState.STARTING):
+            if released and wanted.is_up_to_date(task) and not is_unplaceable(old, task):
                 moving.add(key)
     return len(moving)

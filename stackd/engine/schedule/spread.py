@@ -17,6 +17,7 @@ from typing import Protocol
 
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.node_info import NodeInfo
+from stackd.engine.state.constraints import ENGINE_LABEL, NODE_LABEL, spread_values
 
 FAILURE_THRESHOLD = 5
 """Number of recent failures of a task spec on a node from which the scheduler chooses that node only if the spec keeps failing
@@ -32,9 +33,6 @@ SpreadScore = tuple[tuple[int, ...], Rank]
 
 Candidate = tuple[Rank, NodeId]
 """A node's scheduling rank and ID, which together determine the order in which the scheduler considers nodes."""
-
-_NODE_LABEL = "node.labels."
-_ENGINE_LABEL = "engine.labels."
 
 
 def rank(info: NodeInfo) -> Rank:
@@ -159,7 +157,7 @@ class SpreadTree:
     """
 
     def __init__(self, preferences: Sequence[str], nodes: NodeProvider, accepts: Callable[[NodeInfo], bool]) -> None:
-        self._preferences = tuple(one for one in preferences if one.startswith((_NODE_LABEL, _ENGINE_LABEL)))
+        self._preferences = tuple(one for one in preferences if one.startswith((NODE_LABEL, ENGINE_LABEL)))
         self._accepts = accepts
         self._root = _Branch()
         if not self._preferences:
@@ -167,7 +165,7 @@ class SpreadTree:
             return
         for info in nodes.all():
             branch = self._root
-            for value in self._values(info):
+            for value in spread_values(self._preferences, info.node, info.status):
                 branch = branch.children.setdefault(value, _Branch())
                 branch.tasks += info.tasks_of_service
             branch.nodes[info.id] = info
@@ -186,15 +184,6 @@ class SpreadTree:
 
     def _path(self, info: NodeInfo) -> Iterator[_Branch]:
         branch = self._root
-        for value in self._values(info):
+        for value in spread_values(self._preferences, info.node, info.status):
             branch = branch.children[value]
             yield branch
-
-    def _values(self, info: NodeInfo) -> Iterator[str]:
-        """Yield the node's label value for each placement preference, or "" if it lacks the label."""
-        for preference in self._preferences:
-            if preference.startswith(_NODE_LABEL):
-                labels, name = info.node.labels, preference[len(_NODE_LABEL) :]
-            else:
-                labels, name = info.status.description.engine_labels, preference[len(_ENGINE_LABEL) :]
-            yield next((value for key, value in labels if key == name), "")

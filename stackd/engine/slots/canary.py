@@ -77,7 +77,7 @@ def check_canary(draft: Draft, service: Service) -> bool:
         return True
     for task in ended:
         _slots(draft, service, task).remove(task, "its node has stopped the task")
-    if 0 < progress_deadline(rollout, service.settings.update) <= draft.now:
+    if 0 < progress_deadline(draft, rollout, service.settings.update) <= draft.now:
         seconds = service.settings.update.progress_deadline_ns / SECOND
         cause = f"its canary did not start within {seconds:g} s: {describe_blocking_task(draft, service)}"
         fail_canary(draft, service, rollout, cause)
@@ -108,7 +108,7 @@ def fill_canary(draft: Draft, service: Service, *, may_create: bool) -> None:
     elif not all_run:
         if canary.phase is not CanaryPhase.STARTING:
             rollout = put_rollout(draft, rollout, canary=Canary(), progress_at=draft.now)
-        draft.wake(progress_deadline(rollout, service.settings.update), service.id)
+        draft.wake(progress_deadline(draft, rollout, service.settings.update), service.id)
 
 
 def _free_slots(slots: SlotSet) -> list[Slot]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.time import Instant
+from stackd.engine.slots.containment import for_empty_slot
 from stackd.engine.slots.restart_attempts import attempts_after
 from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
@@ -33,8 +34,9 @@ def fill_slot(slots: SlotSet, key: SlotKey) -> None:
     The task inherits the slot's restart count if the spec is unchanged, and waits for any task that is still stopping there. If
     the previous task had an outdated spec, the new one counts as part of the rolling update in progress.
     """
-    draft, service = slots.draft, slots.service
     slot = slots.get(key) or slots.open(key)
+    slots = for_empty_slot(slots, slot)
+    draft, service = slots.draft, slots.service
     if not slot.tasks:
         slots.create_task(key, "the slot is empty")
         draft.opened.add((service.id, *key))

@@ -20,7 +20,7 @@ from stackd.base.time import SECOND, Instant
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import startup_wait_reason
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
-from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import (
     DesiredSpec,
@@ -39,7 +39,7 @@ from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import Scope, SlotKey
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode, UpdateConfig
@@ -189,6 +189,12 @@ def _job_conditions(view: View, service: Service, scope: Scope) -> list[_LazyCon
 def _not_restarted_condition(view: View, service: Service, task: Task) -> _LazyCondition:
     status = view.status_of(task.id)
     name, why = task_name(service, task), status.error or status.message
+    if status.state not in SELF_TERMINATED:
+        why = task.why_stopped or why
+    if attempts := restart_policy_of(view, task).max_attempts if task.restarts else 0:
+        why += f" (restart_policy.max_attempts is {attempts})"
+    elif status.state not in SELF_TERMINATED:
+        why += " (restart_policy.condition is none)"
     return _LazyCondition(
         FAILED, lambda: f"{name} {status.state.word} and is not restarted", ConditionKind.GIVEN_UP, task, lambda: why
     )

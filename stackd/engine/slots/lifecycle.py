@@ -9,21 +9,33 @@ rules run in order, and each sees the results of the earlier ones:
   - A task that has ended is replaced if its restart policy allows.
   - A prepared task is started once its delay has passed and the task that it replaces has stopped.
 
-A replacement is created immediately with the service's current spec and is prepared during the restart delay. Delays, attempts
-and start conditions are stored, so a new leader continues where the old one stopped. Rolling updates belong to `updater`, and
-the set of slots to the orchestrators.
+A replacement is created immediately, with the version that `containment` chooses, and is prepared during the restart delay.
+Delays, attempts and start conditions are stored, so a new leader continues where the old one stopped. Rolling updates belong to
+`updater`, and the set of slots to the orchestrators.
 """
 
 from __future__ import annotations
 
+import msgspec
+
 from stackd.base.time import Instant, after
+from stackd.engine.slots.containment import for_successor
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.probation import probation_end
 from stackd.engine.slots.restart_attempts import attempts_after, attempts_so_far, failure_count, last_attempt
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slot_set import SlotSet, task_name
-from stackd.engine.slots.slots import Slot, accepts_tasks, has_completed, is_down, is_lost, task_eviction_reason
+from stackd.engine.slots.slots import (
+    Slot,
+    accepts_tasks,
+    has_completed,
+    is_down,
+    is_lost,
+    is_planned_eviction,
+    is_unplaceable,
+    task_eviction_reason,
+)
 from stackd.engine.slots.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
 from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.model import Task
@@ -68,10 +80,19 @@ def _finish_moves(slots: SlotSet, slot: Slot) -> None:
             slots.stop(left, "the replacement task is running")
         elif left is not None and 0 < replacement.overlap_until <= draft.now:
             slots.stop(left, "the replacement task did not start in time")
+        elif left is not None and _lacks_room(slots, left, replacement):
+            slots.stop(left, "no other node has room for the replacement task")
         elif left is not None:
             draft.wake(replacement.overlap_until, slots.service.id)
         if runs:
             slots.change(replacement, replaces="", order=None, overlap_until=Instant(0))
+
+
+def _lacks_room(slots: SlotSet, left: Task, replacement: Task) -> bool:
+    """Return True if a drain should stop waiting for a node for the replacement. Only `x-stackd.drain` makes it wait."""
+    draft = slots.draft
+    is_optional = not slots.service.settings.drain_start_first
+    return is_optional and is_unplaceable(draft, replacement) and bool(task_eviction_reason(draft, left))
 
 
 def _evict(slots: SlotSet, slot: Slot) -> None:
@@ -84,33 +105,57 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
     draft, service = slots.draft, slots.service
     for task in sorted(slot.live, key=lambda task: not is_move_replacement(task)):
         reason = "" if has_completed(draft, task) else task_eviction_reason(draft, task)
-        if not reason:
+        if not reason or task not in slot.live:
             continue
-        if service.settings.mode in GLOBAL_MODES:
-            slots.stop(task, reason)
-        elif any(is_move_replacement(other) and other.replaces == task.id for other in slot.live) and not is_lost(draft, task):
-            continue  # the task is stopped once its replacement is running
-        elif (failed := failed_move_replacement(draft, slot, task)) is not None and not is_lost(draft, task):
-            draft.wake(failed.overlap_until, service.id)
-        elif may_move(slots, slot, task):
-            move_task(slots, slot, task, attempts_after(draft, service, task), reason)
+        if not is_lost(draft, task):
+            if any(is_move_replacement(other) and other.replaces == task.id for other in slot.live):
+                continue  # the task is stopped once its replacement is running
+            if (failed := failed_move_replacement(draft, slot, task)) is not None:
+                draft.wake(failed.overlap_until, service.id)
+                continue
+        own = _claim_slot(slots, slot, task, is_moving=True)
+        leaving = msgspec.structs.replace(task, is_displaced=is_planned_eviction(draft, task))
+        if may_move(own, slot, leaving):
+            move_task(own, slot, task, task.restarts, reason)
             draft.event(
                 "task.moved", task_name(service, task), f"moving the task to another node: {reason}", stack=service.stack
             )
+            continue
+        slots.change(task, is_displaced=leaving.is_displaced)
+        if service.settings.mode in GLOBAL_MODES:
+            slots.stop(task, reason)
         else:
-            _replace(slots, slot, task, reason, evicted=True)
+            _replace(own, slot, leaving, reason, evicted=True)
 
 
 def _restart_ended(slots: SlotSet, slot: Slot) -> None:
     draft = slots.draft
     for task in slot.live:
         status = draft.status_of(task.id)
-        if not is_terminal(status.state) or has_completed(draft, task):
+        if not is_terminal(status.state) or has_completed(draft, task) or task not in slot.live:
             continue
         if accepts_tasks(draft, slots.service, slots.wanted.spec, slot.key):
-            _replace(slots, slot, task, f"the task has ended: {status.error or status.state.word}")
+            own = _claim_slot(slots, slot, task, is_moving=is_move_replacement(task))
+            _replace(own, slot, task, f"the task has ended: {status.error or status.state.word}")
         else:
             slots.stop(task, "the node accepts no new tasks of this service")
+
+
+def _claim_slot(slots: SlotSet, slot: Slot, task: Task, *, is_moving: bool) -> SlotSet:
+    """Return the slots at the version that replaces `task`. If that is its own, withdraw the update from its replica, which
+    gets its turn again later. A new task that is all that still runs there stays.
+    """
+    draft, own = slots.draft, for_successor(slots, task, is_moving=is_moving)
+    if own is slots:
+        return slots
+    newer = [other for other in slot.live if other.spec != task.spec and other.version > task.version]
+    is_gone = is_lost(draft, task) or draft.status_of(task.id).state is not TaskState.RUNNING
+    if is_gone and any(draft.status_of(other.id).state is TaskState.RUNNING for other in newer):
+        return slots
+    for other in newer:
+        end = slots.stop if is_terminal(draft.status_of(other.id).state) else slots.remove
+        end(other, "the replica keeps its version for now")
+    return own
 
 
 def _start_due(slots: SlotSet, slot: Slot) -> None:
@@ -150,7 +195,7 @@ def _replace(slots: SlotSet, slot: Slot, task: Task, reason: str, *, evicted: bo
     if any(is_move_replacement(other) and other.replaces == task.id for other in others):
         return  # the new task of the move already replaces it
     if surviving and wanted.is_up_to_date(task):
-        if allowed and not evicted and not _is_paused(slots):
+        if allowed and not evicted and (is_move_replacement(task) or not _is_paused(slots)):
             _prepare_again(slots, slot, task, reason)
     elif surviving or any(wanted.is_up_to_date(other) for other in others):
         return  # the slot already has a replacement

@@ -29,7 +29,7 @@ def probation_end(view: View, service: Service, slot: Slot, task: Task) -> Insta
     """
     if not task.replaces or len(slot.live) < 2 or not is_live(task) or not _runs(view, task):
         return Instant(0)
-    if not any(other.id != task.id and _runs(view, other) for other in slot.live):
+    if not any(other.id != task.id and (_runs(view, other) or other.id == task.replaces) for other in slot.live):
         return Instant(0)
     period = update_config_of(service, view.rollouts.get(service.id)).monitor_ns
     if has_health_check(spec_of(view, task.spec)):

@@ -1,21 +1,23 @@
 """The replicated orchestrator: scales a service to its desired number of slots (semantics 4 and 5).
 
-New tasks get the current spec immediately, so scaling up during an update bypasses the updater.
+Scaling up bypasses the updater: new tasks get the current spec immediately, unless its update is paused.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
 from itertools import count, islice
+from typing import NamedTuple
 
 from stackd.base.ids import NodeId
 from stackd.engine.slots.fill import empty_slot, fill_slot, pending_task_budget
+from stackd.engine.slots.fitness import Fitness, fitness_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_finished
+from stackd.engine.state.constraints import spread_values
 from stackd.engine.state.dirty import UNFILLED, SlotKey, slot_key
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.view import View
 
 _NO_NODE = NodeId("")
 
@@ -38,7 +40,7 @@ def reconcile(slots: SlotSet) -> None:
     replicas = service.settings.replicas
     if len(kept) > replicas:
         present = slots.group_by_slot(tasks)
-        kept = {slot.key for slot in choose_survivors(draft, [present[key] for key in sorted(kept)], replicas)}
+        kept = {slot.key for slot in choose_survivors(slots, [present[key] for key in sorted(kept)], replicas)}
     missing = list(islice(free_numbers(kept), max(0, replicas - len(kept))))
     surplus = [present[key] for key in sorted(present.keys() - kept - set(missing))]
     for slot in draft.budgeted(service.id, surplus):
@@ -62,24 +64,32 @@ def free_numbers(filled: Container[SlotKey]) -> Iterator[SlotKey]:
     return (key for number in count(1) if (key := (number, _NO_NODE)) not in filled)
 
 
-def choose_survivors(view: View, slots: Sequence[Slot], wanted: int) -> list[Slot]:
-    """Return the `wanted` slots to keep when scaling down (semantics 5).
+class _Replica(NamedTuple):
+    """A filled slot. `location` has its node's value for each spread preference, and then the node."""
 
-    Unscheduled slots and slots in the middle of an update are removed first, then slots on the most loaded nodes. Within a
-    node, slots that are not running go first, then the highest numbers.
-    """
-    ordered = sorted(slots, key=lambda slot: (not _runs(view, slot), slot.key))
-    on_node: Counter[NodeId] = Counter()
-    ranked: list[tuple[int, int, Slot]] = []
-    for position, slot in enumerate(ordered):
-        tasks = slot.live or [slot.latest]
-        node_id = tasks[0].node_id if len(tasks) == 1 else NodeId("")
-        if node_id:
-            on_node[node_id] += 1
-        ranked.append((on_node[node_id] if node_id else len(slots) + 1, position, slot))
-    ranked.sort(key=lambda each: each[:2])
-    return [slot for _, _, slot in ranked[:wanted]]
+    slot: Slot
+    fitness: Fitness
+    location: tuple[str, ...]
 
 
-def _runs(view: View, slot: Slot) -> bool:
-    return any(view.status_of(task.id).state is TaskState.RUNNING for task in slot.live)
+def choose_survivors(slots: SlotSet, filled: Sequence[Slot], wanted: int) -> list[Slot]:
+    """Return the `wanted` slots to keep when scaling down: the fittest, spread evenly, with low numbers (semantics 5)."""
+    view, preferences = slots.draft, slots.wanted.spec.placement.spread
+    replicas = []
+    for slot in filled:
+        node_id = (slot.live[0] if slot.live else slot.latest).node_id
+        node, status = view.nodes.get(node_id), view.node_statuses.get(node_id)
+        values = spread_values(preferences, node, status) if node is not None and status is not None else ()
+        replicas.append(_Replica(slot, fitness_of(slots, slot, slot.live), (*values, node_id)))
+    return [replica.slot for replica in _best_first(replicas, 0)[:wanted]]
+
+
+def _best_first(replicas: list[_Replica], depth: int) -> list[_Replica]:
+    """Sort replicas by fitness, and let equally fit ones take turns among the locations at each level from `depth` on."""
+    groups: defaultdict[tuple[str, ...], list[_Replica]] = defaultdict(list)
+    for replica in replicas:
+        groups[replica.location[depth : depth + 1]].append(replica)
+    if groups.keys() <= {()}:
+        return sorted(replicas, key=lambda replica: (-replica.fitness, replica.slot.key))
+    turns = {one.slot.key: turn for group in groups.values() for turn, one in enumerate(_best_first(group, depth + 1))}
+    return sorted(replicas, key=lambda replica: (-replica.fitness, turns[replica.slot.key], replica.slot.key))

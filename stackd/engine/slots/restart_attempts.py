@@ -18,10 +18,12 @@ def failure_count(view: View, service: Service, task: Task) -> int:
 
 def attempts_after(view: View, service: Service, task: Task) -> tuple[Instant, ...]:
     """Return the restart timestamps, including now, that count toward `max_attempts` for the replacement of `task`. A spec
-    change resets them.
+    change resets them, and planned work adds none.
     """
     if task.spec != service.spec:
         return ()
+    if task.is_displaced:
+        return task.restarts
     return counted_restarts(restart_policy_of(view, task), (*task.restarts, view.now), view.now)
 
 

@@ -18,7 +18,7 @@ def restart_policy_of(view: View, task: Task) -> RestartPolicy:
 def may_restart(view: View, task: Task) -> bool:
     """Return True if the restart policy allows replacing a task that has ended or been evicted.
 
-    Every restart counts as an attempt, including one after an eviction. Only the restarts up to the time at which this task
+    A task that planned work has displaced needs no attempt. For others, only the restarts up to the time at which the task
     ended are counted. A completed run of a job is never repeated, regardless of the policy (semantics 7).
     """
     policy = restart_policy_of(view, task)
@@ -28,7 +28,9 @@ def may_restart(view: View, task: Task) -> bool:
     only_on_failure = policy.condition is RestartCondition.ON_FAILURE or task.iteration
     if only_on_failure and status.state is TaskState.COMPLETE:
         return False
-    return policy.max_attempts == 0 or len(counted_restarts(policy, task.restarts, status.at)) < policy.max_attempts
+    if policy.max_attempts == 0 or task.is_displaced:
+        return True
+    return len(counted_restarts(policy, task.restarts, status.at)) < policy.max_attempts
 
 
 def counted_restarts(policy: RestartPolicy, restarts: tuple[Instant, ...], ended_at: Instant) -> tuple[Instant, ...]:

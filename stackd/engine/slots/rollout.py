@@ -13,16 +13,18 @@ import msgspec
 from stackd.base.ids import SpecDigest
 from stackd.base.time import SECOND, Instant, after
 from stackd.engine.slots.health import explain_task
+from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slot_set import SlotSet, task_name
-from stackd.engine.slots.slots import is_live, slots_of
+from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of
+from stackd.engine.slots.versions import present_version, with_history
 from stackd.engine.state.canary import Canary, CanaryPhase
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.state.values import ACTIVE, PAUSED, PreviousSpec, RolloutState
+from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
 from stackd.spec.stack import FailureAction, ServiceSettings, UpdateConfig, UpdateOrder
 
@@ -34,11 +36,18 @@ def update_config_of(service: Service, rollout: Rollout | None) -> UpdateConfig:
     return service.settings.update
 
 
+def current_rollout(view: View, service: Service) -> Rollout | None:
+    """Return the active or paused rollout of the service's current spec version, or None."""
+    rollout = view.rollouts.get(service.id)
+    if rollout is None or rollout.spec_version != service.spec_version:
+        return None
+    return rollout if rollout.state in ACTIVE or rollout.state in PAUSED else None
+
+
 def active_rollout(view: View, service: Service) -> Rollout | None:
     """Return the rollout in progress for the service's current spec version, or None."""
-    rollout = view.rollouts.get(service.id)
-    current = rollout is not None and rollout.state in ACTIVE and rollout.spec_version == service.spec_version
-    return rollout if current else None
+    rollout = current_rollout(view, service)
+    return rollout if rollout is not None and rollout.state in ACTIVE else None
 
 
 def put_rollout(draft: Draft, rollout: Rollout, **fields: Any) -> Rollout:
@@ -135,14 +144,14 @@ def count_failures(slots: SlotSet) -> None:
     # Divide rather than multiply to avoid a rounding error: 0.58 * 50 is less than 29 in floating point.
     if failed and len(rollout.failed) / max(1, rollout.total) > config.max_failure_ratio:
         act_on_failure(draft, service, rollout, config.failure_action, describe_ended_task(draft, service, failed[0]))
-    elif 0 < progress_deadline(rollout, config) <= draft.now:
+    elif 0 < progress_deadline(draft, rollout, config) <= draft.now:
         _act_on_stall(draft, service, rollout, config)
 
 
-def progress_deadline(rollout: Rollout, config: UpdateConfig) -> Instant:
+def progress_deadline(view: View, rollout: Rollout, config: UpdateConfig) -> Instant:
     """Return the time by which a rolling update must have replaced another task before it counts as stalled, or 0 if there is
     no deadline. The `delay` between batches, the time for which old and new tasks overlap in a start-first update, the time for
-    which a canary runs and the final `monitor` period do not count.
+    which a canary runs, the health check's `start_period` and the final `monitor` period do not count.
     """
     if rollout.canary is not None and rollout.canary.phase in (CanaryPhase.OBSERVING, CanaryPhase.WAITING):
         return Instant(0)
@@ -151,6 +160,8 @@ def progress_deadline(rollout: Rollout, config: UpdateConfig) -> Instant:
     began = max(rollout.progress_at or rollout.started_at, *rollout.not_before, 0)
     if config.order is UpdateOrder.START_FIRST:
         began = after(Instant(began), config.monitor_ns)
+    if (row := view.specs.get(rollout.target)) is not None:
+        began = after(Instant(began), start_period(row.spec))
     return after(Instant(began), config.progress_deadline_ns)
 
 
@@ -174,9 +185,8 @@ def describe_blocking_task(view: View, service: Service) -> str:
     slots = slots_of(view, service, {slot_key(task) for task in view.transitioning_tasks(service.id)}).values()
     tasks = [task for slot in slots for task in slot.tasks if is_live(task) and task.spec == service.spec]
     for task in tasks:
-        status = view.status_of(task.id)
-        if status.reason and status.state < TaskState.ASSIGNED:
-            return f"a node for {task_name(service, task)}: {status.error}"
+        if is_unplaceable(view, task):
+            return f"a node for {task_name(service, task)}: {view.status_of(task.id).error}"
     for task in tasks:
         if view.status_of(task.id).state is not TaskState.RUNNING:
             return f"{task_name(service, task)}: {explain_task(view, task)}"
@@ -225,12 +235,14 @@ def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: Fai
 def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, keep_present: bool = False) -> None:
     """Restore a service's previous spec and settings. Raises LookupError if there is no previous spec.
 
-    With `keep_present` (a manual rollback), the current spec becomes the previous one, so that the rollback can be undone. For
-    an automatic rollback, `cause` describes the failure.
+    With `keep_present` (a manual rollback), the current spec becomes the previous one, so that the rollback can be undone,
+    unless its update has failed. For an automatic rollback, `cause` describes the failure.
     """
     previous = service.previous
     if previous is None:
         raise LookupError(f"{service.name} has no previous spec")
+    present, rollout = present_version(draft, service), current_rollout(draft, service)
+    has_failed = present.is_unproven and rollout is not None and bool(rollout.cause or rollout.failed)
     restored = msgspec.structs.replace(
         service,
         iteration=next_iteration(service, previous.spec, previous.settings),
@@ -239,11 +251,12 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
         spec_version=previous.spec_version,
         allowed=previous.allowed,
         docker_spelling=previous.docker_spelling,
-        previous=present_as_previous(service) if keep_present else None,
+        previous=present if keep_present and not has_failed else None,
         version=draft.next_version,
         updated_at=draft.now,
         frozen="",
     )
+    restored = with_history(draft, service, present, restored)
     draft.put(restored, message)
     if not restored.iteration:
         start_rollout(draft, restored, RolloutState.ROLLBACK_STARTED, message, total=0, cause=cause)
@@ -254,16 +267,3 @@ def next_iteration(service: Service, spec: SpecDigest, settings: ServiceSettings
     7), unless the job runs on a schedule or by hand.
     """
     return service.iteration + (spec != service.spec and settings.run is None) if service.iteration else 0
-
-
-def present_as_previous(service: Service) -> PreviousSpec:
-    """Return a record of the service's current spec and settings, which is stored with its next change so that the change can
-    be rolled back.
-    """
-    return PreviousSpec(
-        spec=service.spec,
-        settings=service.settings,
-        spec_version=service.spec_version,
-        allowed=service.allowed,
-        docker_spelling=service.docker_spelling,
-    )

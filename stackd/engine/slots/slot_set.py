@@ -9,11 +9,12 @@ desired state is COMPLETE for jobs and RUNNING for other tasks.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from copy import copy
 from functools import cached_property
 
 import msgspec
 
-from stackd.base.ids import TaskId
+from stackd.base.ids import RevisionId, TaskId
 from stackd.base.time import Instant
 from stackd.base.truncation import truncate_middle
 from stackd.engine.slots.fence import fence_end
@@ -23,7 +24,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import StartGate
+from stackd.engine.state.values import PreviousSpec, StartGate
 from stackd.spec.stack import UpdateOrder
 
 REASON_LENGTH = 120
@@ -48,11 +49,22 @@ class SlotSet:
         tasks = draft.tasks_of_service(service.id) if loaded is None else draft.tasks_in_slots(service.id, loaded)
         self._slots = group_by_slot(self.visible(tasks))
         self._others: dict[SlotKey, Slot] = {}
+        self.fallback: SlotSet | None = None
+        """The version for new replicas of a paused update, once `containment` has looked it up."""
 
     @cached_property
     def wanted(self) -> DesiredSpec:
         """Return the service's desired spec. Raises LookupError if the spec is missing."""
         return DesiredSpec(self.draft, self.service)
+
+    def at_version(self, version: PreviousSpec, revision: RevisionId) -> SlotSet:
+        """Return a view of the same slots in which an earlier version's spec is the desired one."""
+        other = copy(self)
+        other.service = msgspec.structs.replace(
+            self.service, spec=version.spec, spec_version=version.spec_version, revision=revision
+        )
+        other.wanted = DesiredSpec(self.draft, other.service)
+        return other
 
     def __iter__(self) -> Iterator[Slot]:
         """Iterate over the slots in key order."""

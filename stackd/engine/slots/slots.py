@@ -17,7 +17,7 @@ from stackd.engine.state.constraints import matches
 from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey, slot_key
 from stackd.engine.state.model import Node, Service, SpecRow, Task
 from stackd.engine.state.status import NodeStatus
-from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import HOST_SHUTDOWN, Availability, NodeState
 from stackd.engine.state.view import View
 from stackd.spec.digest import without_placement
@@ -65,6 +65,12 @@ _AGE = attrgetter("version", "id")
 
 def is_live(task: Task) -> bool:
     return task.desired <= TaskState.COMPLETE
+
+
+def is_unplaceable(view: View, task: Task) -> bool:
+    """Return True if no node or address was found for the task. A task that was just created hasn't been tried yet."""
+    status = view.status_of(task.id)
+    return bool(status.reason) and status.state < TaskState.ASSIGNED
 
 
 def slots_of(view: View, service: Service, scope: Scope = None) -> dict[SlotKey, Slot]:
@@ -194,6 +200,16 @@ def node_eviction_reason(view: View, node_id: NodeId) -> str:
     if status.state is NodeState.DOWN:
         return f"the node is unhealthy: {status.trouble}" if status.trouble else "the node is down"
     return "the node is being drained" if node.availability is Availability.DRAIN else ""
+
+
+def is_planned_eviction(view: View, task: Task) -> bool:
+    """Return True if a task that must leave its node does so because of an operator's action, such as a drain, a reboot or a
+    changed label, and not because it or its node has failed.
+    """
+    status = view.node_statuses.get(task.node_id)
+    if status is None or view.status_of(task.id).state in SELF_TERMINATED:
+        return False
+    return is_shutting_down(status) or not (status.state is NodeState.DOWN or status.trouble)
 
 
 def is_paused(view: View, node_id: NodeId) -> bool:

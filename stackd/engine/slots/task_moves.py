@@ -1,6 +1,6 @@
 """Start-first moves: a healthy task is stopped only after its replacement is running on another node.
 
-A drain uses moves if the service asks for them. The new task has `order` start-first and starts immediately. The old task is
+Drains and rebalancing use moves. The new task has `order` start-first and starts immediately. The old task is
 stopped when the new one is running or times out. Unlike in an update, both tasks have the same spec.
 """
 
@@ -10,13 +10,13 @@ from stackd.base.time import Instant, after
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.slots import Slot, is_live, is_lost, spec_of
+from stackd.engine.slots.slots import Slot, is_live, is_lost
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
-from stackd.spec.stack import ServiceMode, UpdateOrder
+from stackd.spec.stack import DRAIN_ORDER_LEVEL, MountType, ServiceMode, UpdateOrder
 
 
 def is_move_replacement(task: Task) -> bool:
@@ -26,25 +26,35 @@ def is_move_replacement(task: Task) -> bool:
     return task.order is UpdateOrder.START_FIRST and bool(task.replaces)
 
 
+def drains_start_first(slots: SlotSet) -> bool:
+    """Return True if the service's tasks leave a drained node start-first: `x-stackd.drain` says so, or it is unset and the
+    service updates start-first and writes to no mount. Fenced tasks, and those that a volume pins to a node, never do.
+    """
+    settings, spec = slots.service.settings, slots.wanted.spec
+    if settings.mode is not ServiceMode.REPLICATED or spec.fence or persistent_volumes(spec):
+        return False
+    if settings.drain_start_first:
+        return True
+    is_unset = slots.draft.level >= DRAIN_ORDER_LEVEL and not settings.drain_stop_first
+    writes = any(not mount.read_only and mount.type is not MountType.TMPFS for mount in spec.container.mounts)
+    return is_unset and settings.update.order is UpdateOrder.START_FIRST and not writes and not spec.network_of
+
+
 def may_move(slots: SlotSet, slot: Slot, task: Task) -> bool:
     """Return True if the task should be moved off its drained node start-first, rather than stopped and replaced.
 
-    The task must be running, up to date and the replica's only active task. Tasks that must never run twice at once, or that a
-    volume pins to the node, cannot move this way.
+    The task must be running, up to date and the replica's only active task.
     """
-    view, settings = slots.draft, slots.service.settings
+    view = slots.draft
     node = view.nodes.get(task.node_id)
     return (
-        settings.drain_start_first
-        and settings.mode is ServiceMode.REPLICATED
+        drains_start_first(slots)
         and (node is not None and node.availability is Availability.DRAIN)
         and not is_lost(view, task)
         and view.status_of(task.id).state is TaskState.RUNNING
         and len(slot.live) == 1
         and slots.wanted.is_up_to_date(task)
         and may_restart(view, task)
-        and not spec_of(view, task.spec).fence
-        and not persistent_volumes(spec_of(view, task.spec))
         and not _move_timed_out(view, slot, task)
     )
 

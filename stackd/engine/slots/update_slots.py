@@ -11,10 +11,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stackd.base.ids import NodeId
+from stackd.base.time import SECOND, Duration, after
+from stackd.engine.slots.fitness import Fitness, fitness_of
 from stackd.engine.slots.probation import probation_end
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.slots import Slot, accepts_tasks, is_finished, is_live
+from stackd.engine.slots.slots import Slot, accepts_tasks, is_finished, is_live, is_unplaceable, never_started
 from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.state.dirty import GLOBAL_MODES, SlotKey
 from stackd.engine.state.model import Task
@@ -25,22 +27,40 @@ from stackd.engine.state.view import SLOTS_PER_BLOCK
 END_OF_SLOTS: SlotKey = (2**31, NodeId(""))
 """Saved position of a rolling update that has passed all replica slots. It sorts after every real slot number."""
 
+PREEMPTION_DELAY_NS = Duration(10 * SECOND)
+"""Time that a replica with no running task waits for a node during a rolling update. After that, replacement tasks created in
+advance for other replicas are cancelled to free their resources.
+
+It is longer than a task takes to stop, so that capacity which is about to be freed is used first.
+"""
+
 
 @dataclass(slots=True)
 class UpdateSlot:
     """The progress of one replica slot in a rolling update.
 
-    `new` is the active task with the desired spec, if any, and `old` the other active tasks. `up` is True if an old task is
-    starting or running. `clean_end` is True if the last task had the desired spec and needs no restart. `moving` is True if the
+    `new` is the active task with the desired spec, if any, and `old` the other active tasks. `fitness` is that of the
+    old tasks. `clean_end` is True if the last task had the desired spec and needs no restart. `moving` is True if the
     new task was allowed to start but is not running yet, or has not run long enough for the old task to be stopped.
+    `stranded` is True instead if it has no node, and the update goes on without it.
     """
 
     slot: Slot
     new: Task | None
     old: list[Task]
-    up: bool
+    fitness: Fitness
     clean_end: bool
     moving: bool
+    stranded: bool
+
+    @property
+    def up(self) -> bool:
+        """Return True if an old task is worth keeping until the new one is ready."""
+        return self.fitness >= Fitness.DOUBTFUL
+
+    @property
+    def serves(self) -> bool:
+        return self.fitness is Fitness.SERVING
 
     @property
     def dirty(self) -> bool:
@@ -65,9 +85,25 @@ def update_slot_of(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
     movers = {task.id for task in clean.values() if is_move_replacement(task) and task.replaces in clean}
     new = max(clean.values(), key=lambda task: (task.desired, view.status_of(task.id).state), default=None)
     old = [task for task in live if task is not new and task.id not in movers]
-    up = any(view.status_of(task.id).state in (TaskState.STARTING, TaskState.RUNNING) for task in old)
     clean_end = not live and wanted.is_up_to_date(slot.latest)
-    return UpdateSlot(slot, new, old, up, clean_end, moving=_is_in_transition(slots, slot))
+    stranded = new is not None and not old and _is_stranded(slots, slot, new)
+    moving = not stranded and _is_in_transition(slots, slot)
+    return UpdateSlot(slot, new, old, fitness_of(slots, slot, old), clean_end, moving, stranded)
+
+
+def _is_stranded(slots: SlotSet, slot: Slot, new: Task) -> bool:
+    """Return True if a replica's new task has no node, and the update isn't the reason: the replica had none before or was
+    displaced from it, or cancelling the prepared tasks hasn't helped.
+    """
+    draft = slots.draft
+    if not new.replaces or not is_unplaceable(draft, new):
+        return False
+    before = next((task for task in reversed(slot.tasks) if task.desired is TaskState.SHUTDOWN), None)
+    if before is None or before.is_displaced or not before.node_id or never_started(draft, before):
+        return True
+    due = after(new.created_at, Duration(2 * PREEMPTION_DELAY_NS))
+    draft.wake(due, slots.service.id)
+    return due <= draft.now
 
 
 def needs_update(slots: SlotSet, update_slot: UpdateSlot) -> bool:
@@ -94,7 +130,7 @@ def _is_in_transition(slots: SlotSet, slot: Slot) -> bool:
     """Return True if a replica counts against a rolling update's parallelism: its new task has been allowed to start, but is
     not running yet or has not run long enough for the old task to be stopped.
 
-    A task of an update that a newer one has superseded counts only once it is starting.
+    A task of an update that a newer one has superseded counts only on probation. Before that it is simply replaced.
     """
     view, wanted = slots.draft, slots.wanted
     for task in slot.live:
@@ -102,7 +138,7 @@ def _is_in_transition(slots: SlotSet, slot: Slot) -> bool:
             return True
         state = view.status_of(task.id).state
         released = task.replaces and not slot.is_held(task) and state < TaskState.RUNNING
-        if released and (state >= TaskState.STARTING or wanted.is_up_to_date(task)):
+        if released and wanted.is_up_to_date(task):
             return True
     return False
 

@@ -12,6 +12,8 @@ A slot is *in transition* while its new task is released but not yet running, or
 in transition or in their update delay. Broken tasks usually fail immediately, so each slot also waits out the start of its
 monitor period. A broken image thus affects only `parallelism` tasks.
 
+Replicas that don't serve go first, so further broken releases reuse the replicas that the first has cost.
+
 A new spec during an update needs no special handling: tasks that match it count as done.
 """
 
@@ -21,13 +23,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import chain
 
-from stackd.base.time import SECOND, Duration, Instant, after
+from stackd.base.time import Instant, after
 from stackd.engine.slots.canary_state import describe_verdict
+from stackd.engine.slots.containment import for_empty_slot
+from stackd.engine.slots.fill import fill_slot
+from stackd.engine.slots.fitness import Fitness, fitness_of
 from stackd.engine.slots.health import explain_rollout_delay
 from stackd.engine.slots.probation import EARLY_FAILURE_WINDOW, probation_end
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout import (
     active_rollout,
+    current_rollout,
     describe_blocking_task,
     open_rollout,
     progress_deadline,
@@ -35,26 +41,27 @@ from stackd.engine.slots.rollout import (
     update_config_of,
 )
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.slots import Slot, is_live
+from stackd.engine.slots.slots import Slot, is_live, is_unplaceable
 from stackd.engine.slots.task_moves import is_move_replacement
-from stackd.engine.slots.update_slots import END_OF_SLOTS, UpdateSlot, needs_update, upcoming_slots, update_slot_of
+from stackd.engine.slots.update_slots import (
+    END_OF_SLOTS,
+    PREEMPTION_DELAY_NS,
+    UpdateSlot,
+    needs_update,
+    upcoming_slots,
+    update_slot_of,
+)
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.status import Rollout
+from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
 from stackd.spec.stack import REPLICAS_MAX, TaskSpec, UpdateConfig, UpdateOrder
-
-PREEMPTION_DELAY_NS = Duration(10 * SECOND)
-"""Time that a replica with no running task waits for a node during a rolling update. After that, replacement tasks created in
-advance for other replicas are cancelled to free their resources.
-
-It is longer than a task takes to stop, so that capacity which is about to be freed is used first.
-"""
 
 LOOKAHEAD_MAX = 4
 """Maximum number of replacement tasks that a rolling update creates ahead of their turn: enough to hide an image pull, yet few
@@ -79,17 +86,22 @@ def _update(slots: SlotSet) -> bool:
     all slots and call again, which is needed to start or finish an update.
     """
     draft, service = slots.draft, slots.service
-    update_slots = [update_slot for slot in slots if (update_slot := _prune_slot(slots, slot)) is not None]
-    todo = [update_slot for update_slot in update_slots if needs_update(slots, update_slot)]
+    update_slots, todo = _survey(slots)
     moving = sum(update_slot.moving for update_slot in update_slots if not update_slot.dirty)
-    if slots.scope is not None and todo and not _is_open(draft, service):
+    if slots.scope is not None and todo and current_rollout(draft, service) is None:
         return False
     rollout = open_rollout(draft, service, len(todo), moving)
     if rollout is None:
         return True
+    former = draft.former(Rollout, service.id)
+    is_new = former is None or former.generation != rollout.generation
+    if is_new and rollout.state is RolloutState.UPDATING and not service.has_worked:
+        rollout = _retry_broken(slots, rollout, update_slots)
+        update_slots, todo = _survey(slots)
     rollout = _count_done(slots, rollout, update_slots)
     if rollout.state in PAUSED:
         _remove_new_tasks(slots, update_slots)
+        _restore_unplaced(slots, update_slots)
     if rollout.state not in ACTIVE:
         return True
     unseen = iter(()) if slots.scope is None else upcoming_slots(slots, rollout)
@@ -100,16 +112,34 @@ def suspend_update(slots: SlotSet) -> None:
     """Put a rolling update on hold while the canary of a newer update runs: remove each replica's surplus tasks, so that it
     keeps one.
     """
-    update_slots = [update_slot for slot in slots if (update_slot := _prune_slot(slots, slot)) is not None]
+    update_slots, _ = _survey(slots)
     _remove_new_tasks(slots, update_slots)
 
 
-def _is_open(view: View, service: Service) -> bool:
-    """Return True if the service's current spec version has an active or paused rollout."""
-    rollout = view.rollouts.get(service.id)
-    if rollout is None or rollout.spec_version != service.spec_version:
-        return False
-    return rollout.state in ACTIVE or rollout.state in PAUSED
+def _retry_broken(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateSlot]) -> Rollout:
+    """Make a new update answer for the replicas that an earlier attempt at the same spec has left broken. Otherwise they would
+    count as done, and each resumption would cost further replicas.
+    """
+    added = 0
+    for update_slot in update_slots:
+        slot, task = update_slot.slot, update_slot.new or update_slot.slot.latest
+        if update_slot.held or task.rollout in (0, rollout.generation) or not slots.wanted.is_up_to_date(task):
+            continue
+        if update_slot.new is not None and fitness_of(slots, slot, [task]) is not Fitness.SERVING:
+            replaces = task.replaces or next((other.id for other in reversed(slot.tasks) if not is_live(other)), "")
+            slots.change(task, "retried by the update", rollout=rollout.generation, replaces=replaces)
+        elif update_slot.clean_end and slots.draft.status_of(task.id).state in (TaskState.FAILED, TaskState.REJECTED):
+            slots.create_task(slot.key, "retried by the update", rollout=rollout.generation, replaces=task.id)
+        else:
+            continue
+        added += not (update_slot.dirty or update_slot.moving)
+    return put_rollout(slots.draft, rollout, total=rollout.total + added)
+
+
+def _survey(slots: SlotSet) -> tuple[list[UpdateSlot], list[UpdateSlot]]:
+    """Stop the redundant tasks of the loaded slots. Return the progress of all slots, and of those that need an update."""
+    update_slots = [update_slot for slot in slots if (update_slot := _prune_slot(slots, slot)) is not None]
+    return update_slots, [update_slot for update_slot in update_slots if needs_update(slots, update_slot)]
 
 
 def _prune_slot(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
@@ -185,6 +215,17 @@ def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> Non
             slots.remove(update_slot.new, "the update is paused")
 
 
+def _restore_unplaced(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> None:
+    """Return the replicas that have no node to their earlier version, so that they don't start a paused release later."""
+    for update_slot in update_slots:
+        slot, new = update_slot.slot, update_slot.new
+        if new is None or update_slot.old or not new.replaces or not is_unplaceable(slots.draft, new):
+            continue
+        if for_empty_slot(slots, slot) is not slots:
+            slots.remove(new, "the update is paused")
+            fill_slot(slots, slot.key)
+
+
 class _UpdatePass:
     """One run of the rolling updater for a service. It decides which replicas switch to their new task now, and which get one
     created in advance.
@@ -209,21 +250,24 @@ class _UpdatePass:
         draft, config = self._draft, self._config
         self._adopt_prepared(update_slots)
         moving = sum(update_slot.moving for update_slot in update_slots)
-        if not todo and not moving:
+        stranded = [update_slot.new for update_slot in update_slots if update_slot.stranded and update_slot.new]
+        if not todo and not moving and (not stranded or self._may_run_anywhere(update_slots)):
             first = next(unseen, None)
             if first is None:
                 if self._is_full_pass:
-                    _complete(draft, self._rollout, config)
+                    for task in stranded:
+                        self._slots.change(task, replaces="", order=None)
+                    _complete(draft, put_rollout(draft, self._rollout, done=self._rollout.done + len(stranded)), config)
                 return self._is_full_pass
             unseen = chain((first,), unseen)
         self._rollout = put_rollout(draft, self._rollout, monitor_until=Instant(0))
         delays = [at for at in self._rollout.not_before if at > draft.now]
-        for at in (*delays, progress_deadline(self._rollout, config)):
+        for at in (*delays, progress_deadline(draft, self._rollout, config)):
             draft.wake(at, self._service.id)
         parallelism = config.parallelism or REPLICAS_MAX
         free = parallelism - moving - len(delays)
         waiting = [update_slot for update_slot in todo if not update_slot.moving]
-        later = self._start_slots(sorted(waiting, key=lambda update_slot: (update_slot.up, update_slot.slot.key)), free)
+        later = self._start_slots(sorted(waiting, key=lambda update_slot: (update_slot.fitness, update_slot.slot.key)), free)
         free -= len(waiting) - len(later)
         limit = max(free, 0) + min(parallelism, LOOKAHEAD_MAX)
         if waits := [
@@ -239,6 +283,10 @@ class _UpdatePass:
                 draft, self._rollout, last_slot=max((update_slot.slot.key[0] for update_slot in update_slots), default=0)
             )
         return True
+
+    def _may_run_anywhere(self, update_slots: Iterable[UpdateSlot]) -> bool:
+        """Return False if all slots are loaded and none runs the new spec. An update that has found no node at all stalls."""
+        return not self._is_full_pass or any(one.new is not None and _runs(self._draft, one.new) for one in update_slots)
 
     def _adopt_prepared(self, update_slots: Iterable[UpdateSlot]) -> None:
         """Take over the replacement tasks that an earlier rolling update created in advance, so that their failures count
@@ -261,14 +309,21 @@ class _UpdatePass:
     def _start_slots(self, waiting: list[UpdateSlot], free: int) -> list[UpdateSlot]:
         """Start replacing the tasks of up to `free` of the replicas that wait for their turn in a rolling update. Return the
         replicas that must keep waiting.
+
+        A replica without a node needs no turn. One that may not be serving holds its turn until its new task is prepared, so
+        that a serving replica doesn't overtake it.
         """
         later: list[UpdateSlot] = []
         for update_slot in self._draft.budgeted(self._service.id, waiting):
-            if free > 0 and _may_start_slot(self._draft, self._config, update_slot, self._slots.wanted.spec):
+            has_turn = free > 0 or update_slot.fitness is Fitness.UNPLACEABLE
+            if has_turn and _may_start_slot(self._draft, self._config, update_slot, self._slots.wanted.spec):
                 self._start_slot(update_slot)
                 free -= 1
-            else:
-                later.append(update_slot)
+                continue
+            later.append(update_slot)
+            if has_turn and update_slot.fitness is Fitness.DOUBTFUL:
+                new = update_slot.new = update_slot.new or self._create_new_task(update_slot)
+                free -= new.gate is None and not is_unplaceable(self._draft, new)
         return later
 
     def _start_slot(self, update_slot: UpdateSlot) -> None:
@@ -308,7 +363,7 @@ class _UpdatePass:
         for update_slot in later:
             if (
                 update_slot.held
-                and update_slot.up
+                and update_slot.serves
                 and update_slot.new is not None
                 and not _has_ended(self._draft, update_slot.new)
             ):
@@ -319,7 +374,7 @@ class _UpdatePass:
         """Create replacement tasks in advance for the next replicas of a rolling update, until `limit` are waiting, so that
         their nodes can pull the image early. Save the first replica that has none as the update's position.
 
-        A replica without a running task has priority, so while one remains, the next run scans all replicas.
+        A replica that doesn't serve has priority, so while one remains, the next run scans all replicas.
         """
         generation = self._rollout.generation
         prepared = sum(
@@ -335,7 +390,7 @@ class _UpdatePass:
             if not update_slot.up:
                 left = left or update_slot
             elif prepared < limit:
-                self._create_new_task(update_slot)
+                update_slot.new = self._create_new_task(update_slot)
                 prepared += 1
             else:
                 left = left or update_slot
@@ -344,7 +399,7 @@ class _UpdatePass:
             self._draft,
             self._rollout,
             cursor=left.slot.key if left is not None else END_OF_SLOTS,
-            sweep=self._draft.full or any(not update_slot.up for update_slot in (*without, left) if update_slot is not None),
+            sweep=self._draft.full or any(one is not None and one.new is None and not one.serves for one in (*without, left)),
         )
 
     def _create_new_task(self, update_slot: UpdateSlot) -> Task:
@@ -434,6 +489,24 @@ def _canary_note(rollout: Rollout) -> str:
     return f"; {describe_verdict(canary)}"
 
 
+def follow_placements(draft: Draft) -> None:
+    """Reconcile a service again if the scheduler, which runs after the updater, has just found that a task of an update or a
+    move has no node, or has one after all.
+    """
+    for task in filter(None, map(draft.tasks.get, sorted(draft.changed(TaskStatus)))):
+        before, service = draft.former(TaskStatus, task.id), draft.services.get(task.service_id)
+        was_unplaceable = before is not None and bool(before.reason) and before.state < TaskState.ASSIGNED
+        if service is None or not is_live(task) or was_unplaceable == is_unplaceable(draft, task):
+            continue
+        old = draft.tasks.get(task.replaces)
+        if old is not None and is_live(old) and not is_move_replacement(task):
+            slots = SlotSet(draft, service, {slot_key(task)})
+            if all(fitness_of(slots, slot, [old]) is Fitness.SERVING for slot in slots.in_scope()):
+                continue  # nothing depends on it, and on a full cluster this would scan all slots for each one
+        if is_move_replacement(task) or current_rollout(draft, service) is not None:
+            draft.more[service.id] = None
+
+
 def update_rollout_message(draft: Draft, service: Service) -> None:
     """Update the rollout's message with its progress or the reason why it is blocked. This runs after scheduling."""
     rollout = draft.rollouts.get(service.id)
@@ -445,11 +518,7 @@ def update_rollout_message(draft: Draft, service: Service) -> None:
         what, going = "canary", _CANARY_MESSAGES[rollout.canary.phase]
     else:
         going += _canary_note(rollout)
-    stuck = any(
-        is_live(task) and status.reason and status.state < TaskState.ASSIGNED
-        for task in draft.transitioning_tasks(service.id)
-        for status in (draft.status_of(task.id),)
-    )
+    stuck = any(is_live(task) and is_unplaceable(draft, task) for task in draft.transitioning_tasks(service.id))
     if delays := explain_rollout_delay(rollout, update_config_of(service, rollout), draft.now):
         going = f"{going}; {delays}"
     put_rollout(draft, rollout, message=f"{what} waits for {describe_blocking_task(draft, service)}" if stuck else going)

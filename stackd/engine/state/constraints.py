@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import functools
 import ipaddress
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import assert_never
 
 from stackd.base.errors import StackdError
@@ -16,6 +16,9 @@ from stackd.base.records import Pairs
 from stackd.engine.state.model import Node
 from stackd.engine.state.status import NodeStatus
 from stackd.spec.constraints import Attribute, Constraint, parse
+
+NODE_LABEL = "node.labels."
+ENGINE_LABEL = "engine.labels."
 
 
 def matches(constraints: Iterable[str], node: Node, status: NodeStatus) -> bool:
@@ -64,6 +67,15 @@ def value_of(constraint: Constraint, node: Node, status: NodeStatus) -> str:
             return _label(status.description.engine_labels, constraint.label)
         case other:
             assert_never(other)
+
+
+def spread_values(preferences: Iterable[str], node: Node, status: NodeStatus) -> Iterator[str]:
+    """Yield the node's value for each placement preference that names a label, or "" if it lacks the label."""
+    for preference in preferences:
+        if preference.startswith(NODE_LABEL):
+            yield dict(node.labels).get(preference.removeprefix(NODE_LABEL), "")
+        elif preference.startswith(ENGINE_LABEL):
+            yield dict(status.description.engine_labels).get(preference.removeprefix(ENGINE_LABEL), "")
 
 
 def _label(labels: Pairs, name: str) -> str:

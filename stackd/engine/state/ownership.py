@@ -22,7 +22,7 @@ import msgspec
 
 from stackd.engine.state.model import Secret, Service
 from stackd.engine.state.routes import routes_of
-from stackd.engine.state.values import ACTIVE
+from stackd.engine.state.values import ACTIVE, PAUSED
 from stackd.engine.state.view import View
 from stackd.spec.stack import MountType, Route
 
@@ -99,11 +99,11 @@ def namesake_stack(view: View, claim: VolumeClaim) -> str:
 
 def versions_of(view: View, service: Service) -> list[Service]:
     """Return the versions that a service runs or may switch to without a new command: the current one, a queued update and,
-    during a rolling update, the one that it would roll back to.
+    during an unfinished update, the one that it would roll back to.
     """
     versions = [service] if service.next is None else [service, service.submitted]
     rollout, previous = view.rollouts.get(service.id), service.previous
-    if previous is not None and rollout is not None and rollout.state in ACTIVE:
+    if previous is not None and rollout is not None and rollout.state in ACTIVE | PAUSED:
         versions.append(msgspec.structs.replace(service, spec=previous.spec, settings=previous.settings))
     return versions
 

@@ -26,7 +26,7 @@ from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.deploy.volume_seeds import keep_seeds
 from stackd.spec.compose_keys import UNSUPPORTED, key_path, with_keys
 from stackd.spec.digest import spec_digest
-from stackd.spec.stack import ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
+from stackd.spec.stack import DRAIN_ORDER_LEVEL, ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 
 _AFTER_UPGRADE = ("domainname", "expose", "mac_address")
 """The Compose keys that stay ignored while a manager is too old to store them, so that their stacks can still be deployed."""
@@ -71,11 +71,14 @@ class _Decider:
     def __init__(self, view: View, specs: Iterable[SpecRow]) -> None:
         self.specs = {row.digest: row for row in specs}
         self.violations: list[Violation] = []
-        self.can_record = view.cluster is not None and view.cluster.feature_level >= COMPOSE_KEYS_LEVEL
+        self._level = view.cluster.feature_level if view.cluster is not None else 1
+        self.can_record = self._level >= COMPOSE_KEYS_LEVEL
         self._view = view
 
     def decide(self, stack: str, service: ServiceSpec, manifest: ServiceManifest) -> tuple[ServiceManifest, list[IgnoredKey]]:
         """Return the service to deploy, and those of its Compose keys that stay ignored."""
+        if manifest.settings.drain_stop_first and self._level < DRAIN_ORDER_LEVEL:  # it is the default at that level
+            manifest = replace(manifest, settings=replace(manifest.settings, drain_stop_first=False))
         has_seeds = any(mount.seeded_from for mount in service.task.container.mounts)
         if not service.compose_keys and not has_seeds:
             return manifest, []

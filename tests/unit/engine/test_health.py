@@ -109,7 +109,11 @@ def test_health_reports_permanent_failures_before_retried_ones() -> None:
     cluster.rounds(3)
     waiting = [task for task in cluster.live() if cluster.view.status_of(task.id).reason]
     assert [task.slot for task in waiting] == [1]
-    assert cluster.health() == ("failed", False, "shop_web.2 failed and is not restarted: gone")
+    assert cluster.health() == (
+        "failed",
+        False,
+        "shop_web.2 failed and is not restarted: gone (restart_policy.max_attempts is 1)",
+    )
 
 
 def test_health_during_an_update_omits_earlier_failures() -> None:

@@ -23,7 +23,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-from tests.support.builders.engine import CRASHING, TEST_USER, ToyCluster, a_description, a_node, a_spec, on, settings
+from tests.support.builders.engine import CRASHING, TEST_USER, ToyCluster, a_description, a_node, a_spec, on, once, settings
 
 DEADLINE = Duration(30 * SECOND)
 NEARLY_ALL = Resources(nano_cpus=7 * 10**9)
@@ -31,7 +31,7 @@ PORT = Port(target=80, published=8080, mode=PublishMode.HOST)
 
 
 def config(**fields: Any) -> UpdateConfig:
-    return UpdateConfig(**{"monitor_ns": 1, "progress_deadline_ns": DEADLINE, **fields})
+    return UpdateConfig(**{"monitor_ns": 0, "progress_deadline_ns": DEADLINE, **fields})
 
 
 START_FIRST = config(order=UpdateOrder.START_FIRST)
@@ -244,9 +244,11 @@ def a_deadlocked_update() -> ToyCluster:
     cluster = ToyCluster(nodes=0)
     cluster.join(1, labels={"disk": "ssd"})
     cluster.join(2, labels={"disk": "ssd"})
-    cluster.run(listening("v1", placement=on("node.labels.disk == ssd")), wanted)
+    cluster.join(5, labels={"disk": "ssd"})
+    cluster.run(listening("v1", placement=on("node.labels.disk == ssd"), restart=once()), wanted)
     cluster.rounds(4)
     cluster.remove_node(1)
+    cluster.remove_node(5)
     cluster.join(3)
     cluster.join(4)
     cluster.run(listening("v2"), wanted)

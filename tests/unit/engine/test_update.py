@@ -515,8 +515,8 @@ def test_replica_that_loses_its_old_task_and_its_replacement_stays_part_of_the_u
     old, prepared = (task for task in cluster.live() if task.slot == 2)
     assert (old.node_id, prepared.desired) == (prepared.node_id, TaskState.READY)
     cluster.crash(int(old.node_id.removeprefix("node")))
-    (successor,) = (task for task in cluster.live() if task.slot == 2)
-    assert (successor.replaces, successor.rollout) == (old.id, rollout(cluster).generation)
+    moved, successor = sorted((task for task in cluster.live() if task.slot == 2), key=lambda task: task.rollout)
+    assert (moved.spec, successor.replaces, successor.rollout) == (old.spec, moved.id, rollout(cluster).generation)
     cluster.settle()
     assert (rollout(cluster).done, rollout(cluster).total) == (6, 6)
 
@@ -529,7 +529,8 @@ def test_old_task_stops_when_its_replacement_runs_even_if_other_slots_were_lost(
     old, new = (task for task in cluster.live() if task.slot == 1)
     cluster.report(new, TaskState.PREPARING)
     lost = next(number for number in (1, 2, 3) if f"node{number}" not in (old.node_id, new.node_id))
-    cluster.crash(lost)
+    for task in [task for task in cluster.running() if task.node_id == f"node{lost}"]:
+        cluster.report(task, TaskState.FAILED)
     replaced_early = [task for task in cluster.live() if task.rollout and task.desired is TaskState.RUNNING and task.slot != 1]
     assert len(replaced_early) == 2  # more than the update's parallelism
     cluster.report(new, TaskState.RUNNING)
@@ -592,7 +593,7 @@ def test_update_with_scale_down_removes_the_surplus_at_once_and_rolls_the_rest()
     assert cluster.images() == ["v2", "v2"]
 
 
-def test_task_that_crashes_during_a_paused_update_restarts_with_the_new_spec() -> None:
+def test_task_that_crashes_during_a_paused_update_restarts_with_its_own_spec() -> None:
     cluster = a_cluster(3)
     cluster.broken.add("v2")
     update(cluster, "v2")
@@ -600,7 +601,7 @@ def test_task_that_crashes_during_a_paused_update_restarts_with_the_new_spec() -
     cluster.broken.clear()
     cluster.report(cluster.running()[0], TaskState.FAILED, error="killed")
     cluster.until(lambda: len(cluster.running()) == 3)
-    assert sorted(cluster.images()) == ["v1", "v1", "v2"]
+    assert cluster.images() == ["v1"] * 3
 
 
 def test_new_task_that_completes_without_restart_is_not_an_update_failure() -> None:

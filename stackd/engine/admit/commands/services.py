@@ -1,6 +1,6 @@
 """Changes to a single service, made manually or as part of a deployment.
 
-Every change increments the service's version and keeps the previous spec for a rollback. Only one previous spec is kept.
+Every change increments the service's version and keeps one earlier version for a rollback: the last that worked.
 """
 
 from __future__ import annotations
@@ -16,15 +16,16 @@ from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
 from stackd.engine.slots.canary import begin_canary
 from stackd.engine.slots.canary_state import unfinished_canary
-from stackd.engine.slots.rollout import next_iteration, present_as_previous, roll_back
+from stackd.engine.slots.rollout import next_iteration, roll_back
 from stackd.engine.slots.triggered_jobs import is_mid_run
+from stackd.engine.slots.versions import present_version, rollback_target, with_history
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.values import ACTIVE, NextVersion, Principal
+from stackd.engine.state.values import ACTIVE, SYSTEM, NextVersion, PreviousSpec, Principal
 from stackd.engine.state.view import View
 from stackd.spec.changes import changed_fields, summarize_changes
 from stackd.spec.digest import spec_digest
@@ -64,12 +65,15 @@ def change_service(
     rollout = draft.rollouts.get(service.id)
     rolling = rollout is not None and rollout.state in ACTIVE
     is_untested = unfinished_canary(draft, service) is not None  # such a version must not become the target of a rollback
-    previous = service.previous if is_untested else present_as_previous(service)
+    present = present_version(draft, service)
+    if is_revert and principal == SYSTEM and spec != service.spec:  # its deployment has failed, if only in a smoke test
+        present = msgspec.structs.replace(present, is_unproven=True)
+    previous = service.previous if is_untested or (scaled_only and rolling) else rollback_target(service, present)
     changed = msgspec.structs.replace(
         service,
         spec=spec,
         settings=settings,
-        previous=_rescaled_previous(service, settings) if scaled_only and (rolling or is_untested) else previous,
+        previous=_rescaled(previous, settings) if scaled_only and previous is not present else previous,
         iteration=next_iteration(service, spec, settings),
         version=draft.next_version,
         spec_version=fields.pop("spec_version", draft.next_version),
@@ -77,6 +81,7 @@ def change_service(
         frozen="",
         **fields,
     )
+    changed = with_history(draft, service, present, changed)
     draft.put(changed, "the service was updated")
     if scaled_only and rollout is not None:
         _keep_rollout(draft, service, changed, rollout)
@@ -122,11 +127,10 @@ def _unscaled(settings: ServiceSettings) -> ServiceSettings:
     return msgspec.structs.replace(settings, replicas=0)
 
 
-def _rescaled_previous(service: Service, settings: ServiceSettings) -> Any:
+def _rescaled(previous: PreviousSpec | None, settings: ServiceSettings) -> PreviousSpec | None:
     """Return the version that a service would roll back to, with the replica count from `settings`. Scaling during an update
     must not replace that version with the one being rolled out.
     """
-    previous = service.previous
     if previous is None:
         return None
     return msgspec.structs.replace(previous, settings=msgspec.structs.replace(previous.settings, replicas=settings.replicas))

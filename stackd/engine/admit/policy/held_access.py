@@ -40,7 +40,7 @@ class GrantedSpec(NamedTuple):
 
 def granted_specs(view: View, service: Service, *, previous: bool = False, tasks: bool = False) -> Iterator[GrantedSpec]:
     """Yield a service's current and pending specs, and optionally its rollback target and the specs of its unfinished tasks."""
-    allowed = {one.spec: one.allowed for one in (service.previous, service.next, service) if one is not None}
+    allowed = {one.spec: one.allowed for one in (service.previous, *service.outgoing, service.next, service) if one is not None}
     digests = [service.spec, service.submitted.spec]
     if previous and service.previous is not None:
         digests.append(service.previous.spec)

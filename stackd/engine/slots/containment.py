@@ -1,0 +1,76 @@
+"""Keeps a release that is paused, or hasn't succeeded on any replica yet, from spreading (semantics 8.4).
+
+Restarts, drains and scaling create tasks outside the updater's limits. These functions choose the version of such tasks.
+"""
+
+from __future__ import annotations
+
+from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.rollout import current_rollout
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.slots import Slot, is_live
+from stackd.engine.slots.task_moves import drains_start_first
+from stackd.engine.slots.versions import earlier_version, has_worked
+from stackd.engine.state.model import Task
+from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
+from stackd.engine.state.values import PAUSED, PreviousSpec, RolloutState
+from stackd.spec.stack import FailureAction
+
+
+def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
+    """Return the slots at the version that the replacement of `task` gets: its own, or else the newest (`slots` itself)."""
+    rollout, version = current_rollout(slots.draft, slots.service), earlier_version(slots.service, task)
+    if rollout is None or version is None or slots.wanted.is_up_to_date(task):
+        return slots
+    own = slots.at_version(version, task.revision)
+    if rollout.state in PAUSED:
+        return own
+    if rollout.state is not RolloutState.UPDATING or not is_moving or version.is_unproven:
+        return slots
+    may_fail = slots.service.settings.update.failure_action is not FailureAction.CONTINUE and _is_untried(rollout)
+    return own if may_fail or drains_start_first(own) else slots
+
+
+def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
+    """Return the slots at the version that fills `slot`: the one that it ran until it was stopped, or for a new replica of a
+    paused update, the one that worked. Otherwise return `slots` itself.
+    """
+    view = slots.draft
+    if (rollout := current_rollout(view, slots.service)) is None or _may_have_migrated(slots, slot):
+        return slots
+    stopped = [task for task in slot.tasks if task.desired is TaskState.SHUTDOWN and not task.is_canary]
+    for task in reversed(stopped):
+        status = view.status_of(task.id)
+        is_earlier = earlier_version(slots.service, task) is not None
+        if is_earlier and status.running_at and not may_restart(view, task):
+            return slots
+        if (is_earlier or task.spec == slots.service.spec) and status.running_at and status.state not in SELF_TERMINATED:
+            return for_successor(slots, task, is_moving=True)
+    if rollout.state is not RolloutState.PAUSED:
+        return slots
+    if slots.fallback is None:
+        slots.fallback = _at_working_version(slots, slots.service.previous)
+    return slots.fallback
+
+
+def _at_working_version(slots: SlotSet, previous: PreviousSpec | None) -> SlotSet:
+    view, service = slots.draft, slots.service
+    if previous is None or previous.is_unproven or previous.spec == service.spec or has_worked(view, service):
+        return slots
+    peer = next((task for task in view.tasks_of_service(service.id) if task.spec == previous.spec and is_live(task)), None)
+    if peer is None and persistent_volumes(slots.wanted.spec):
+        return slots  # nothing shows that the old version can still read the data
+    return slots.at_version(previous, (peer or service).revision)
+
+
+def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
+    """Return True if the newest version has run on the replica's data. Only a rollback may start an older one on it."""
+    statuses = (slots.draft.status_of(task.id) for task in slot.tasks if task.spec == slots.service.spec)
+    return any(one.running_at or one.exit_code is not None for one in statuses) and bool(persistent_volumes(slots.wanted.spec))
+
+
+def _is_untried(rollout: Rollout) -> bool:
+    """Return True while the update may still fail on its first replicas. Each counts as done before its delay has passed."""
+    return rollout.done <= len(rollout.failed) + len(rollout.not_before)

@@ -1,0 +1,95 @@
+"""The versions of a service: which one a task runs, whether it has worked, and which one a rollback restores (design/042).
+
+Whether a version has worked is read from its tasks and stored when the service changes, because task records don't last.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from stackd.engine.slots.slots import DesiredSpec, is_live, is_unplaceable
+from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.values import PreviousSpec, RolloutState
+from stackd.engine.state.view import View
+
+
+def has_worked(view: View, service: Service) -> bool:
+    """Return True if the service's current spec has worked: a task has completed or has run for the monitor period, and an
+    unfinished update has left no replica behind or has passed its canary. This reads all tasks of the service.
+    """
+    if service.has_worked or service.spec not in view.specs:
+        return service.has_worked
+    wanted, tasks = DesiredSpec(view, service), view.tasks_of_service(service.id)
+    rollout, outcome = view.rollouts.get(service.id), view.outcomes.get(service.id)
+    if rollout is not None and rollout.state in (RolloutState.UPDATING, RolloutState.PAUSED):
+        if rollout.target == service.spec and _has_passed_canary(rollout):
+            return True
+        placed = (task for task in tasks if is_live(task) and not is_unplaceable(view, task))
+        if not all(wanted.is_up_to_date(task) and view.status_of(task.id).state is TaskState.RUNNING for task in placed):
+            return False
+    has_converged = outcome is not None and outcome.has_converged and outcome.spec_version == service.spec_version
+    own = [task for task in tasks if wanted.is_up_to_date(task) and not task.is_canary]
+    return bool(own and has_converged and not service.iteration) or any(_has_lasted(view, service, task) for task in own)
+
+
+def _has_passed_canary(rollout: Rollout) -> bool:
+    canary = rollout.canary
+    has_passed = canary is not None and canary.phase is CanaryPhase.FINISHED and canary.verdict is CanaryVerdict.PASSED
+    return has_passed and not (rollout.failed or rollout.cause)
+
+
+def _has_lasted(view: View, service: Service, task: Task) -> bool:
+    status = view.status_of(task.id)
+    if service.iteration:
+        return status.state is TaskState.COMPLETE
+    if not status.running_at or status.state is TaskState.FAILED:
+        return False
+    until = status.at if is_terminal(status.state) else view.now
+    return until - status.running_at >= service.settings.update.monitor_ns
+
+
+def present_version(view: View, service: Service) -> PreviousSpec:
+    """Return the service's current version in the form in which it is kept after a change."""
+    return PreviousSpec(
+        spec=service.spec,
+        settings=service.settings,
+        spec_version=service.spec_version,
+        allowed=service.allowed,
+        docker_spelling=service.docker_spelling,
+        is_unproven=not has_worked(view, service),
+    )
+
+
+def rollback_target(service: Service, present: PreviousSpec) -> PreviousSpec:
+    """Return the version to roll back to once `present` is replaced. One that never worked doesn't displace one that did."""
+    previous = service.previous
+    return previous if present.is_unproven and previous is not None and not previous.is_unproven else present
+
+
+def with_history(view: View, before: Service, present: PreviousSpec, changed: Service) -> Service:
+    """Return the `changed` service with what must be remembered of the time `before`, when its version was `present`: whether
+    the new spec has worked already, and the versions of the tasks that are now outdated.
+    """
+    wanted = DesiredSpec(view, before) if before.spec in view.specs else None
+    tasks = {task.spec: task for task in view.tasks_of_service(before.id) if is_live(task) and task.spec != changed.spec}
+    versions = (
+        replace(present, spec=spec) if wanted is not None and wanted.is_up_to_date(task) else earlier_version(before, task)
+        for spec, task in sorted(tasks.items())
+    )
+    return replace(
+        changed,
+        has_worked=any(one and one.spec == changed.spec and not one.is_unproven for one in (present, before.previous)),
+        outgoing=tuple(one for one in versions if one is not None and one != changed.previous),
+    )
+
+
+def earlier_version(service: Service, task: Task) -> PreviousSpec | None:
+    """Return the version of a task that doesn't have the service's current spec. Return None for other tasks, and if the
+    version was replaced by a release of stackd that didn't keep it.
+    """
+    if task.spec == service.spec:
+        return None
+    return next((one for one in (*service.outgoing, service.previous) if one is not None and one.spec == task.spec), None)

@@ -1,0 +1,235 @@
+"""Releases, rollbacks, scaling and drains that begin while a service is broken."""
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import PauseService, RollbackService, ScaleService
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import Availability, RolloutState
+from stackd.spec.stack import (
+    FailureAction,
+    Healthcheck,
+    Mount,
+    MountType,
+    Placement,
+    RestartPolicy,
+    ServiceMode,
+    UpdateConfig,
+    UpdateOrder,
+)
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
+
+START_FIRST, STOP_FIRST = UpdateOrder.START_FIRST, UpdateOrder.STOP_FIRST
+ONE_PER_NODE = Placement(max_per_node=1)
+
+
+class Shop(ToyCluster):
+    """A cluster that runs v1 of one service. Images named `sick*` fail their health check after a second, `hung*` stay in it,
+    and `crash*` exit as soon as they run.
+    """
+
+    def __init__(self, replicas=3, *, nodes=3, level=7, spec=None, extra=None, **update):
+        super().__init__(nodes, level=level)
+        self.spec = spec or a_spec()
+        self.wanted = settings(replicas, update=UpdateConfig(monitor_ns=SECOND, **update), **extra or {})
+        self.lowest = 0
+        self.release("v1")
+        self.lowest = len(self.serving())
+
+    def _operate(self, task):
+        report, status, image = super()._operate(task), self.view.status_of(task.id), self._image(task)
+        if image.startswith(("sick", "hung")) and report is not None and report.state is TaskState.RUNNING:
+            if status.state is not TaskState.STARTING:
+                return replace(report, state=TaskState.STARTING)
+            return self._fault(status, "unhealthy") if image.startswith("sick") and self.now - status.at >= SECOND else None
+        if image.startswith("crash") and report is None and status.state is TaskState.RUNNING:
+            return self._fault(status, "task: non-zero exit (1)")
+        return report
+
+    def wait(self, rounds=20):
+        for _ in range(rounds):
+            self.round(SECOND // 3)
+            self.lowest = min(self.lowest, len(self.serving()))
+
+    def release(self, image, *, rounds=20, **fields):
+        self.run(replace(self.spec, container=replace(self.spec.container, image=image), **fields), self.wanted)
+        self.wait(rounds)
+
+    def command(self, kind, **fields):
+        self.submit(kind(name="shop_web", principal=TEST_USER, **fields))
+        self.wait()
+
+    def maintain(self, *numbers):
+        for number in numbers:
+            self.drain(number)
+            self.wait(10)
+            self.drain(number, Availability.ACTIVE)
+            self.wait(4)
+
+    def serving(self):
+        return sorted(image for image in self.images() if image.startswith("v"))
+
+    def progress(self):
+        return self.view.rollouts.get(self.service().id).state
+
+
+def with_container(**fields):
+    return replace(a_spec(), container=replace(a_spec().container, **fields))
+
+
+@pytest.mark.parametrize("fault", ["sick", "hung", "crash"])
+@pytest.mark.parametrize(("order", "parallelism", "left"), [(STOP_FIRST, 1, 2), (STOP_FIRST, 2, 1), (START_FIRST, 1, 3)])
+def test_failed_releases_and_their_fix_cost_only_the_first_batch(fault, order, parallelism, left):
+    shop = Shop(order=order, parallelism=parallelism)
+    for number in range(4):
+        shop.release(f"{fault}{number}", rounds=8 + number)
+    shop.release("v2", rounds=25)
+    assert (shop.lowest, shop.serving()) == (left, ["v2"] * 3)
+
+
+@pytest.mark.parametrize("attempts", [0, 1])
+def test_resuming_a_failed_release_retries_the_broken_replica(attempts):
+    shop = Shop(spec=a_spec(restart=RestartPolicy(delay_ns=0, max_attempts=attempts)))
+    shop.release("sick")
+    shop.command(PauseService, resume=True)
+    assert (shop.lowest, shop.progress()) == (2, RolloutState.PAUSED)
+
+
+def test_release_completes_without_a_replica_that_has_no_node():
+    shop = Shop(spec=a_spec(placement=ONE_PER_NODE))
+    shop.drain(1)
+    shop.release("v2")
+    assert (shop.serving(), shop.progress()) == (["v2"] * 2, RolloutState.COMPLETED)
+    shop.maintain(1)
+    assert shop.serving() == ["v2"] * 3
+
+
+def test_replica_that_had_no_node_returns_with_the_working_version_after_a_failed_release():
+    shop = Shop(spec=a_spec(placement=ONE_PER_NODE))
+    shop.drain(1)
+    shop.release("sick")
+    shop.maintain(1)
+    assert shop.serving() == ["v1"] * 2
+
+
+def test_release_that_finds_no_node_for_its_only_replica_fails():
+    shop = Shop(1, progress_deadline_ns=30 * SECOND)
+    shop.release("sick")
+    shop.release("v2", placement=on("node.labels.typo==1"), rounds=100)
+    assert shop.progress() is RolloutState.PAUSED
+
+
+@pytest.mark.parametrize("fault", ["sick", "hung"])
+@pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.GLOBAL])
+@pytest.mark.parametrize(("order", "left"), [(STOP_FIRST, 2), (START_FIRST, 3)])
+def test_drains_do_not_spread_a_broken_release(fault, mode, order, left):
+    shop = Shop(order=order, extra={"mode": mode})
+    shop.release(fault)
+    shop.maintain(1, 2, 3)
+    assert len(shop.serving()) >= left
+
+
+@pytest.mark.parametrize("level", [6, 7])
+def test_crashed_and_added_replicas_of_a_paused_release_get_the_working_version(level):
+    shop = Shop(level=level)
+    shop.release("sick1")
+    shop.release("sick2")
+    shop.report(shop.running()[0], TaskState.FAILED)
+    shop.command(ScaleService, replicas=5)
+    assert shop.serving() == ["v1"] * 4
+
+
+def test_only_a_rollback_starts_the_old_version_on_data_that_the_new_one_has_opened():
+    shop = Shop(1, nodes=1, spec=with_container(mounts=(Mount(type=MountType.VOLUME, source="data", target="/data"),)))
+    shop.release("crash")
+    shop.command(ScaleService, replicas=0)
+    shop.command(ScaleService, replicas=1)
+    assert shop.serving() == []
+    shop.command(RollbackService)
+    assert shop.serving() == ["v1"]
+
+
+def test_scaling_down_removes_broken_replicas_first():
+    shop = Shop(4, parallelism=2)
+    shop.release("sick")
+    shop.command(ScaleService, replicas=2)
+    assert shop.serving() == ["v1"] * 2
+
+
+def test_scaling_down_keeps_zones_even():
+    cluster = ToyCluster(0)
+    for number, zone in enumerate("abb", 1):
+        cluster.join(number, labels={"zone": zone})
+    for replicas in (10, 6):
+        cluster.run(a_spec(placement=Placement(spread=("node.labels.zone",))), settings(replicas))
+        cluster.settle()
+    assert sum(task.node_id == "node1" for task in cluster.running()) == 3
+
+
+@pytest.mark.parametrize("level", [6, 7])
+@pytest.mark.parametrize(
+    ("fault", "action"), [("sick", FailureAction.PAUSE), ("hung", FailureAction.PAUSE), ("crash", FailureAction.CONTINUE)]
+)
+def test_rollback_skips_versions_that_never_worked_and_keeps_their_scaling(fault, action, level):
+    shop = Shop(2, failure_action=action, level=level)
+    shop.release(f"{fault}1")
+    shop.release(f"{fault}2")
+    shop.command(ScaleService, replicas=3)
+    shop.command(RollbackService)
+    assert shop.serving() == ["v1"] * 3
+
+
+def test_automatic_rollback_skips_a_superseded_release():
+    shop = Shop(failure_action=FailureAction.ROLLBACK)
+    shop.release("hung")
+    shop.release("sick")
+    assert shop.serving() == ["v1"] * 3
+
+
+def test_no_rollback_returns_to_a_failed_release():
+    shop = Shop()
+    shop.release("sick")
+    shop.release("v1")
+    shop.command(RollbackService)
+    assert shop.serving() == ["v1"] * 3
+    shop.release("sick")
+    shop.command(RollbackService)
+    assert shop.service().previous is None
+
+
+def test_progress_deadline_begins_after_the_start_period():
+    check = Healthcheck(test=("CMD", "true"), start_period_ns=8 * SECOND)
+    shop = Shop(1, spec=with_container(healthcheck=check), progress_deadline_ns=2 * SECOND)
+    shop.release("hung")
+    assert shop.progress() is RolloutState.UPDATING
+    shop.wait()
+    assert shop.progress() is RolloutState.PAUSED
+
+
+@pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.GLOBAL])
+def test_drains_neither_use_nor_need_nor_restore_restart_attempts(mode):
+    shop = Shop(1, nodes=1, spec=a_spec(restart=RestartPolicy(delay_ns=0, max_attempts=1)), extra={"mode": mode})
+    for _ in range(2):
+        shop.maintain(1, 1)
+        (task,) = shop.running()
+        shop.report(task, TaskState.FAILED)
+        shop.wait(5)
+    assert shop.live() == []
+
+
+@pytest.mark.parametrize(
+    ("options", "lowest"),
+    [
+        ({}, 1),
+        ({"spec": with_container(mounts=(Mount(type=MountType.BIND, source="/a", target="/a", read_only=True),))}, 1),
+        ({"spec": with_container(mounts=(Mount(type=MountType.BIND, source="/a", target="/a"),))}, 0),
+        ({"extra": {"drain_stop_first": True}}, 0),
+        ({"nodes": 1}, 0),
+        ({"level": 6}, 0),
+    ],
+)
+def test_drain_follows_the_update_order_where_that_is_safe_and_possible(options, lowest):
+    shop = Shop(1, order=START_FIRST, **options)
+    shop.maintain(1)
+    assert (shop.lowest, shop.serving()) == (lowest, ["v1"])
