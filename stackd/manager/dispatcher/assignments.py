@@ -20,6 +20,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.slots.versions import earlier_version
 from stackd.engine.state.data_identity import (
     ExpectedCopy,
 )
@@ -277,7 +278,7 @@ class NodeAssignments:
             desired=task.desired,
             status=_UNKNOWN,
             revision=task.revision,
-            service_labels=service.settings.labels if service else (),
+            service_labels=(earlier_version(service, task) or service).settings.labels if service else (),
             generic=task.generic,
             ports=self._allocated_ports(service, task) if service else (),
             allowed=_allowed(service, task) if service else (),
@@ -341,10 +342,9 @@ _UNKNOWN = TaskStatus(id=TaskId(""), state=TaskState.NEW, at=Instant(0))
 
 def _allowed(service: Service, task: Task) -> tuple[str, ...]:
     """Return the host resources and privileges, such as bind mounts, that the task is permitted to use. During an update, a
-    task with the previous spec keeps the permissions that were granted with that spec.
+    task with an earlier spec keeps the permissions that were granted with that spec.
     """
-    previous = service.previous
-    return previous.allowed if previous is not None and task.spec == previous.spec != service.spec else service.allowed
+    return (earlier_version(service, task) or service).allowed
 
 
 def _with_status(assignment: Assignment, status: TaskStatus) -> Assignment:
