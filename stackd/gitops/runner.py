@@ -20,7 +20,7 @@ from stackd.base.masking import Mask
 from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.admit.commands.sources import DEFERRAL_CODES, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource, Violation
-from stackd.engine.state.values import NotificationSettings, SkippedCommit, SkippedFile, Wait
+from stackd.engine.state.values import NotificationSettings, SkippedCommit, SkippedFile, Wait, WaitReason
 from stackd.gitops.broken_stacks import skipped_error, without_stacks
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
 from stackd.gitops.sync import SyncDecision, decide, hidden_stacks
@@ -37,6 +37,9 @@ MIN_POLL_DELAY_SECONDS = 1.0
 """Minimum time to sleep when the next poll of a repository is timed for the start of a deploy window (a period in which deploys
 are allowed).
 """
+
+IMAGE_POLL_SECONDS = 5.0
+"""Maximum time between polls while a commit waits for an image."""
 
 _NON_COMMIT_ERRORS = ("source.suspended", "source.not_found")
 """Error codes for a deploy that was rejected because the git source is suspended or was removed, so that the commit is not
@@ -170,6 +173,8 @@ class SourceRunner:
         """The commit ID (or directory digest) of which nothing has been deployed yet, because all its changes wait for approval
         or for an allowed time of day.
         """
+        self._granted: tuple[bool, bool, Collection[str]] = (False, False, ())
+        """The options of `sync_now`, which still apply when the image that their commit waits for arrives."""
         self._revision = RevisionId("")
         self._reported: ReportSource | None = None
         self._skipped: tuple[SkippedFile, ...] = ()
@@ -198,10 +203,13 @@ class SourceRunner:
         is_upcoming = opens is not None and opens > self.polled_at  # otherwise retry at the usual interval, whatever failed
         seconds = max(MIN_POLL_DELAY_SECONDS, (opens - self._clock.now()) / SECOND) if opens and is_upcoming else None
         try:
-            async with asyncio.timeout(seconds):
+            async with asyncio.timeout(IMAGE_POLL_SECONDS if self._awaits_image() else seconds):
                 await self._provider.changed()
         except TimeoutError:
             pass
+
+    def _awaits_image(self) -> bool:
+        return any(wait.reason is WaitReason.IMAGE for wait in self._waits)
 
     def _next_opening(self) -> Instant | None:
         return min((wait.until for wait in self._waits if wait.until), default=None)
@@ -240,6 +248,9 @@ class SourceRunner:
                 self._warnings = tuple(_format_warning(warning) for warning in snapshot.warnings[:MAX_WARNINGS])
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
                 self._skipped = _skipped_files(snapshot)
+                if self._awaits_image() and snapshot.label == self._waiting and not (approve_prune or adopt or abandoned):
+                    approve_prune, adopt, abandoned = self._granted
+                self._granted = approve_prune, adopt, abandoned
                 decision = await self._propose(
                     snapshot, force=force, approve_prune=approve_prune, adopt=adopt, abandoned=abandoned
                 )
@@ -311,7 +322,7 @@ class SourceRunner:
             if isinstance(reply, Rejected) and is_waiting:
                 if reply.code != WAITING:
                     return SyncDecision(deploy=False)  # resubmitted on every poll until a user allows it
-                self._deployed = snapshot.label  # resubmitted when a deploy window opens
+                self._deployed = "" if self._awaits_image() else snapshot.label  # a window resubmits it when it opens
                 return decision
             self._accept(reply, snapshot)
         self._deployed = snapshot.label

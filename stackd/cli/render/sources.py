@@ -90,6 +90,8 @@ def _waits(one: SourceView, now: Instant) -> Iterator[str]:
         what, since = wait.stack or one.awaits, f" (since {ago(wait.since, now)})" if wait.since else ""
         if wait.reason == "approval":
             yield f"{what} for `stackd approve {one.name}`{since}"
+        elif wait.image:
+            yield f"{what} for the image {wait.image}{since}"
         else:
             yield f"{what} for its deployment window{f' at {wait.until}' if wait.until else ''}{since}"
 

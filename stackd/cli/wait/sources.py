@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime
 from functools import partial
 
 from stackd.api.control.revisions import RevisionView
-from stackd.api.control.service import HISTORY, SERVICES, STATUS, HistoryRequest, ListRequest
+from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, SourceView, StatusView
-from stackd.base.time import Duration
+from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.cli.wait.progress import create_display, wait_for
 from stackd.cli.wait.revert import raise_if_reverted
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
@@ -30,6 +32,11 @@ def wait_for_sources(
     reverted, or was rolled back earlier and so isn't retried.
     """
     status = daemon.call(STATUS, Empty())
+    if awaiting := [one.name for one in _selected(status, source) if any(wait.image for wait in one.waits)]:
+        poll = partial(_poll_images, daemon, invocation, source)
+        wait_with_progress(invocation, poll, timeout, "push the image, or correct its tag")
+        for name in awaiting:
+            status = daemon.call(SYNC, SyncRequest(source=name, only_news=True))
     expectation = _expectation(status, source, daemon.call(SERVICES, ListRequest()).items, earlier)
     try:
         wait_for(daemon, create_display(invocation), expectation, timeout)
@@ -42,6 +49,12 @@ def wait_for_sources(
     for one in _selected(daemon.call(STATUS, Empty()), source):
         if one.seen == awaited.get(one.name):  # a newer commit has a result of its own
             _raise_unless_converged(daemon, one)
+
+
+def _poll_images(daemon: Daemon, invocation: Invocation, source: str) -> PollResult:
+    waits = [wait for one in _selected(daemon.call(STATUS, Empty()), source) for wait in one.waits if wait.image]
+    is_open = any(one.until and datetime.fromisoformat(one.until).timestamp() * SECOND > invocation.now() for one in waits)
+    return PollResult({one.image: f"{one.stack} is waiting for the image {one.image}" for one in waits}, done=not is_open)
 
 
 def _selected(status: StatusView, source: str) -> list[SourceView]:

@@ -36,6 +36,7 @@ from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
 from stackd.manager.sources.approvals import DeployablePart, deployable_part, deployed_manifests
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
+from stackd.manager.sources.image_waits import image_waits
 from stackd.manager.sources.promotion import promoted_digests
 from stackd.manager.sources.stack_drafts import StackDrafts
 from stackd.spec.key_positions import KeyPosition, key_positions
@@ -127,10 +128,20 @@ class SourceDeployer:
         drafted = await self.draft(source, snapshot, prune, now, adopt=adopt, abandoned=abandoned)
         if isinstance(drafted, DeployResult):
             return drafted
+        if awaited := await self._awaited_images(source, drafted, now):
+            return DeployResult(_waiting(WAITING), (*awaited, *drafted.waits))
         await self._replicate(self._new_contents(drafted.prepared))
         reply = await deploy(self._writer, drafted.prepared, drafted.command, drafted.changed)
         await self._tags.record(drafted.prepared.lookups)
         return DeployResult(reply, drafted.waits)
+
+    async def _awaited_images(self, source: str, drafted: Deployment, now: Instant) -> tuple[Wait, ...]:
+        """Return the waits for a commit's missing images. A commit that would be refused anyway doesn't begin to wait."""
+        waits = image_waits(self._writer.view, source, drafted.prepared, drafted.changed, now)
+        is_new = any(not one.since for one in waits)
+        if is_new and await self._off_loop(refused_stacks, self._writer.store.fork(), drafted.prepared, drafted.command):
+            return ()
+        return waits
 
     async def draft(
         self,

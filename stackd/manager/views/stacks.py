@@ -155,7 +155,9 @@ def _awaits(source: Source, status: SourceStatus | None) -> str:
 
 
 def _wait_view(wait: Wait) -> WaitView:
-    return WaitView(stack=wait.stack, reason=wait.reason.value, since=rfc3339(wait.since), until=rfc3339(wait.until))
+    return WaitView(
+        stack=wait.stack, reason=wait.reason.value, since=rfc3339(wait.since), until=rfc3339(wait.until), image=wait.image
+    )
 
 
 def _hold_view(hold: Hold) -> HoldView:

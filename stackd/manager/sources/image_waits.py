@@ -1,0 +1,49 @@
+"""Decides whether a commit waits for images that its registries don't have yet (design/047). No I/O.
+
+A push often starts the build and the deployment at once. After the deadline the commit is deployed anyway, because the nodes may
+have an image that no registry has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from stackd.base.time import Instant, after
+from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL
+from stackd.engine.state.values import SourceKind, Wait, WaitReason
+from stackd.engine.state.view import View
+from stackd.manager.deploy.staging import PreparedStacks
+from stackd.spec.stack import UpdateConfig
+
+
+def image_waits(
+    view: View, name: str, prepared: PreparedStacks, stacks: Iterable[StackManifest], now: Instant
+) -> tuple[Wait, ...]:
+    """Return a wait for each missing image that `stacks` of the source `name` begin to use, or () once all deadlines have passed
+    or a user has ended the wait with `approve --now`. Deadlines are stored, so that a new leader or commit doesn't extend them.
+    """
+    source, status, cluster = view.sources.get(name), view.source_statuses.get(name), view.cluster
+    missing = {one.image for one in prepared.lookups if one.is_missing}
+    if not (missing and source and source.kind is SourceKind.GIT and cluster and cluster.feature_level >= TAG_LOOKUPS_LEVEL):
+        return ()
+    images = {row.digest: row.spec.container.image for row in prepared.specs}
+    known = {(one.stack, one.image): one for one in status.waits} if status is not None else {}
+    deadlines: dict[tuple[str, str], int] = {}
+    for stack in stacks:
+        awaited = missing - _deployed_images(view, stack.name)
+        for service in (one for one in stack.services if images[one.spec] in awaited):
+            key = stack.name, images[service.spec]
+            allowed = service.settings.update.progress_deadline_ns or UpdateConfig().progress_deadline_ns
+            deadlines[key] = min(allowed, deadlines.get(key, allowed))
+    waits = tuple(
+        known.get((stack, image)) or Wait(stack=stack, reason=WaitReason.IMAGE, until=after(now, allowed), image=image)
+        for (stack, image), allowed in deadlines.items()
+    )
+    waived_at = source.approval.at if source.approval is not None and source.approval.at_once else 0
+    return waits if any(now < one.until and not 0 < one.since < waived_at for one in waits) else ()
+
+
+def _deployed_images(view: View, stack: str) -> set[str]:
+    rows = (view.specs.get(service.spec) for service in view.services_of_stack(stack))
+    return {row.spec.container.image for row in rows if row is not None}
