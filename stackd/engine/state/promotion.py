@@ -13,6 +13,9 @@ from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
+CHOSEN_COMMITS_LEVEL = 7
+"""The feature level of `Approval.is_chosen`."""
+
 _FAILURES = (RevisionState.FAILED, RevisionState.ROLLED_BACK)
 
 
@@ -39,8 +42,18 @@ class _Trial(NamedTuple):
 
 def promotion_of(view: View, source: Source, now: Instant) -> Promotion:
     """Return the commit that the git source `source` may deploy at `now`: the newest one that has been healthy for long enough
-    in the source that it follows, such as staging. It is never older than the source's current commit.
+    in the source that it follows, such as staging. It is never older than the source's current commit. A commit that a user
+    has chosen comes first.
     """
+    return _evaluate(view, source, now)[0]
+
+
+def promotable_commits(view: View, source: Source, now: Instant) -> dict[str, Revision]:
+    """Return the upstream's revisions of all commits that have passed there and are newer than the source's current one."""
+    return _evaluate(view, source, now)[1] if source.after else {}
+
+
+def _evaluate(view: View, source: Source, now: Instant) -> tuple[Promotion, dict[str, Revision]]:
     history, own = revisions_of(view, source.after), revisions_of(view, source.name)
     order, trials = _replay(history, now)
     current = source.hold.commit if source.hold is not None else own[-1].label if own else ""
@@ -56,9 +69,11 @@ def promotion_of(view: View, source: Source, now: Instant) -> Promotion:
     latest = history[-1] if history else None
     if latest is not None and _is_waived(source, latest):
         passed[latest.label] = latest
-    commit = max((label for label in passed if is_newer(label, current)), key=order.__getitem__, default=current)
+    promotable = {label: row for label, row in passed.items() if is_newer(label, current)}
+    chosen = source.approval.commit if source.approval is not None and source.approval.is_chosen else ""
+    commit = chosen if chosen in promotable else max(promotable, key=order.__getitem__, default=current)
     tested = passed.get(commit) or next((row for row in reversed(history) if row.label == commit and row.manifests), None)
-    return Promotion(commit, tested, latest if latest is not None and is_newer(latest.label, commit) else None)
+    return Promotion(commit, tested, latest if latest is not None and is_newer(latest.label, commit) else None), promotable
 
 
 def revisions_of(view: View, source: str) -> list[Revision]:

@@ -23,7 +23,7 @@ from stackd.base.records import decoder, encode
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import ApproveSource, Input, PutSource, RemoveSource, RemoveStack, SuspendSource
 from stackd.engine.state.model import Source
-from stackd.engine.state.promotion import promotion_of
+from stackd.engine.state.promotion import CHOSEN_COMMITS_LEVEL, promotable_commits, promotion_of
 from stackd.engine.state.values import SealedCredentials, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials, check_credentials
@@ -174,11 +174,7 @@ class SourceHandlers:
         status = view.source_statuses.get(source.name)
         pending = promotion_of(view, source, view.now).pending if source.after and request.at_once else None
         if (status is None or status.seen != request.commit) and (pending is None or pending.label != request.commit):
-            raise Refused(
-                "source.stale",
-                f"source {request.name} has moved to another commit",
-                hint="review the new commit and approve it",
-            )
+            _check_may_choose(view, source, request.commit)
         if request.plan:
             await self._check_plan(request.name, request.commit, request.plan)
         await self._execute(
@@ -196,6 +192,20 @@ class SourceHandlers:
         if found is None:
             raise NotFound("source.not_found", f'source "{name}" was removed by another request')
         return found
+
+
+def _check_may_choose(view: View, source: Source, commit: str) -> None:
+    """Raise Refused unless a commit other than the pending one may be approved."""
+    if commit not in promotable_commits(view, source, view.now):
+        rule = f", and {commit[:12]} has not passed {source.after} or is older than what runs" if source.after else ""
+        raise Refused(
+            "source.stale",
+            f"source {source.name} has moved to another commit{rule}",
+            hint="review the new commit and approve it",
+        )
+    if view.cluster is None or view.cluster.feature_level < CHOSEN_COMMITS_LEVEL:
+        hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
+        raise Refused("cluster.upgrading", "not every manager can promote a chosen commit yet", hint=hint)
 
 
 def _checked_interval(interval_ns: int) -> Duration:

@@ -1,7 +1,7 @@
 """Decides whether a commit waits for images that its registries don't have yet (design/047). No I/O.
 
-A push often starts the build and the deployment at once. After the deadline the commit is deployed anyway, because the nodes may
-have an image that no registry has.
+A push often starts the build and the deployment at once. After the deadline the commit is deployed anyway, because the nodes
+may have an image that no registry has.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ from stackd.spec.stack import UpdateConfig
 def image_waits(
     view: View, name: str, prepared: PreparedStacks, stacks: Iterable[StackManifest], now: Instant
 ) -> tuple[Wait, ...]:
-    """Return a wait for each missing image that `stacks` of the source `name` begin to use, or () once all deadlines have passed
-    or a user has ended the wait with `approve --now`. Deadlines are stored, so that a new leader or commit doesn't extend them.
+    """Return a wait for each missing image that `stacks` of the source `name` begin to use, or () once all deadlines have
+    passed or a user has ended the wait with `approve --now`. Deadlines are stored, so that a new leader or commit doesn't
+    extend them.
     """
     source, status, cluster = view.sources.get(name), view.source_statuses.get(name), view.cluster
     missing = {one.image for one in prepared.lookups if one.is_missing}

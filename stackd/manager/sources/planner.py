@@ -23,7 +23,7 @@ from stackd.engine.admit.inputs import Rejected
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
-from stackd.engine.state.promotion import promotion_of
+from stackd.engine.state.promotion import promotable_commits, promotion_of
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult, select_stacks
 from stackd.gitops.settings import NO_SETTINGS, read_settings
@@ -170,7 +170,8 @@ class SourcePlanner:
         finally:
             abandoned.set()
         deferred = list(_deferrals(source, snapshot.label, drafted))
-        if source.after and promotion_of(writer.view, source, now := writer.deadline_time()).commit != snapshot.label:
+        has_passed = snapshot.label in promotable_commits(writer.view, source, now := writer.deadline_time())
+        if source.after and not has_passed and promotion_of(writer.view, source, now).commit != snapshot.label:
             waiting = promotion_view(writer.view, source, now)
             is_next = waiting is not None and waiting.commit == snapshot.label
             deferred.insert(0, f"the commit {waiting.message if waiting and is_next else f'waits for {source.after}'}")

@@ -11,7 +11,7 @@ from typing import Protocol
 from stackd.base.time import SECOND, Duration
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Revision, Source
-from stackd.engine.state.promotion import promotion_of
+from stackd.engine.state.promotion import promotable_commits, promotion_of
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.writer import Writer
@@ -73,10 +73,12 @@ class PromotedCommits:
 
 def commit_to_plan(writer: Writer, source: Source, requested: str) -> str:
     """Return the commit that `stackd plan` previews for a git source with `--after`. That is the commit awaiting promotion, or
-    the already promoted one if it is `requested` or nothing is waiting. "" stands for the newest commit of the repository.
+    one that has passed if it is `requested` or nothing is waiting. "" stands for the newest commit of the repository.
     """
     if not source.after:
         return ""
+    if requested in promotable_commits(writer.view, source, writer.deadline_time()):
+        return requested
     commit, _, pending = promotion_of(writer.view, source, writer.deadline_time())
     return pending.label if pending is not None and not (requested and requested == commit) else commit
 
@@ -90,7 +92,8 @@ def promoted_digests(writer: Writer, name: str, commit: str) -> FixedDigest:
     if source is None or upstream is None:
         return no_fixed_digest
     _, tested, pending = promotion_of(view, source, writer.deadline_time())
-    ran = next((row for row in (tested, pending) if row is not None and row.label == commit), None)
+    passed = promotable_commits(view, source, writer.deadline_time()).get(commit)
+    ran = next((row for row in (tested, pending, passed) if row is not None and row.label == commit), None)
     own = latest_revision(view, name)
     by_service = _digests(view, ran, upstream.suffix)
     by_image = {image: digest for (_, _, image), digest in sorted(by_service.items()) if digest}

@@ -52,12 +52,14 @@ def approve(
     SOURCE is required if several sources have pending commits. If COMMIT (or a prefix) is given, only that commit is approved.
     To require approvals, use `stackd source update NAME --approval manual` or the settings file in the repository.
 
-    If the source deploys after another one (--after), --now deploys that source's newest commit, unless the commit has failed
-    there.
+    If the source deploys after another one (--after), COMMIT may be any commit that has passed there, and --now deploys that
+    source's newest commit, unless the commit has failed there.
     """
     with invocation.daemon() as daemon:
-        one = _find_pending_source(daemon, source, now)
+        one = _find_pending_source(daemon, source, now, has_commit=bool(commit))
         waiting = _waiting_commit(one, commit, now=now)
+        if not waiting.startswith(commit):
+            waiting = _upstream_commit(daemon, one, commit) or waiting
         if not waiting.startswith(commit):
             hint = f"run `stackd approve {one.name}` to approve the pending commit"
             raise Refused("source.stale", f"the pending commit of {one.name} is {waiting[:_REVISION]}, not {commit}", hint=hint)
@@ -89,6 +91,13 @@ def _waiting_commit(source: SourceView, prefix: str, *, now: bool) -> str:
         return own
     prefers_own = own.startswith(prefix) if prefix else promotion.state not in ("healthy", "rolling")
     return own if prefers_own and (source.awaits or source.waits) else promotion.commit
+
+
+def _upstream_commit(daemon: Daemon, source: SourceView, prefix: str) -> str:
+    """Return the one commit with this prefix that has converged in the source's upstream (`--after`), or ""."""
+    history = daemon.call(HISTORY, HistoryRequest(source=source.after)).items if source.after else ()
+    found = {one.commit for one in history if one.commit.startswith(prefix) and one.result == "converged"}
+    return found.pop() if len(found) == 1 else ""
 
 
 def _review(daemon: Daemon, invocation: Invocation, source: SourceView, commit: str, digest: str | None, *, yes: bool) -> str:
@@ -126,7 +135,7 @@ def _describe_commit(daemon: Daemon, source: SourceView, commit: str) -> str:
     )
 
 
-def _find_pending_source(daemon: Daemon, name: str, now: bool) -> SourceView:
+def _find_pending_source(daemon: Daemon, name: str, now: bool, *, has_commit: bool) -> SourceView:
     """Return the git source (a repository that the cluster deploys from) that has a commit waiting for manual approval. With
     `now`, a commit waiting for the hours in which deployments are allowed, or for another source, also counts. An empty
     `name` searches all sources.
@@ -135,6 +144,7 @@ def _find_pending_source(daemon: Daemon, name: str, now: bool) -> SourceView:
     """
     named = [one for one in daemon.call(SOURCES, Empty()).items if name in ("", one.name)]
     waiting = [one for one in named if one.awaits or (now and (one.waits or (one.promotion and one.promotion.commit)))]
+    waiting = waiting or [one for one in named if has_commit and one.after and one.seen != one.label]
     if not waiting:
         hint = (
             "use --now to deploy a commit that is waiting for its deployment window or for promotion from another git source"

@@ -31,7 +31,7 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
-from stackd.engine.state.promotion import promotion_of
+from stackd.engine.state.promotion import promotable_commits, promotion_of
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     Approval,
@@ -170,12 +170,17 @@ def approve_source(draft: Draft, given: ApproveSource) -> Applied:
     status = draft.source_statuses.get(given.name)
     pending = promotion_of(draft, source, draft.now).pending if source.after and given.at_once else None
     is_pending = pending is not None and pending.label == given.commit
+    is_current = status is not None and status.seen == given.commit
+    was_chosen = source.approval is not None and source.approval.is_chosen
+    is_chosen = (was_chosen or not is_current) and given.commit in promotable_commits(draft, source, draft.now)
     if pending is not None and is_pending:
         check_may_skip(draft, source, pending)
-    elif not source.needs_approval and not (status is not None and status.waits):
+    elif not (source.needs_approval or is_chosen) and not (status is not None and status.waits):
         hint = f"run `stackd source update {given.name} --approval manual` to require approvals"
         raise Refusal("source.automatic", f'source "{given.name}" needs no approval', hint)
-    approval = Approval(commit=given.commit, at=draft.now, principal=given.principal, at_once=given.at_once)
+    approval = Approval(
+        commit=given.commit, at=draft.now, principal=given.principal, at_once=given.at_once, is_chosen=is_chosen
+    )
     before = source.approval
     if (
         before is not None

@@ -34,7 +34,7 @@ def test_old_release_is_untouched_until_the_wait_ends(end):
         await source.push({"README.md": "a later commit doesn't extend the deadline"})
         status = await manager.calls.call(STATUS, Empty(), ANN)
         assert (image(manager), len(manager.view.revisions)) == ("app:1", 1)
-        assert any("is waiting for the image app:2" in one.what for one in status.problems)
+        assert [one.image for one in status.sources[0].waits] == ["app:2"]
         if end == "arrival":
             manager.registry_errors.clear()
         elif end == "deadline":

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.service import STATUS
 from stackd.api.control.sources import (
@@ -351,3 +352,27 @@ def test_commit_with_a_problem_on_staging_is_promoted_only_by_approve_now():
         assert (await pipeline.approve_now(commit), await pipeline.image_after(0)) == ("", "app:2")
 
     with_pipeline(story)
+
+
+def test_chosen_commit_is_promoted_with_its_tested_build_although_a_newer_one_has_passed() -> None:
+    async def story(manager) -> None:
+        async def approve(commit):
+            return await pipeline.call(APPROVE_SOURCE, ApproveSourceRequest(name="production", commit=commit))
+
+        pipeline = await Pipeline(manager).start(needs_approval=True)
+        older = latest_revision(manager.view, "staging").label
+        manager.registry["app:2"] = TESTED
+        chosen = await pipeline.push("app:2")
+        await pipeline.image_after(31)
+        untested, newest = await pipeline.push("app:3"), await pipeline.push("app:4")
+        await pipeline.image_after(31)
+        manager.registry["app:2"] = NEWER
+        plan = await pipeline.production.planner.plan(PlanSourceRequest(source="production", commit=chosen), values=True)
+        assert plan.deferred == ("the commit waits for an approval",)
+        assert (await approve(untested), await approve(chosen)) == ("source.stale", "")
+        assert (await pipeline.image_after(0), pipeline.container().digest) == ("app:2", TESTED)
+        assert await pipeline.image_after(1) == "app:2"
+        assert (await approve(older), await approve(newest)) == ("source.stale", "")
+        assert await pipeline.image_after(0) == "app:4"
+
+    play(story)
