@@ -19,6 +19,7 @@ from stackd.cli.render.formats import truncate, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
 from stackd.cli.stack_files import StackFile
+from stackd.posting.plan_facts import rollout_notes, task_effect
 from stackd.posting.plan_values import hide_values, mask_variables
 from stackd.posting.render import code_block
 from stackd.spec.changes import file_key, format_change
@@ -171,17 +172,12 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
     lines = _change_lines(service.changes)
     for file in service.files:
         lines += [f"{escape_line(file.path)}: {file.summary}", *(f"  {escape_line(line)}" for line in file.lines)]
-    if service.moved_tag:
-        lines.append(f"note       {service.moved_tag}")
     if service.placement:
         nodes = ", ".join(f"{node} {tasks}" for node, tasks in sorted(service.placement.items()))
         lines.append(f"placement  {nodes}")
     if service.next_runs:
         lines.append(f"next runs  {format_times(service.next_runs)}")
-    if service.waits:
-        lines.append(f"order      {service.waits}")
-    if service.canary:
-        lines.append(f"canary     {service.canary}")
+    lines += rollout_notes(service)
     if service.on_node_files:
         lines.append(
             f"files      runs directly on {' and '.join(service.on_node_files)} with the host's files, because the service "
@@ -239,13 +235,9 @@ def _format_step(step: PlanStepView) -> str:
 
 def _rollout_summary(service: ServicePlanView) -> str:
     """Summarize a service's rollout: the number of affected tasks, the minimum number running and the estimated duration."""
-    new = max(0, service.created - service.replaced)
-    gone = max(0, service.removed - service.replaced)
-    parts = [
-        f"{number} {word}" for number, word in ((service.replaced, "replaced"), (new, "created"), (gone, "removed")) if number
-    ]
-    tasks = f"tasks: {', '.join(parts)}" if parts else "no tasks affected"
-    lowest = f"never below {service.lowest_running} of {service.wanted} running"
-    low = f"; {lowest if service.lowest_running else 'downtime: for a while no task runs'}" if service.replaced else ""
-    duration = f"; about {format_short_duration(service.duration_seconds)} without image pulls" if parts else ""
-    return f"{tasks}{low}{duration}"
+    tasks = task_effect(service)
+    return (
+        f"{tasks}; about {format_short_duration(service.duration_seconds)} without image pulls"
+        if tasks
+        else "no tasks affected"
+    )

@@ -17,6 +17,7 @@ from stackd.engine.forecast import CREATED, RUNNING, STOPPED, Forecast, Forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.base_version import base_version
+from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.model import Service
 from stackd.engine.state.store import Store, View
@@ -114,6 +115,7 @@ def make_plan(
         prune=command.prune,
         warnings=(
             *orphan_warnings(orphans),
+            *_rename_warnings(services),
             *lookup_warnings(after, prepared.lookups, stacks),
             *left_behind_warnings(before, prepared, moved),
             *moved_tag_warnings(moved.values()),
@@ -134,6 +136,16 @@ def _effect(before: View, after: View, plan: ServicePlanView) -> object:
     old, new = (row.submitted if (row := view.service_named(plan.name)) else None for view in (before, after))
     changes = _changes(before, after, old, new, values=True, from_source=True)
     return plan.name, plan.action, [(one.field, one.before, one.after) for one in changes], bool(plan.blocked)
+
+
+def _rename_warnings(services: Iterable[ServicePlanView]) -> Iterator[WarningView]:
+    """Yield a warning for each service that is removed while one of the same name is created in another stack."""
+    named = [(one.name.removeprefix(f"{one.stack}_"), one) for one in services if not one.is_job]
+    created = {name: one.name for name, one in named if one.action == "create"}
+    for name, one in named:
+        if one.action == "remove" and one.removed and name in created:
+            hint = f"if this renames the stack, set `name: {one.stack}` in its file to keep it running"
+            yield WarningView(message=f"downtime: {one.name} stops without waiting for {created[name]} to run", hint=hint)
 
 
 def refused_plan(view: View, refusal: Rejected, prune: tuple[str, ...] = ()) -> PlanView:
@@ -223,6 +235,7 @@ def _service_plan(
         waits=next((why for one in services if (why := result.waits.get(one))), ""),
         next_runs=planned_times(new, options.now or before.now) if new else (),
         on_node_files=_on_node_files(result.view, new) if new else (),
+        is_job=named.settings.mode in JOB_MODES,
         canary=describe_planned_canary(result.view, named, [one.task for one in seen if one.action == CREATED]),
     )
 

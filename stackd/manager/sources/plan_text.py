@@ -12,6 +12,7 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Position
 from stackd.base.truncation import truncate_middle
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.posting.plan_facts import rollout_notes, task_effect
 from stackd.spec.changes import file_key, format_change
 
 Located = TypeVar("Located", ChangeView, ViolationView)
@@ -49,10 +50,11 @@ def outline(plan: PlanView, stack: str = "") -> Iterator[str]:
     they survive if the end is cut off.
     """
     lines = [f"refused: {plan.refused}"] if plan.refused else []
+    lines += [f"  hint: {hint}" for hint in dict.fromkeys((plan.refused_hint, *(one.hint for one in plan.violations))) if hint]
     lines += [f"- remove stack {name}" for name in plan.prune if stack in ("", name)]
     services = [one for one in plan.services if one.action != "unchanged" and stack in ("", one.stack)]
     lines += [f"- remove {one.name}" for one in services if one.action == "remove"]
-    lines += [f"warning: {one.message}" for one in plan.warnings if not stack]
+    lines += [f"warning: {one.message}{f' ({one.hint})' if one.hint else ''}" for one in plan.warnings if not stack]
     lines += [line for one in services if one.action != "remove" for line in _service_lines(one)]
     lines += [f"waits: {one}" for one in plan.deferred if not stack]
     return map(escape_line, lines)
@@ -66,12 +68,11 @@ def _service_lines(service: ServicePlanView) -> Iterator[str]:
     for file in service.files:
         yield f"    {file.path}: {file.summary}"
         yield from (f"      {line}" for line in file.lines)
-    if service.moved_tag:
-        yield f"    {service.moved_tag}"
-    if service.replaced:
-        lowest = f"never below {service.lowest_running} of {service.wanted} running"
-        effect = lowest if service.lowest_running else "downtime: for a while no task runs"
-        yield f"    tasks: {service.replaced} replaced; {effect}"
+    yield from (f"    {line}" for line in (*rollout_notes(service), task_effect(service)) if line)
+    if service.next_runs:
+        yield "    runs on a schedule"  # its next times would change the comment each time one passes
+    if service.on_node_files:
+        yield "    runs with the host's files, not from its image"
     if service.if_crashes:
         yield f"    if it crashes: {service.if_crashes}"
     if service.blocked:

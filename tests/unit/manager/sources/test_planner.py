@@ -118,3 +118,21 @@ def test_plan_of_a_suspended_source_shows_the_changed_config_and_all_that_it_wai
         assert plan.deferred == ("the source is suspended until `stackd source resume main`", "shop waits for an approval")
 
     play(story)
+
+
+def test_comment_has_the_order_the_canary_and_only_real_downtime() -> None:
+    def release(image):
+        more = "depends_on: {migrate: {condition: service_completed_successfully}}, x-stackd: {update: {canary: {time: 5s}}}"
+        return app(image, more) + f"  migrate: {{image: '{image}', deploy: {{mode: replicated-job}}}}\n"
+
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add()
+        await source.push({"shop.yaml": app(), "a.yaml": app(), "b.yaml": app()})
+        source.commit({"shop.yaml": release("app:2")})
+        migration, _, web = "\n".join((await source.plan(values=False)).outline).partition("~ update shop_web")
+        assert ("run to completion" in migration, "downtime" in migration) == (True, False)
+        assert ("    order " in web, "    canary " in web) == (True, True)
+        source.commit({"shop.yaml": None, "store.yaml": app()})
+        assert any("downtime: shop_web stops" in line for line in (await source.plan(values=False)).outline)
+
+    play(story)

@@ -1,0 +1,26 @@
+"""The facts about a service's rollout that both `stackd plan` and the comment on a pull request state."""
+
+from __future__ import annotations
+
+from stackd.api.views import ServicePlanView
+
+
+def rollout_notes(service: ServicePlanView) -> list[str]:
+    """Return the lines about a moved tag, the order of the rollout and its canary."""
+    notes = {"note": service.moved_tag, "order": service.waits, "canary": service.canary}
+    return [f"{label:<11}{text}" for label, text in notes.items() if text]
+
+
+def task_effect(service: ServicePlanView) -> str:
+    """Describe how many tasks start and stop, and how many run meanwhile. Return "" if none is affected."""
+    if service.is_job and service.created:
+        return f"tasks: {service.created} run to completion"
+    numbers = {
+        "replaced": service.replaced,
+        "created": service.created - service.replaced,
+        "removed": service.removed - service.replaced,
+    }
+    parts = ", ".join(f"{number} {word}" for word, number in numbers.items() if number > 0)
+    lowest = f"never below {service.lowest_running} of {service.wanted} running"
+    low = f"; {lowest if service.lowest_running else 'downtime: for a while no task runs'}" if service.replaced else ""
+    return f"tasks: {parts}{low}" if parts else ""
