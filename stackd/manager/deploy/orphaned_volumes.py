@@ -11,6 +11,7 @@ import re
 import shlex
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
+from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from stackd.api.views import WarningView
@@ -20,6 +21,7 @@ from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import TaskSpec
 
 RECENT_REVISIONS = 10
@@ -55,6 +57,7 @@ class OrphanedVolume(NamedTuple):
     old: VolumeUse
     nodes: tuple[str, ...]
     replacement: VolumeUse | None
+    environment: str = ""
 
     @property
     def description(self) -> str:
@@ -69,7 +72,13 @@ class OrphanedVolume(NamedTuple):
         if new is None:
             return ""
         name = f'"{self.old.volume}"' if "{{" in self.old.volume else self.old.volume
-        return f"set `name: {name}` under `volumes:` in {new.file}, for the volume that {new.service} mounts at {new.target}"
+        # In the base file, the name would give every environment the same volume.
+        file = (
+            NamedEnvironment(self.environment).overlay_of(new.file, PurePosixPath(new.file).suffix)
+            if self.environment
+            else new.file
+        )
+        return f"set `name: {name}` under `volumes:` in {file}, for the volume that {new.service} mounts at {new.target}"
 
 
 def orphaned_volumes(view: View, prepared: PreparedStacks, removed: Collection[str] = ()) -> list[OrphanedVolume]:
@@ -173,7 +182,8 @@ def _orphan(view: View, uses: list[VolumeUse], empty: list[VolumeUse]) -> Orphan
     """
     pairs = [(old, new) for old in uses for new in empty if _likeness(old, new)]
     old, new = max(pairs, key=lambda pair: _likeness(*pair)) if pairs else (uses[0], None)
-    return OrphanedVolume(old, _nodes_with_data(view, old), new)
+    stack = view.stacks.get(old.stack)
+    return OrphanedVolume(old, _nodes_with_data(view, old), new, stack.environment if stack is not None else "")
 
 
 def _recently_dropped(view: View, source: str, present: list[VolumeUse]) -> Iterator[VolumeUse]:

@@ -23,6 +23,7 @@ from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import StackSpec
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, play
+from tests.support.builders.planned_source import PlannedSource, app
 
 
 def a_stack(name="shop", service="db", volume="data", target="/data", image="postgres:15", options="{}"):
@@ -180,3 +181,16 @@ def test_unrelated_database_is_deployed_after_another_was_removed():
         assert manager.service("wiki_postgres")
 
     with_database(story, a_stack(), other)
+
+
+def test_hint_for_an_environment_names_its_overlay_and_works():
+    async def story(manager):
+        source = await PlannedSource(manager).add(environment="staging", suffix="-staging")
+        stack = app(more="volumes: ['data:/srv']") + "volumes: {data: {}}"
+        await source.push({".stackd.yaml": "environments: {staging: {}}", "shop.yaml": stack})
+        with pytest.raises(Refused) as held:
+            await source.push({"shop.yaml": stack.replace("data", "files")})
+        assert "`name: shop-staging_data` under `volumes:` in shop.staging.yaml" in held.value.hint
+        await source.push({"shop.staging.yaml": "volumes: {files: {name: shop-staging_data}}"})
+
+    play(story)
