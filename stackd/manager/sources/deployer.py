@@ -138,10 +138,10 @@ class SourceDeployer:
     async def _awaited_images(self, source: str, drafted: Deployment, now: Instant) -> tuple[Wait, ...]:
         """Return the waits for a commit's missing images. A commit that would be refused anyway doesn't begin to wait."""
         waits = image_waits(self._writer.view, source, drafted.prepared, drafted.changed, now)
-        is_new = any(not one.since for one in waits)
-        if is_new and await self._off_loop(refused_stacks, self._writer.store.fork(), drafted.prepared, drafted.command):
-            return ()
-        return waits
+        if all(one.since for one in waits):
+            return waits
+        refused = await self._off_loop(refused_stacks, self._writer.store.fork(), drafted.prepared, drafted.command)
+        return () if refused else waits
 
     async def draft(
         self,
