@@ -34,7 +34,7 @@ define environment
 endef
 
 .PHONY: help env demo lint quick test test-long test-current test-lowest test-targets test-vm deb check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
-  churn attack soak commits mutants mutants-quick release-record cli-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
+  churn attack soak explore commits mutants mutants-quick release-record cli-reference docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 help:            ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*##/\t/' | expand -t 16
@@ -178,6 +178,9 @@ attack: $(STAMP) ## CONNECTIONS=10000: hold idle connections to the ports of a t
 
 soak: $(STAMP)   ## SEED=1 COUNT=1000: run seeded simulations of a cluster on all cores, and print the seeds that fail
 	$(BIN)/python -m stackd.simulation --seed $(or $(SEED),1) --count $(or $(COUNT),1000) $(ARGS)
+
+explore: $(STAMP) ## DEPTH=2: search all short sequences of operations for violations of the guarantees (ARGS=--help)
+	$(BIN)/python -m tests.explore --depth $(or $(DEPTH),2) --seed $(or $(SEED),1) $(ARGS)
 
 commits: $(STAMP) ## SEED=1 COUNT=10: simulate 200 commits with faults, and check the final state and each commit's status
 	$(BIN)/python -m stackd.simulation.commits --seed $(or $(SEED),1) --count $(or $(COUNT),10) $(ARGS)
