@@ -3,6 +3,7 @@
 shapes       the stacks that sequences start from           to add one, add it to SHAPES
 operations   what users and hosts do                        to add one, decorate it with @operation
 checks/      one module for each guarantee                  to add one, add its class to CHECKS
+data/        the operations and the world of guarantee 7
 run          one sequence: its steps, and what users asked for
 search       enumerates sequences, and shares their prefixes
 world        the cluster as seen from outside, implemented by `simulated` and by `real`

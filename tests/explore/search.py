@@ -13,6 +13,9 @@ from typing import NamedTuple
 
 from stackd.simulation.loop import VirtualLoop
 from tests.explore.checks import CHECKS
+from tests.explore.checks.data import Data
+from tests.explore.data.operations import DATA_OPERATIONS
+from tests.explore.data.world import DataWorld
 from tests.explore.operations import OPERATIONS, NotApplicable
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
 from tests.explore.shapes import SHAPES
@@ -31,8 +34,8 @@ class Result(NamedTuple):
 @contextmanager
 def simulation(shape, seed, trace=None, *, checks_invariants=False):
     """Yield a `Run` whose stack has converged, and a function that advances it by one of its coroutines."""
-    world = SimulatedWorld(shape, seed, checks_invariants=checks_invariants)
-    run = Run(shape, world, CHECKS, trace)
+    world = (DataWorld if shape.has_rows else SimulatedWorld)(shape, seed, checks_invariants=checks_invariants)
+    run = Run(shape, world, (Data,) if shape.has_rows else CHECKS, trace)
     world.listener = run.notify
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         loop, is_up, is_over = runner.get_loop(), asyncio.Event(), asyncio.Event()
@@ -122,7 +125,8 @@ class _Walk:
                 self._branch(*((self._enumerate, Step(name)) if name else (self._wander, number)))
 
     def _possible(self):
-        return [name for name in self._search.operations if OPERATIONS[name].is_possible(self._run)]
+        names = (name for name in self._search.operations if name in DATA_OPERATIONS or not self._run.shape.has_rows)
+        return [name for name in names if OPERATIONS[name].is_possible(self._run)]
 
     def _branch(self, extend, argument):
         """Extend the sequence in a copy of this process, finish it there, and report its result."""

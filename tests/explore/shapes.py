@@ -64,13 +64,16 @@ class Shape:
     has_smoke_test: bool = False
     has_schedule: bool = False
     has_staging: bool = False
+    has_rows: bool = False
     reverts: bool = False
     gate: str = ""
     prelude: tuple[str, ...] = ()
 
     def files(self, release, program):
         """Return the files of a commit. `program(role, build)` returns the keys that make a service run that program."""
-        stack = {"services": self.services(release, program)} | ({"volumes": {"data": {}}} if self.has_database else {})
+        stack = {"services": self.services(release, program)} | (
+            {"volumes": {"data": {}}} if self.has_database or self.has_rows else {}
+        )
         return {f"{STACK}/stack.yaml": json.dumps(stack), ".stackd.yaml": json.dumps(self.settings())}
 
     def services(self, release, program):
@@ -81,6 +84,10 @@ class Shape:
         services = {"web": web}
         if self.has_route:
             web["x-stackd"]["route"] = {"host": "app.test", "port": build.port, "tls": "off"}
+        if self.has_rows:
+            web["volumes"] = ["data:/srv"]
+            web["deploy"]["placement"] = {"constraints": ["node.labels.disk != true", *placement.get("constraints", ())]}
+            web["x-stackd"]["backup"] = {"schedule": "* * * * *", "keep": {"last": 1}}
         if self.has_canary:
             web["x-stackd"]["update"] = update | {"canary": {"time": "5s"}}
         if release.worker:
@@ -131,6 +138,8 @@ SHAPES = {
         Shape("canary", replicas=2, order="start-first", has_route=True, has_canary=True),
         Shape("approval", replicas=1, has_migration=True, has_staging=True, gate="approval", prelude=("good", "approve")),
         Shape("window", replicas=1, has_migration=True, gate="window", prelude=("good", "open-window")),
+        Shape("data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster")),
+        Shape("moved-data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster", "move")),
     )
 }
 

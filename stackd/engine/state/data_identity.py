@@ -49,7 +49,7 @@ class DiskState(enum.StrEnum):
 
 
 class FoundCopy(Record):
-    """What a node has found on its disk under a volume's name. `written_at` is the latest change of its top directories."""
+    """A node's report of what its disk has under a volume's name. `written_at` is the latest change of its top directories."""
 
     needs_level: ClassVar[int] = DATA_IDENTITY_LEVEL
 
@@ -70,7 +70,7 @@ class Mismatch(enum.StrEnum):
 
 
 class ExpectedCopy(Record):
-    """What the cluster expects of a node's copy of a volume.
+    """The cluster's expectation of a node's copy of a volume.
 
     - `mark`: the mark that the node should write, or None while the copy has no identity yet.
     - `confirmed`: the mark that the disk is known to have had. If there is a `mark` but none is confirmed, the copy is new, or
@@ -124,8 +124,8 @@ class ForeignBackup(Record):
 
 
 class TargetSurvey(Record):
-    """What a backup target held of other clusters when it was last listed. `at` is the start of the last attempt, and `error`
-    the reason why it failed.
+    """The backups of other clusters that a target held when it was last listed. `at` is the start of the last attempt, and
+    `error` the reason why it failed.
     """
 
     target: str

@@ -1,0 +1,31 @@
+"""Guarantee 7: no start on empty or older data without being told to, and no history expires another's backups."""
+
+from stackd.api.control.service import STATUS
+from stackd.api.rpc.method import Empty
+from stackd.backup.snapshots import CONSISTENT_TAG
+from tests.explore.checks.check import Check
+
+
+class Data(Check):
+    guarantee = 7
+
+    def started(self, process):
+        world, rows = self.world, self.world.rows_on(process.node)
+        self.require(len(self.run.running("web")) == 1, "the database runs twice", *self.run.running("web"))
+        if rows != world.written:
+            used = [permits for permits in world.permitted if permits(rows)]
+            self.require(used, "started on other data", process, f"last row {rows[-1:]}", f"instead of {world.written[-1:]}")
+            world.written, world.permitted = rows, [one for one in world.permitted if one not in used[:1]]
+
+    async def settled(self):
+        for gone, newest in self.world.target.forgotten:
+            is_own = gone.era == newest.era and gone.rows[:1] in ((), newest.rows[:1])
+            self.require(is_own or CONSISTENT_TAG not in gone.snapshot.tags, "expired another history", gone.snapshot)
+        status = await self.world.call(STATUS, Empty())
+        self.require(self.run.running("web") or status.health != "healthy", "healthy without a database")
+        if {step.name for step in self.run.steps}.isdisjoint(_DISASTERS):
+            disputes = [one.what for one in status.problems if one.code == "volume.disputed"]
+            self.require(not disputes, "disputed without a cause", *disputes)
+
+
+_DISASTERS = ("lose-disk", "reset-disk", "restore-cluster", "rebuild-on-disks")

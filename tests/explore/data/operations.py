@@ -1,0 +1,149 @@
+"""What users and disks do to data. An operation that asks for other data than the latest says which in `world.permitted`."""
+
+import copy
+import re
+from functools import partial
+
+from stackd.api.control.backups import ADD_BACKUP_TARGET, AddTargetRequest
+from stackd.api.control.service import STATUS
+from stackd.api.rpc.method import Empty
+from stackd.backup.repository import Repository
+from stackd.backup.snapshots import CONSISTENT_TAG
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import RaiseLevel
+from tests.explore.data.world import VOLUME
+from tests.explore.operations import REFUSALS, NotApplicable, install, operation
+from tests.explore.world import NODES
+
+BACKUP_SECONDS = 85
+"""The time within which a scheduled backup has been made."""
+
+DATA_OPERATIONS = {"good", "crash", "rollback", "drain", "activate", "lose-node", "return-node", "kill-task", "new-leader"}
+"""The operations that are tried on shapes with rows: these, and those of this module."""
+
+
+def data_operation(name, when=lambda run: True):
+    DATA_OPERATIONS.add(name)
+    return operation(name, lambda run: run.shape.has_rows and when(run))
+
+
+def _home(run):
+    """Return the node on which the database last started."""
+    return run.world.processes()[-1].node
+
+
+def _other(run):
+    return next(node for node in NODES[1:] if node != _home(run))
+
+
+def _name(node):
+    return f"host-{node + 1}"
+
+
+async def _stackd(run, *arguments, permits=None):
+    run.world.permitted += filter(None, [permits])
+    command = await run.stackd(*arguments)
+    await run.wait(1)
+    if command.exit_code in REFUSALS:
+        raise NotApplicable(command.output)
+
+
+@data_operation("add-target", lambda run: not run.world.cluster.view.cluster.backup_targets and run.world.target.is_reachable)
+async def add_target(run):
+    run.world.saved_disks = [copy.deepcopy(run.world.disk(node)) for node in NODES]
+    await run.world.call(ADD_BACKUP_TARGET, AddTargetRequest(name="nas", repository=Repository(location="/nas", password="x")))
+
+
+@data_operation("back-up")
+async def resume_and_await_backup(run):
+    await _stackd(run, "backup", "resume", VOLUME)
+    await run.wait(BACKUP_SECONDS)
+
+
+@data_operation("move")
+async def move(run):
+    await _stackd(run, "volume", "move", VOLUME, "--to", _name(_other(run)), "--detach")
+
+
+async def restore(run, node_of):
+    """Restore the latest snapshot, which must be that of the present data if it has any."""
+    whole = [one for one in run.world.target.stored.values() if CONSISTENT_TAG in one.snapshot.tags]
+    own = [one for one in whole if one.rows[:1] == run.world.written[:1]] or whole
+    latest = {one.era: one.rows for one in own}.values()  # a restored cluster may not know a later era
+
+    def is_latest(rows):
+        return any(rows[: len(one)] == one for one in latest)
+
+    await _stackd(run, "volume", "restore", VOLUME, "--to", _name(node_of(run)), "--detach", permits=is_latest)
+
+
+data_operation("restore")(partial(restore, node_of=_home))
+data_operation("restore-elsewhere", lambda run: not run.running("web"))(partial(restore, node_of=_other))
+
+
+@data_operation("release", lambda run: not run.running("web"))
+async def release(run):
+    await _stackd(run, "volume", "release", VOLUME, permits=lambda rows: not rows)
+
+
+@data_operation("choose")
+async def choose_newest_copy(run):
+    """Run the command that `stackd status` offers for the copy with the latest row."""
+    hints = " ".join(one.next for one in (await run.world.call(STATUS, Empty())).problems)
+    if not (offered := [int(one) - 1 for one in re.findall(rf"`stackd volume release {VOLUME} --to host-(\d)`", hints)]):
+        raise NotApplicable("no copy is offered")
+    node = max(offered, key=lambda one: run.world.rows_on(one)[-1:])
+    await _stackd(run, "volume", "release", VOLUME, "--to", _name(node), permits=run.world.rows_on(node).__eq__)
+
+
+async def _reboot_with(run, volumes):
+    node = _home(run)
+    await run.world.set_powered(node, False)
+    run.world.disk(node).clear()
+    run.world.disk(node).update(copy.deepcopy(volumes))
+    await run.world.set_powered(node, True)
+
+
+@data_operation("lose-disk", lambda run: _home(run) not in run.lost)
+async def lose_disk(run):
+    await _reboot_with(run, {})
+
+
+@data_operation("reset-disk", lambda run: _home(run) not in run.lost and run.world.saved_log)
+async def reset_disk(run):
+    """Put the disk back to its state before the first backup."""
+    await _reboot_with(run, run.world.saved_disks[_home(run)])
+
+
+@data_operation("cut-target", lambda run: run.world.target.is_reachable)
+async def cut_target(run):
+    run.world.target.is_reachable = False
+
+
+@data_operation("save-cluster", lambda run: run.world.saved_log or not run.world.target.era)
+async def save_cluster(run):
+    run.world.save_state()
+
+
+@data_operation("restore-cluster", lambda run: run.world.saved_log)
+async def restore_cluster(run):
+    await run.world.restore_state()
+    run.drained.clear()
+    run.expect_effects_within(40)
+
+
+async def rebuild(run, keeps_disks):
+    """Lose the cluster without a backup of its state, and deploy the repository on a new one."""
+    await run.world.rebuild(keeps_disks=keeps_disks)
+    await run.world.cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    run.drained.clear()
+    run.lost.clear()
+    for node in NODES:
+        await run.world.set_powered(node, True)
+    await run.wait(2)
+    await add_target(run)
+    await install(run)
+
+
+data_operation("rebuild", lambda run: run.world.target.is_reachable)(partial(rebuild, keeps_disks=False))
+data_operation("rebuild-on-disks", lambda run: run.world.target.is_reachable)(partial(rebuild, keeps_disks=True))

@@ -1,0 +1,95 @@
+"""Volume directories and restic in memory, under the agent's real code for backups, restores and moves."""
+
+import asyncio
+from contextlib import nullcontext
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import NamedTuple
+
+from stackd.agent.agent import Agent
+from stackd.backup.restic import SnapshotResult
+from stackd.backup.restic_errors import failure
+from stackd.backup.snapshots import Snapshot
+from stackd.simulation.host import FakeVolume
+from stackd.simulation.loop import VirtualClock
+
+COPY_SECONDS = 1.5
+"""The time to read or write a volume, so that a move is still under way when the next operation starts."""
+
+
+class Stored(NamedTuple):
+    """A snapshot with what it really holds. `era` counts the restores and rebuilds of the cluster before it was made."""
+
+    snapshot: Snapshot
+    rows: tuple[int, ...]
+    era: int
+
+
+class MemoryTarget:
+    """A backup target with the interface of `Restic`. `forgotten` has each deleted snapshot, with the newest at that time."""
+
+    def __init__(self):
+        self.stored, self.forgotten = {}, []
+        self.era = 0
+        self.is_reachable = True
+        self._clock = VirtualClock()
+
+    def replacements(self):
+        """Return the names to patch, so that agents use this target and the simulated disks."""
+        return {
+            "stackd.simulation.node.Agent": partial(Agent, cache=Path("unused")),
+            "stackd.simulation.executor.FakeVolumes.volume_folder": _volume_folder,
+            "stackd.agent.node_describer.is_installed": lambda: True,
+            "stackd.agent.volumes.requests.Restic": lambda *_: nullcontext(self),
+            "stackd.agent.volumes.requests.time": SimpleNamespace(time_ns=self._clock.now),
+            "stackd.agent.volumes.backups._restore_into": MemoryTarget._restore_into,
+            "stackd.agent.volumes.backups._exchange": _exchange,
+        }
+
+    async def open(self, seconds=0.1):
+        await asyncio.sleep(seconds)
+        if not self.is_reachable:
+            raise failure("no route to host")
+
+    async def back_up(self, folder, label, tags, parent="", **_):
+        at, rows = self._clock.now(), folder.volume.rows
+        await self.open(COPY_SECONDS)
+        name = f"{len(self.stored) + len(self.forgotten):08x}"
+        self.stored[name] = Stored(Snapshot(id=name, at=at, tree=str(hash(rows)), tags=tags, label=label), rows, self.era)
+        changed = parent not in self.stored or self.stored[parent].rows != rows
+        return SnapshotResult(snapshot=name, size_bytes=len(rows), added_bytes=0, changed=changed)
+
+    async def snapshots(self, label):
+        await self.open()
+        return tuple(one.snapshot for one in self.stored.values() if label in ("", one.snapshot.label))
+
+    async def forget(self, *names):
+        newest = next(reversed(self.stored.values()))
+        self.forgotten += [(self.stored.pop(name), newest) for name in names]
+
+    async def _restore_into(self, name, folder):
+        await self.open(COPY_SECONDS)
+        if name not in self.stored:
+            raise failure("no matching ID found")
+        folder.volume.rows = self.stored[name].rows
+
+
+class _Folder(NamedTuple):
+    volume: FakeVolume
+
+    def iterdir(self):
+        return iter(self.volume.rows)
+
+    def with_name(self, _staging):
+        return SimpleNamespace(mkdir=lambda **_: None, exists=lambda: True)
+
+
+async def _volume_folder(backend, name, *, make=False):
+    volume = backend.volumes.setdefault(name, FakeVolume()) if make else backend.volumes.get(name)
+    return volume and _Folder(volume)
+
+
+def _exchange(present, fresh, on_moved):
+    present.volume.rows, fresh.volume.rows = fresh.volume.rows, present.volume.rows
+    on_moved()

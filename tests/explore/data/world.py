@@ -1,0 +1,107 @@
+"""The simulated world with rows on its disks, a backup target, and a manager that can be lost."""
+
+import asyncio
+from contextlib import ExitStack, asynccontextmanager
+from dataclasses import replace
+from itertools import count
+from unittest import mock
+
+from stackd.base.ids import new_id
+from stackd.daemon.recovery import restore_entry
+from stackd.engine.state.store import Store
+from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
+from stackd.manager.volumes.backups import VolumeBackups
+from stackd.manager.volumes.surveys import TargetSurveyor
+from stackd.raft.ensemble import Ensemble
+from stackd.simulation.cluster import PACE
+from stackd.simulation.host import MemoryTaskStates
+from tests.explore.data.storage import MemoryTarget
+from tests.explore.simulated import SimulatedWorld
+
+VOLUME = "app_data"
+
+
+class DataWorld(SimulatedWorld):
+    """A running `web` adds a row to its volume each second. Row numbers are unique, so the first identifies a body of data.
+
+    `written` are the rows that it last had. `permitted` has a test for each other content that a user has asked for since.
+    """
+
+    def __init__(self, shape, seed, **_):
+        super().__init__(shape, seed)  # the simulator's invariants assume one log, and disks that lose nothing
+        self.cluster.require_no_violations = lambda: None
+        self.target = MemoryTarget()
+        self.written, self.permitted = (), []
+        self.saved_log, self.saved_disks = None, []
+        self._log = {}
+
+    @asynccontextmanager
+    async def running(self):
+        with ExitStack() as patches:
+            for name, value in self.target.replacements().items():
+                patches.enter_context(mock.patch(name, value))
+            async with super().running():
+                self._tasks.append(self._group.create_task(self._write_rows()))
+                yield self
+
+    def _wire_manager(self, writer, clock):
+        apply = writer.store.apply
+
+        def keep_entry(index, data):
+            self._log[index] = data
+            return apply(index, data)
+
+        writer.store.apply = keep_entry
+        backups = VolumeBackups(lambda: writer.view, writer.execute, self.cluster.key, self._manager.session)
+        own = VolumeBackupScheduler(writer, backups, clock).controller, TargetSurveyor(writer, backups).controller
+        return (*super()._wire_manager(writer, clock), *own)
+
+    def disk(self, node):
+        return self._hosts[node].volumes
+
+    def rows_on(self, node):
+        return self.disk(node)[VOLUME].rows if VOLUME in self.disk(node) else ()
+
+    async def _write_rows(self):
+        for number in count(1):
+            await asyncio.sleep(1)
+            for host in self._hosts:
+                if any(one.running and not one.paused and one.healthy_at <= self.now() for one in host.containers.values()):
+                    self.written = host.volumes[VOLUME].rows = (*host.volumes[VOLUME].rows, number)
+
+    def save_state(self):
+        self.saved_log = [data for data in self._log.values() if data]
+
+    async def restore_state(self):
+        store = Store()
+        for index, data in enumerate(self.saved_log, 1):
+            store.apply(index, data)
+        entropy = self.cluster.make_rng(f"restore {self.target.era}")
+        await self._replace_manager([*self.saved_log, restore_entry(store.view, self._manager.clock.now(), entropy)])
+
+    async def rebuild(self, *, keeps_disks):
+        """Replace the manager with an empty one, and give every host a new node identity."""
+        ids = self.cluster.make_rng(f"rebuild {self.target.era}")
+        for number, node in enumerate(self.cluster.nodes):
+            await self.set_powered(number, False)
+            node.id, node.host.states, node.host.containers = new_id(ids), MemoryTaskStates(), {}
+            node.host.volumes = node.host.volumes if keeps_disks else {}
+        self.saved_log, self.saved_disks = None, []
+        await self._replace_manager([])
+
+    async def _replace_manager(self, entries):
+        killed, manager = self._killed, self._manager
+        await self.cluster.kill_manager()
+        self.target.era += 1
+        self._log = {}
+        pace = replace(PACE, snapshot_entries=10**6)
+        self.cluster.log = manager._ensemble = Ensemble([manager.name], self.cluster.make_rng("log"), pace)
+        member = manager._ensemble.member(manager.name)
+        await member.start()
+        term = await anext(change.term async for change in member.leadership() if change.is_leader)
+        for data in entries:
+            await member.propose(data, term)
+        member.crash()
+        await self.cluster.start_manager()
+        killed.set_result(None)
+        await manager.writer.wait_ready()
