@@ -28,7 +28,11 @@ _VERSION = 2
 _MAX_BYTES = 256 * 1024
 """Maximum size of a key file, far above the size after a thousand key rotations."""
 
-_RESTORE_HINT = "restore the key file from a backup"
+REPLACE_NODE_HINT = (
+    "move the data directory away, but keep it for its volumes; then join this host again, or run `stackd cluster restore` if "
+    "it was the only manager (see the manual's page on recovery)"
+)
+"""Hint for a lost or damaged file of the node's identity. No backup contains such a file by itself."""
 
 
 class WrappedKey(Record):
@@ -65,7 +69,7 @@ def read(path: Path) -> KeyFileContents | bytes:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError as exc:
         message = f"key file {path} is missing; the data directory cannot be decrypted without it"
-        raise StackdError("security.key.missing", message, hint=_RESTORE_HINT) from exc
+        raise StackdError("security.key.missing", message, hint=REPLACE_NODE_HINT) from exc
     except OSError as exc:
         raise StackdError("security.key.unreadable", f"cannot read key file {path}: {exc.strerror}") from exc
     with os.fdopen(descriptor, "rb") as file:
@@ -78,7 +82,7 @@ def parse(name: str, content: bytes) -> KeyFileContents | bytes:
 
     Raises StackdError with security.key.damaged or .newer_version.
     """
-    damaged = StackdError("security.key.damaged", f"{name} is not a valid stackd key file", hint=_RESTORE_HINT)
+    damaged = StackdError("security.key.damaged", f"{name} is not a valid stackd key file", hint=REPLACE_NODE_HINT)
     try:
         tag, version, third, fourth = content.decode().strip().split(":")
         if tag == _TAG and version.isdigit() and int(version) > _VERSION:

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from stackd.base.errors import StackdError
 from stackd.security import keyfile
-from stackd.security.keyfile import KeyFileContents, WrappedKey
+from stackd.security.keyfile import REPLACE_NODE_HINT, KeyFileContents, WrappedKey
 from stackd.security.keys import KEY_BYTES, AesGcmSealer, Purpose, RootKey
 
 _UNLOCK_PREFIX = "stackd-unlock-1-"
@@ -193,7 +193,7 @@ def _unwrap(path: Path, wrapper: AesGcmSealer, wrapped: WrappedKey, role: bytes)
         return wrapper.open(wrapped.sealed, role + b":" + wrapped.key_id.encode())
     except StackdError as exc:
         message = f"cannot decrypt key {wrapped.key_id} in {path}"
-        raise StackdError("security.key.damaged", message, hint="restore the key file from a backup") from exc
+        raise StackdError("security.key.damaged", message, hint=REPLACE_NODE_HINT) from exc
 
 
 def _resolve_kek(path: Path, contents: KeyFileContents, unlock_key: str) -> RootKey:

@@ -9,12 +9,15 @@ certificate, so a crash always leaves a working pair.
 
 from __future__ import annotations
 
+import ssl
 from pathlib import Path
 
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.base.errors import StackdError
 from stackd.base.time import Instant
 from stackd.security.identity import CertificateInfo, NodeKey, read_certificate, verify_certificate
+from stackd.security.keyfile import REPLACE_NODE_HINT
+from stackd.security.tls import client_context
 from stackd.util.files import write_atomic
 
 DIRECTORY = "tls"
@@ -56,21 +59,31 @@ class Credentials:
     @classmethod
     def load(cls, data_dir: Path) -> Credentials:
         """Load the stored credentials. An expired certificate isn't an error, because it can still be renewed. Raises
-        StackdError with daemon.credentials.damaged or security.certificate.bad.
+        StackdError with daemon.credentials.damaged.
         """
         directory = data_dir / DIRECTORY
         try:
             pair = (directory / _NODE).read_bytes()
             roots = (directory / _ROOTS).read_bytes()
         except OSError as exc:
-            raise _damaged(directory, exc.strerror or str(exc)) from exc
+            raise _damaged(Path(exc.filename or directory), exc.strerror or str(exc)) from exc
+        try:
+            client_context(roots)
+        except (ssl.SSLError, ValueError) as exc:
+            hint = f"copy {DIRECTORY}/{_ROOTS} from another node of the cluster, or {REPLACE_NODE_HINT}"
+            raise _damaged(directory / _ROOTS, "it contains no valid certificate", hint) from exc
         start = pair.find(_KEY_BEGINS)
         if start < 0:
-            raise _damaged(directory, f"{_NODE} contains no private key")
+            raise _damaged(directory / _NODE, "it contains no private key")
         certificate, key = pair[:start], pair[start:]
-        if not NodeKey.load(key).matches_certificate(certificate):
-            raise _damaged(directory, "the key does not match the certificate")
-        return cls(directory, TlsMaterial(certificate, key, roots))
+        try:
+            loaded = cls(directory, TlsMaterial(certificate, key, roots))
+            is_pair = NodeKey.load(key).matches_certificate(certificate)
+        except StackdError as error:
+            raise _damaged(directory / _NODE, error.message) from error
+        if not is_pair:
+            raise _damaged(directory / _NODE, "the key does not match the certificate")
+        return loaded
 
     def material(self) -> TlsMaterial:
         return self._material
@@ -123,12 +136,8 @@ def write_private(path: Path, content: bytes) -> None:
     write_atomic(path, content, mode=0o600, durable=True)
 
 
-def _damaged(directory: Path, why: str) -> StackdError:
-    return StackdError(
-        "daemon.credentials.damaged",
-        f"cannot use the node certificate in {directory}: {why}",
-        hint="restore the directory from a backup, or remove the node from the cluster and join it again",
-    )
+def _damaged(path: Path, why: str, hint: str = REPLACE_NODE_HINT) -> StackdError:
+    return StackdError("daemon.credentials.damaged", f"cannot use {path}: {why}", hint=hint)
 
 
 def _not_written(directory: Path, error: OSError) -> StackdError:

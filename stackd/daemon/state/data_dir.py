@@ -26,6 +26,7 @@ from stackd.daemon.state.identity import Identity, forget_identity, load_identit
 from stackd.raft.directory import RaftDirectory, is_created, open_directory
 from stackd.raft.frame import RaftIdentity as LogIdentity
 from stackd.security.identity import NodeKey
+from stackd.security.keyfile import REPLACE_NODE_HINT
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import RootKey
 
@@ -59,7 +60,7 @@ class DataDir:
             raise StackdError(
                 "daemon.identity.missing",
                 f"{path} contains a Raft log, but its node.json is missing",
-                hint="restore node.json from a backup",
+                hint=REPLACE_NODE_HINT,
             )
         self.credentials = Credentials.load(path) if self._identity is not None and Credentials.exist(path) else None
 

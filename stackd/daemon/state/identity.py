@@ -8,6 +8,7 @@ import msgspec
 
 from stackd.base.errors import StackdError
 from stackd.base.ids import Entropy, NodeId, new_id
+from stackd.security.keyfile import REPLACE_NODE_HINT
 from stackd.util.files import write_atomic
 
 _NAME = "node.json"
@@ -50,7 +51,7 @@ def load_identity(data_dir: Path) -> Identity | None:
         raise StackdError(
             "daemon.identity.damaged",
             f"cannot read the node's identity from {path}: {exc}",
-            hint="restore node.json from a backup",
+            hint=REPLACE_NODE_HINT,
         ) from exc
 
 

@@ -111,3 +111,13 @@ def test_failed_write_of_ca_roots_raises_and_keeps_the_old_roots(tmp_path: Path,
     before = credentials.material()
     assert refused(lambda: credentials.trust(b"other")) == "daemon.credentials.not_written"
     assert credentials.material() == before
+
+
+@pytest.mark.parametrize("name", ["roots.pem", "node.pem"])
+@pytest.mark.parametrize("garbage", [b"!" * 20, b"\xff" * 20])
+def test_damaged_credentials_file_is_named(tmp_path, credentials, name, garbage):
+    file = tmp_path / "tls" / name
+    whole = file.read_bytes()
+    file.write_bytes(whole[:30] + garbage + whole[50:])
+    with pytest.raises(StackdError, match=f"cannot use {file}"):
+        Credentials.load(tmp_path)
