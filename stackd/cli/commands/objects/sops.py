@@ -14,6 +14,8 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import list_document
 
+_SECOND_KEY = "Add an age key that you keep elsewhere: `stackd secret encrypt {} --for KEY`."
+
 
 @click.command(
     epilog=example(
@@ -49,6 +51,8 @@ def keygen(invocation: Invocation, show: bool, new: bool, path: str | None) -> N
         click.echo(list_document("FileKeyList", found.items))
     elif found.items:
         click.echo(found.items[0].recipient)
+        if not show and path is None:
+            click.echo(f"The private key exists only in this cluster and its backups. {_SECOND_KEY.format('FILE')}", err=True)
     else:
         raise Refused(
             "secret.file.no_key",
@@ -93,6 +97,8 @@ def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str
         replace_file(target, data)
     print_env_warnings(content, target)
     click.echo(f"{target}: encrypted for {', '.join(recipients)}", err=True)
+    if len(recipients) == 1:
+        click.echo(f"If this one key is lost, nobody can read the file. {_SECOND_KEY.format(target)}", err=True)
 
 
 @click.command(epilog=example("EDITOR='code --wait' stackd secret edit db.yaml", "stackd secret edit db.yaml"))
