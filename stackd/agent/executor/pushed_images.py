@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from stackd.base.errors import StackdError
+from stackd.base.errors import StackdError, Unavailable
 from stackd.content.fetcher import ContentFetcher
 from stackd.engine.state.values import PushedImage
 from stackd.images.reference import normalize_image_name
@@ -51,6 +51,13 @@ class PushedImages:
         """
         assert self._carrier is not None
         async with self._lock:
-            yield await self._carrier.ensure_local(image.content)
+            try:
+                path = await self._carrier.ensure_local(image.content)
+            except Unavailable as error:
+                if error.code != "content.nowhere":
+                    raise
+                again = f"if the cluster was restored, push it again: `stackd image push {image.name}`"
+                raise Unavailable(error.code, f"no reachable manager has the pushed image {image.name}; {again}") from error
+            yield path
             if not self._is_manager():
                 await asyncio.to_thread(self._carrier.store.remove, image.content)

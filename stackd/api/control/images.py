@@ -11,11 +11,14 @@ from stackd.engine.state.values import UserRole
 
 
 class PushedImageView(View, frozen=True, kw_only=True):
-    """An image pushed to the cluster and available to every node. `size_bytes` is the size of its archive."""
+    """An image pushed to the cluster and available to every node. `size_bytes` is the size of its archive. `is_lost` means that
+    the cluster was restored since, and no longer has the archive.
+    """
 
     name: str
     size_bytes: int
     pushed_at: str | None
+    is_lost: bool = False
 
 
 class PushedImages(Message, frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume
+from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import tracks_identity, unclaimed_copies
 from stackd.spec.stack import BackupSettings
@@ -34,6 +35,11 @@ def record_decision(draft: Draft, volume: str) -> None:
     """Record that a user has said which data a volume should have, so that it no longer waits for data from elsewhere."""
     if volume not in (decided := data_history(draft).decided):
         update_data_history(draft, decided=(*decided, volume)[-DECIDED_MAX:])
+
+
+def is_image_lost(view: View, image: PushedImage) -> bool:
+    """Return True if an image was pushed before the cluster was restored. A cluster backup contains no images."""
+    return image.pushed_at < data_history(view).restored_at
 
 
 def survey_of(view: View, target: str) -> TargetSurvey | None:

@@ -24,10 +24,11 @@ def summarize_status(
 ) -> StatusSummary:
     """Combine the states of stacks and sources. `held_back` names the stacks whose removal waits for an approval."""
     is_as_committed = not held_back and all(one.state != "rolled_back" for one in sources)
+    is_observed = all(one.kind != "restore" for one in problems)  # until then, task states are those of the backup
     return StatusSummary(
         sync=_sync(sources, stacks),
         health=worst_health([*(stack.health for stack in stacks), *(DEGRADED for one in problems if _affects_health(one))]),
-        converged=is_as_committed and all(stack.converged for stack in stacks),
+        converged=is_observed and is_as_committed and all(stack.converged for stack in stacks),
     )
 
 

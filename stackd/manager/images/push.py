@@ -15,6 +15,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
 from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import SetImages
+from stackd.engine.state.data_history import is_image_lost
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
@@ -39,7 +40,7 @@ class ImagePushHandlers:
     @handles(api.PUSHED_IMAGES)
     async def pushed(self, request: Empty, caller: Caller) -> api.PushedImages:
         cluster = self._view.cluster
-        return _images_view(cluster.images if cluster is not None else ())
+        return _images_view(self._writer.view, cluster.images if cluster is not None else ())
 
     @handles(api.PUSH_IMAGES)
     async def push(self, request: api.PushImagesRequest, caller: Caller) -> api.PushedImages:
@@ -57,7 +58,7 @@ class ImagePushHandlers:
         )
         command = SetImages(images=images, principal=caller.principal, role=caller.role, archive_names=own_names)
         accepted(await self._writer.submit(command))
-        return _images_view(images)
+        return _images_view(self._writer.view, images)
 
     @handles(api.UNPUSH_IMAGE)
     async def unpush(self, request: api.UnpushImageRequest, caller: Caller) -> Empty:
@@ -82,11 +83,13 @@ def _names_in(path: Path, name: str) -> tuple[dict[str, tuple[str, ...]], tuple[
     return found, own_names
 
 
-def _images_view(images: tuple[PushedImage, ...]) -> api.PushedImages:
+def _images_view(view: View, images: tuple[PushedImage, ...]) -> api.PushedImages:
     by_name: Callable[[PushedImage], str] = lambda image: image.name  # noqa: E731
     return api.PushedImages(
         items=tuple(
-            api.PushedImageView(name=one.name, size_bytes=one.size_bytes, pushed_at=rfc3339(one.pushed_at))
+            api.PushedImageView(
+                name=one.name, size_bytes=one.size_bytes, pushed_at=rfc3339(one.pushed_at), is_lost=is_image_lost(view, one)
+            )
             for one in sorted(images, key=by_name)
         )
     )

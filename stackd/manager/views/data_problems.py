@@ -9,6 +9,7 @@ from stackd.base.formatting import format_short_duration
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.data_history import (
     data_history,
+    is_image_lost,
 )
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.status import Volume
@@ -23,9 +24,6 @@ from stackd.engine.state.volume_copies import (
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import ACT, KNOW
 from stackd.manager.volumes.views import volume_view
-
-RESTORE = "restore"
-"""Kind of the problem that lasts until all nodes have reported to a restored cluster."""
 
 
 def data_problems(view: View, now: Instant) -> Iterator[ProblemView]:
@@ -117,7 +115,7 @@ def _unreported_nodes(view: View) -> Iterator[ProblemView]:
         steps.append("replace lost entry nodes: `stackd node update --entry on NODE`")
     yield ProblemView(
         level=ACT,
-        kind=RESTORE,
+        kind="restore",
         subject="cluster",
         since=rfc3339(history.restored_at),
         what="the restore of the cluster isn't finished",
@@ -130,7 +128,7 @@ def _unreported_nodes(view: View) -> Iterator[ProblemView]:
 def _lost_images(view: View) -> Iterator[ProblemView]:
     restored_at = data_history(view).restored_at
     for image in view.cluster.images if view.cluster is not None else ():
-        if image.pushed_at < restored_at:
+        if is_image_lost(view, image):
             yield ProblemView(
                 level=KNOW,
                 kind="image",

@@ -19,15 +19,23 @@ from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.failure_evidence import find_witness
+from stackd.engine.schedule.data_gate import (
+    VOLUME_UNCHECKED,
+    VOLUME_UNDECIDED,
+)
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.model import Service, Task
+from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.ownership import source_of
+from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState, WaitReason
 from stackd.engine.state.view import View
+from stackd.engine.state.volume_copies import (
+    node_argument,
+)
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
@@ -54,7 +62,7 @@ PERSISTENT_FAILURES = 3
 RECENT_UPDATE_NS = 10 * MINUTE
 """A failure that begins within this time after an update may be caused by it, so a rollback is suggested."""
 
-_CAUSES_FIRST = {"node": 0, "disk": 0, "waiting": 1, "unavailable": 1}
+_CAUSES_FIRST = {"restore": -1, "volume": 0, "duplicate-node": 0, "node": 0, "disk": 0, "waiting": 1, "unavailable": 1}
 """Rank of the kinds of problems that tend to cause others, and are therefore listed above them."""
 
 
@@ -299,6 +307,8 @@ def _updated_at(view: View, service: Service) -> Instant:
 
 def _next_for_no_node(view: View, service: Service, task: Task) -> str:
     code = view.status_of(task.id).reason
+    if code in (VOLUME_UNDECIDED, VOLUME_UNCHECKED):
+        return ""  # no other node would help, and the reason has the commands
     all_nodes = f"run `stackd why {service.name}` to compare the nodes"
     if change := change_for(view, service, task):
         instead = _INSTEAD.get(code, "add a node")
@@ -369,9 +379,17 @@ def node_problems(view: View) -> Iterator[ProblemView]:
             since=rfc3339(status.at),
             what=f"node {name}{'' if is_ready else f' is {node_state_word(status)}'}",
             why=status.message,
-            next=advice_on_node(name, status.message) or (if_down if is_down else _NEXT_FOR_NODE).format(name),
-            effect="its tasks are rescheduled to other nodes where possible" if is_down else "",
+            next=advice_on_node(name, status.message)
+            or (if_down if is_down else _NEXT_FOR_NODE).format(node_argument(view, status.id)),
+            effect=_effect_of_down_node(view, status) if is_down else "",
         )
+
+
+def _effect_of_down_node(view: View, status: NodeStatus) -> str:
+    node, effect = view.nodes.get(status.id), "its tasks are rescheduled to other nodes where possible"
+    if node is None or ENTRY_LABEL not in dict(node.labels):
+        return effect
+    return f"{effect}; it is an entry node, so requests to its address {status.address} may fail until DNS points elsewhere"
 
 
 def source_problems(source: SourceView, since: str | None = None) -> Iterator[ProblemView]:

@@ -102,7 +102,7 @@ def restore(
         f"Restored the cluster state of {rfc3339(restored.as_of)} "
         f"with node {restored.identity.node_id} as its manager: {contents}."
     )
-    click.echo(f"Start it with `stackd daemon --data-dir {directory}`; then remove the nodes that are gone (`stackd node ls`).")
+    click.echo(f"Start it with `stackd daemon --data-dir {directory}`; `stackd status` then lists what is left to do.")
 
 
 @click.command("force-new", epilog=example("stackd cluster force-new", "stackd cluster force-new --data-dir /srv/stackd --yes"))

@@ -236,7 +236,8 @@ def _print_progress_and_images(invocation: Invocation, progress: Iterator[ImageP
 
 
 def _pushed_table(images: Sequence[PushedImageView], now: Instant) -> str:
-    rows = [(one.name, format_binary_size(one.size_bytes), ago(one.pushed_at, now)) for one in images]
+    lost = " (lost in a cluster restore: push it again)"
+    rows = [(one.name, format_binary_size(one.size_bytes), ago(one.pushed_at, now) + lost * one.is_lost) for one in images]
     return table(("NAME", "SIZE", "PUSHED"), rows)
 
 
