@@ -51,10 +51,11 @@ def test_restic_backs_up_and_restores_a_volume_over_sftp(tmp_path: Path) -> None
 
 
 @contextmanager
-def s3_server(place: Path) -> Iterator[tuple[subprocess.Popen[str], str]]:
+def s3_server(place: Path, enter=()) -> Iterator[tuple[subprocess.Popen[str], str]]:
     """Run an S3 server with an empty bucket, and yield the process and the repository location."""
     (place / "bucket").mkdir(parents=True)
     command = [
+        *enter,
         "rclone",
         "serve",
         "s3",
