@@ -14,7 +14,7 @@ from typing import NamedTuple
 from stackd.simulation.loop import VirtualLoop
 from tests.explore.checks import CHECKS
 from tests.explore.checks.data import Data
-from tests.explore.data.operations import DATA_OPERATIONS
+from tests.explore.data.operations import DATA_OPERATIONS, NEIGHBOURS
 from tests.explore.data.world import DataWorld
 from tests.explore.operations import OPERATIONS, NotApplicable
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
@@ -125,7 +125,8 @@ class _Walk:
                 self._branch(*((self._enumerate, Step(name)) if name else (self._wander, number)))
 
     def _possible(self):
-        names = (name for name in self._search.operations if name in DATA_OPERATIONS or not self._run.shape.has_rows)
+        allowed = DATA_OPERATIONS | NEIGHBOURS if self._run.shape.has_rows else OPERATIONS
+        names = (name for name in self._search.operations if name in allowed)
         return [name for name in names if OPERATIONS[name].is_possible(self._run)]
 
     def _branch(self, extend, argument):

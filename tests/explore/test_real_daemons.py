@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from tests.explore.data.operations import DATA_OPERATIONS
 from tests.explore.operations import OPERATIONS, NotApplicable
 from tests.explore.real import real_world
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
@@ -50,7 +51,7 @@ def simulate(shape, steps, seed):
 
 def sample(shape, rng):
     """Return random steps and their simulated results. Steps are drawn again if their results depend on the exact timing."""
-    names = sorted(OPERATIONS.keys() - ({"wrong"} if shape.has_canary else set()))
+    names = sorted(OPERATIONS.keys() - DATA_OPERATIONS - ({"wrong"} if shape.has_canary else set()))
     while True:
         steps = [Step(rng.choice(names), rng.choice((0, MID_FLIGHT_SECONDS)) if place else 0) for place in range(3)]
         try:

@@ -9,6 +9,9 @@ SCENARIOS = {
     "pipeline wrong": "a failed smoke test reverts the release",
     "pipeline good 9+rollback": "a user's rollback is not reported as an automatic revert",
     "pipeline crash +bad-service": "a sync reports its own commit, and not the revert of the next",
+    "moved-data restore-cluster choose back-up": "a restored cluster doesn't revive the copy from before a move",
+    "data rebuild release back-up": "a rebuilt cluster neither starts empty unasked, nor expires the lost cluster's backup",
+    "data lose-disk restore back-up reset-disk": "a database starts on no empty or reset disk",
 }
 
 

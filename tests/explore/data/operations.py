@@ -18,8 +18,11 @@ from tests.explore.world import NODES
 BACKUP_SECONDS = 85
 """The time within which a scheduled backup has been made."""
 
-DATA_OPERATIONS = {"good", "crash", "rollback", "drain", "activate", "lose-node", "return-node", "kill-task", "new-leader"}
-"""The operations that are tried on shapes with rows: these, and those of this module."""
+DATA_OPERATIONS = set()
+"""The names of this module's operations."""
+
+NEIGHBOURS = {"good", "crash", "rollback", "drain", "activate", "lose-node", "return-node", "kill-task", "new-leader"}
+"""The other operations that are tried on shapes with rows."""
 
 
 def data_operation(name, when=lambda run: True):
