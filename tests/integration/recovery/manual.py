@@ -42,7 +42,7 @@ def read_pages():
     for part in (part for page in PAGES for part in _PART.finditer(page.read_text())):
         heading = part["heading"] or heading
         if part["language"] == "yaml":
-            files[heading] = YAML(typ="safe").load(part["text"])
+            files[heading] = YAML(typ="safe", pure=True).load(part["text"])
         elif part["cell"] or part["language"] == "":
             commands.setdefault(heading, []).extend(map(str.strip, (part["cell"] or part["text"]).splitlines()))
     return commands, files
