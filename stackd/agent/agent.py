@@ -161,6 +161,7 @@ class Agent:
             data_path_address=data_path_address,
             has_backup_cache=cache is not None,
             monitor=monitor,
+            boot=clock.boot,
         )
         self._welcomed = False
         self._tasks: TaskSet | None = None
@@ -333,7 +334,6 @@ class Agent:
             remark=self._describer.warning,
             at=self._clock.now(),
             volumes=volumes,
-            boot=self._clock.boot,
         )
         await stream.send(hello)
         try:

@@ -47,8 +47,9 @@ class NodeDescriber:
         has_backup_cache: bool,
         data_path_address: Callable[[], str] = str,
         monitor: HostMonitor | None = None,
+        boot: str = "",
     ) -> None:
-        self.description = NodeDescription(hostname=node_id)
+        self.description = NodeDescription(hostname=node_id, boot=boot)
         self.warning = ""
         """The current warnings of the executor, the routing mesh and the ingress proxy, joined by semicolons."""
         self.is_stale = True
@@ -99,7 +100,11 @@ class NodeDescriber:
         if self._executor.images.collector is not None:
             features.append(COLLECTS_IMAGES_FEATURE)
         description = msgspec.structs.replace(
-            description, features=tuple(features), disks=self._disks, data_path_address=self._data_path_address()
+            description,
+            features=tuple(features),
+            disks=self._disks,
+            boot=self.description.boot,
+            data_path_address=self._data_path_address(),
         )
         description = self._ingress.add_features(self._mesh.add_features(description))
         if self._monitor is not None:

@@ -93,7 +93,7 @@ class Hello(Record, tag="hello"):
 
     `certificate` is the node's current certificate, if any. `trouble` is an error that stops the node from working, `remark` is
     a warning that doesn't, and `at` is the time on the node's clock. `volumes` are those on its disk, or None if it says
-    nothing about them. `Heartbeat` has the same fields. `boot` is the kernel's boot ID.
+    nothing about them. `Heartbeat` has the same fields.
     """
 
     node_id: NodeId
@@ -104,7 +104,6 @@ class Hello(Record, tag="hello"):
     remark: str = ""
     at: Instant = Instant(0)
     volumes: tuple[FoundCopy, ...] | None = None
-    boot: str = ""
 
 
 class TaskReports(Record, tag="reports"):

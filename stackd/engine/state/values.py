@@ -118,6 +118,8 @@ class NodeDescription(Record):
     firewall: Annotated[str, since(6)] = ""
     firewall_chain: Annotated[str, since(6)] = ""
     data_path_address: Annotated[str, since(6)] = ""
+    boot: Annotated[str, since(7)] = ""
+    """The kernel's boot ID, which tells apart two machines that have copies of one disk."""
 
 
 class NodeCondition(Record):

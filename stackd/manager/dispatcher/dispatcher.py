@@ -88,8 +88,8 @@ class Dispatcher:
         self._now = now
         self._grace_seconds = GRACE_HEARTBEATS * heartbeat / SECOND
         self._liveness = Liveness(submit, self._grace_seconds)
-        self._duplicates = DuplicateGuard(view, submit)
         self._sessions: dict[NodeId, AgentSession] = {}
+        self._duplicates = DuplicateGuard(view, submit, self._sessions)
         self._directory = NetworkDirectory(view, faults)
         self._subscriptions = NetworkSubscriptions()
         self._mesh_ports = MeshPorts(view, faults)
@@ -147,7 +147,7 @@ class Dispatcher:
             hello = await self._hello(stream)
             if peer is not None and hello.node_id != peer:
                 raise StackdError("manager.session.forged", f"node {peer} claims to be node {hello.node_id}")
-            await self._duplicates.check(hello.node_id, host_of(hello, address), self._sessions.get(hello.node_id))
+            await self._duplicates.check(hello.node_id, host_of(hello, address))
             if self._stopping:  # `stop` ran while we waited, and could not end this session
                 raise StreamClosed(self._stopping.reason)
             await self._run_session(hello, stream, address, node)
@@ -343,7 +343,7 @@ class Dispatcher:
 
     async def _register(self, hello: Hello, address: str, node: Node | None) -> None:
         """Register the node and mark it READY. Its volumes are stored first, so that no task is placed without them."""
-        has_reported = hello.volumes is not None or not hello.boot  # an older agent never will
+        has_reported = hello.volumes is not None or not hello.description.boot  # an older agent never will
         if hello.volumes or (has_reported and hello.node_id in data_history(self._view).awaited):
             await self._submit(ReportCopies(node_id=hello.node_id, found=hello.volumes or ()))
         registration = RegisterNode(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Mapping
 
 from stackd.api.agent.messages import DUPLICATE_NODE
 from stackd.base.errors import Refused, StackdError, Unavailable
@@ -18,6 +19,7 @@ from stackd.engine.admit.data_inputs import (
 from stackd.engine.state.data_identity import (
     AgentHost,
 )
+from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import Submit
 from stackd.manager.dispatcher.session import AgentSession
@@ -37,7 +39,8 @@ DUPLICATES_MAX = 16
 class DuplicateGuard:
     """Decides whether a host may open a session for a node, during one leader term."""
 
-    def __init__(self, view: View, submit: Submit) -> None:
+    def __init__(self, view: View, submit: Submit, sessions: Mapping[NodeId, AgentSession]) -> None:
+        self._sessions = sessions
         self._view = view
         self._submit = submit
         self._refused: dict[NodeId, dict[AgentHost, float]] = {
@@ -46,28 +49,37 @@ class DuplicateGuard:
         """The event loop time of each refused host's last attempt."""
         self._added = asyncio.Event()
 
-    async def check(self, node_id: NodeId, host: AgentHost, present: AgentSession | None) -> None:
-        """Raise StackdError unless `host` may take the place of the node's `present` session."""
+    async def check(self, node_id: NodeId, host: AgentHost) -> None:
+        """Raise StackdError unless `host` may take the place of the node's present session."""
         if host not in self._refused.get(node_id, ()):
-            if present is None or present.host == host:
+            if not await self._is_another_host_alive(node_id, host):
                 return
-            if not await present.responds(PROBE_SECONDS):
-                is_same_machine = host.boot == present.host.boot or host.address == present.host.address
-                if is_same_machine or present.has_ended:
-                    return
-                raise Unavailable("manager.node.silent", f"this node's session from {present.host.address} is still open")
-            log.warning(
-                "two hosts have one node identity: node=%s kept=%s refused=%s", node_id, present.host.address, host.address
-            )
+            log.warning("refusing a second host with a node's identity: node=%s address=%s", node_id, host.address)
         hosts = self._refused.setdefault(node_id, {})
         if host in hosts or len(hosts) < DUPLICATES_MAX:
             hosts[host] = _now()
         self._added.set()
         await self._store(node_id)
-        status = self._view.node_statuses.get(node_id)
+        status, present = self._view.node_statuses.get(node_id), self._sessions.get(node_id)
         # Two daemons on one kernel may see the same containers, which the refused one must then leave alone.
         code = DUPLICATE_NODE if present is not None and present.host.boot != host.boot else "api.access.denied"
         raise Refused(code, f"another host, at {status.address if status else '?'}, has this node's identity")
+
+    async def _is_another_host_alive(self, node_id: NodeId, host: AgentHost) -> bool:
+        """Return True if another host answers for the node. Raises Unavailable while one may still do so."""
+        present = self._sessions.get(node_id)
+        if present is not None and present.host != host and await present.responds(PROBE_SECONDS):
+            return True
+        status = self._view.node_statuses.get(node_id)
+        if (session := self._sessions.get(node_id)) is not None:
+            boot, address = session.host.boot, session.host.address
+        elif status is not None and status.state is not NodeState.DOWN and status.manager is None:
+            boot, address = status.description.boot, status.address  # its daemon, or the leader, may be restarting
+        else:
+            return False
+        if boot in ("", host.boot) or address == host.address:
+            return False
+        raise Unavailable("manager.node.silent", f"waiting until this node's previous host, at {address}, counts as down")
 
     async def run(self) -> None:
         """Forget the refused hosts that have stopped trying, until cancelled."""

@@ -111,7 +111,7 @@ def node_warning(message: Hello | Heartbeat, now: Now | None) -> str:
 
 
 def host_of(hello: Hello, address: str) -> AgentHost:
-    return AgentHost(boot=hello.boot, address=address, hostname=hello.description.hostname)
+    return AgentHost(boot=hello.description.boot, address=address, hostname=hello.description.hostname)
 
 
 class HeartbeatFailure(StackdError):
@@ -226,10 +226,6 @@ class AgentSession:
         self._assignments.has_stale_volumes = True
         self._due.set()
 
-    @property
-    def has_ended(self) -> bool:
-        return self._ended.is_set()
-
     async def responds(self, seconds: float) -> bool:
         """Return True if the agent answers a request within `seconds`. An agent that is too old to be asked doesn't."""
         if {LEVEL_6_SPECS, CLUSTER_NETWORKS_FEATURE}.isdisjoint(self._description.features):
@@ -297,7 +293,6 @@ class AgentSession:
         except* StackdError as errors:
             reason = _first(errors)
         finally:
-            self._ended.set()
             queries = self._network_queries, self._swarm_queries, self._usage_queries
             for table in (self.logs, self.commands, self.volume_operations, *queries):
                 table.fail_all()
