@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
-from stackd.backup.snapshots import CLUSTER_TAG_PREFIX, CONSISTENT_TAG, LINEAGE_TAG_PREFIX, Snapshot
+from stackd.backup.snapshots import CLUSTER_TAG_PREFIX, LINEAGE_TAG_PREFIX, Snapshot, restorable_snapshots
 from stackd.base.time import Instant
 
 
@@ -18,7 +19,7 @@ class UntaggedSpan(NamedTuple):
 
 
 class History(NamedTuple):
-    """The snapshots that one cluster has made of one lineage of data. The cluster state has no lineage."""
+    """The snapshots that one cluster has made of one lineage of data."""
 
     cluster: str
     lineage: str = ""
@@ -42,15 +43,13 @@ class History(NamedTuple):
         return set() if has_namesake else {one.id for one in found}
 
 
-def is_forked(history: Sequence[Snapshot], latest: str) -> bool:
-    """Return True if someone else continues a history whose latest recorded snapshot has the ID `latest`.
+def is_forked(history: Sequence[Snapshot]) -> bool:
+    """Return True if two clusters continue a history, or one has gone back in it.
 
-    A clone of a manager's disk has the same cluster ID and lineages, so only the numbers of the backups reveal it.
+    A clone of a manager's disk has the same cluster ID and lineages. Only the numbers of the backups reveal it: they repeat.
     """
-    own = next((one for one in history if one.id == latest), None)
-    if own is None or not all(own.position):
-        return False
-    return any(CONSISTENT_TAG in one.tags and one.tree != own.tree and one.position >= own.position for one in history)
+    counted = sorted((one for one in restorable_snapshots(history) if all(one.position)), key=lambda one: one.at)
+    return any(later.position <= one.position and later.tree != one.tree for one, later in pairwise(counted))
 
 
 def newest_of_each_history(snapshots: Sequence[Snapshot]) -> list[Snapshot]:

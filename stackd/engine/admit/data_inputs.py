@@ -21,7 +21,9 @@ class ReportSurvey(Record):
 
 
 class ReportFork(Record):
-    """Report that a clone of the whole cluster also backs up a copy's lineage, so that the copy needs a new one."""
+    """Report that a clone of the whole cluster also backs up a copy's lineage, so that the copy needs a new one. An empty
+    `name` stands for the cluster state.
+    """
 
     name: str
     node_id: NodeId

@@ -10,7 +10,7 @@ from stackd.engine.state.data_identity import Candidacy
 from stackd.engine.state.model import Task
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import describe_dispute, find_dispute, node_argument
+from stackd.engine.state.volume_copies import describe_dispute, find_dispute, node_argument, unclaimed_copies
 
 VOLUME_UNDECIDED = "schedule.volume_undecided"
 """Reason code of a task that waits until a user chooses its data."""
@@ -49,7 +49,9 @@ def _waits_for_target(view: View, name: str) -> PlacementFailure | None:
 def choices_for_new_volume(view: View, name: str, target: str) -> str:
     """Return the commands that let a volume start although its target has another cluster's backup."""
     restore = f"stackd volume restore {name} --from {target}{' --to NODE' if len(view.nodes) > 1 else ''}"
-    return f"restore it: `{restore}`, or start empty: `stackd volume release {name}`"
+    nodes = (node_argument(view, one.node_id) for one in unclaimed_copies(view, name) if one.candidacy is Candidacy.FOUND)
+    found = "".join(f", use the copy on {node}: `stackd volume release {name} --to {node}`" for node in nodes)
+    return f"restore it: `{restore}`{found}, or start empty: `stackd volume release {name}`"
 
 
 def unreported_nodes(view: View, name: str) -> list[NodeId]:

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.engine.state.data_identity import DataHistory, ForeignBackup, TargetSurvey
+from stackd.engine.state.data_identity import Candidacy, DataHistory, ForeignBackup, TargetSurvey
 from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
@@ -15,7 +15,7 @@ from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import tracks_identity, unclaimed_copies
+from stackd.engine.state.volume_copies import identity_of, tracks_identity, unclaimed_copies
 from stackd.spec.stack import BackupSettings
 
 DECIDED_MAX = 500
@@ -91,7 +91,16 @@ def awaited_backup(view: View, volume: ScheduledVolume) -> ForeignBackup | None:
     if foreign is None or not is_new(view, volume.name):
         return None
     replicas = len(view.nodes) if settings.mode in GLOBAL_MODES else max(1, settings.replicas)
-    return foreign if len(unclaimed_copies(view, volume.name)) < min(foreign.copies, replicas) else None
+    usable = sum(_is_up_to_date(copy, foreign) for copy in unclaimed_copies(view, volume.name))
+    return foreign if usable < min(foreign.copies, replicas) else None
+
+
+def _is_up_to_date(copy: Volume, backup: ForeignBackup) -> bool:
+    """Return True if a copy was restored, or was found on a disk with at least the data of the backup."""
+    own = identity_of(copy)
+    return copy.candidacy is Candidacy.RESTORED or any(
+        one.lineage == own.lineage and not one.follows(own) for one in backup.latest
+    )
 
 
 def awaits_survey(view: View, volume: ScheduledVolume) -> bool:

@@ -115,12 +115,13 @@ class Candidacy(enum.StrEnum):
 
 class ForeignBackup(Record):
     """The snapshots that other clusters have stored under a volume's name: the latest time, and the number of nodes that had
-    their own copy.
+    their own copy. `latest` has the identity in the newest snapshot of each copy.
     """
 
     volume: str
     at: Instant
     copies: int = 1
+    latest: tuple[DataIdentity, ...] = ()
 
 
 class TargetSurvey(Record):
@@ -141,6 +142,7 @@ class DataHistory(Record):
     - `restores`: an ID for each `cluster restore` that led to this state. The last one tags new snapshots.
     - `restored_at`, `awaited`: the time of the last restore, and the nodes that haven't reported since.
     - `decided`: the volume names about whose data a user has decided, so that other clusters' backups no longer matter.
+    - `state_lineage`: the lineage of the backups of the cluster state, once a clone has made one necessary.
     """
 
     tagged_since: Instant = Instant(0)
@@ -149,6 +151,7 @@ class DataHistory(Record):
     awaited: tuple[NodeId, ...] = ()
     decided: tuple[str, ...] = ()
     surveys: tuple[TargetSurvey, ...] = ()
+    state_lineage: str = ""
 
 
 class AgentHost(Record):

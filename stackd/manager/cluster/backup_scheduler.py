@@ -11,10 +11,13 @@ import tempfile
 from pathlib import Path
 
 from stackd.backup.restic import Restic, SnapshotResult
-from stackd.backup.snapshots import CONSISTENT_TAG, select_expired_snapshots
+from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot, select_expired_snapshots
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import Clock
+from stackd.engine.admit.data_inputs import (
+    ReportFork,
+)
 from stackd.engine.admit.inputs import ReportBackup
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
@@ -71,6 +74,7 @@ class ClusterBackupScheduler:
             with (folder / FILE).open("wb") as file:
                 async for part in self._states.read():
                     file.write(part)
+            await self._leave_forked_history(await restic.snapshots(LABEL))
             history = state_history(self._writer.view)
             result = await restic.back_up(folder, LABEL, (CONSISTENT_TAG, *history.tags))
             own = history.select(await restic.snapshots(LABEL))
@@ -80,6 +84,14 @@ class ClusterBackupScheduler:
                 except StackdError as error:  # retried after the next backup
                     log.info("failed to remove old cluster backups: error=%s", error.message)
             return result
+
+    async def _leave_forked_history(self, snapshots: tuple[Snapshot, ...]) -> None:
+        """Begin a new history if the present one has a later backup than the recorded one: a clone may have made it."""
+        view = self._writer.view
+        newest = max(state_history(view).select(snapshots), key=lambda one: one.at, default=None)
+        last = view.cluster.last_backup if view.cluster is not None else None
+        if newest is not None and (last is None or newest.id != last.snapshot):
+            await self._writer.execute(ReportFork(name="", node_id=NodeId("")))
 
     async def _record_result(self, settings: BackupSettings, result: SnapshotResult | None, error: str = "") -> None:
         backup = VolumeBackup(target=settings.to, error=error)

@@ -20,7 +20,6 @@ from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, BackupTarget, NodeState
 from stackd.engine.state.volume_copies import (
-    copy_on,
     find_dispute,
 )
 from stackd.manager.core.controller import Controller
@@ -152,10 +151,9 @@ class VolumeBackupScheduler:
     async def _expire(self, copy: Volume, target: BackupTarget, work: ExpireSnapshots) -> None:
         """Have a volume's node apply the retention policy to the snapshots of the volume's own history."""
         view, operations, repository = self._writer.view, self._backups.operations(copy.node_id), self._backups.unseal(target)
-        latest = copy_on(view, copy.name, copy.node_id).backup
         found = (await operations.result(repository, ListSnapshots(label=work.label))).snapshots
         own = history_of(view, copy).select(found)
-        if latest is not None and is_forked(own, latest.snapshot):
+        if is_forked(own):
             await self._writer.execute(ReportFork(name=copy.name, node_id=copy.node_id))
             return
         status = view.node_statuses.get(copy.node_id)

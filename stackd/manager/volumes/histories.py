@@ -14,6 +14,7 @@ from stackd.engine.state.data_history import (
     undecided_volumes,
 )
 from stackd.engine.state.data_identity import (
+    DataIdentity,
     ForeignBackup,
 )
 from stackd.engine.state.status import Volume
@@ -35,7 +36,7 @@ def cluster_ids(view: View) -> tuple[str, ...]:
 
 def state_history(view: View) -> History:
     """Return the history of the backups of the cluster state."""
-    return History(cluster_ids(view)[0])
+    return History(cluster_ids(view)[0], data_history(view).state_lineage)
 
 
 def history_of(view: View, copy: Volume) -> History:
@@ -59,10 +60,17 @@ def snapshot_tags(view: View, copy: Volume, *, is_counted: bool = True) -> tuple
     return (*history_of(view, copy).tags, f"{GENERATION_TAG_PREFIX}{identity.generation}", *number)
 
 
+def recorded_snapshot(copy: Volume, snapshots: Sequence[Snapshot]) -> Snapshot | None:
+    """Return the snapshot that the cluster has recorded as a copy's last backup, if it is among `snapshots`."""
+    return next((one for one in snapshots if copy.backup is not None and one.id == copy.backup.snapshot), None)
+
+
 def own_snapshots(view: View, copy: Volume, snapshots: Sequence[Snapshot]) -> list[Snapshot]:
     """Return the snapshots that hold earlier states of a copy's data, the latest first. `snapshots` are sorted newest first."""
     present, *earlier = (history.select(snapshots) for history in _histories(view, copy))
-    recorded = [one for one in snapshots if copy.backup is not None and one.id == copy.backup.snapshot]
+    recorded = list(filter(None, [recorded_snapshot(copy, snapshots)]))
+    if recorded and not recorded[0].cluster:  # before the upgrade, a move may have made a later one on another node
+        recorded = [one for one in snapshots if not one.cluster and one.label == copy.name and _is_ours(view, one)] + recorded
     return list(dict.fromkeys((*present, *(one for history in earlier for one in history), *recorded)))
 
 
@@ -78,6 +86,8 @@ def latest_snapshot(view: View, name: str, copy: Volume | None, snapshots: Seque
         later = [one for one in snapshots if one.at > latest.at and one.label == latest.label and one not in own]
         # The volume may have been started again after the cluster backup.
         choices = [latest, *(one for one in later if latest.cluster != present and one.cluster in earlier)][:2]
+        if latest.cluster == present and latest.position[0] == identity_of(copy).generation and latest.position[1]:
+            choices += filter(None, [recorded_snapshot(copy, own[1:])])  # a clone may have made the latest
     elif ours := [one for one in snapshots if _is_ours(view, one)]:
         choices = list({one.label: one for one in reversed(ours)}.values())
     else:
@@ -111,7 +121,13 @@ def foreign_backups(view: View, snapshots: Sequence[Snapshot]) -> tuple[ForeignB
     in_use = {(copy.name, identity_of(copy).lineage) for copy in view.volumes.values() if copy.holders}
     needed = {one.name for one in undecided_volumes(view)}
     return tuple(
-        ForeignBackup(volume=name, at=found[0].at, copies=len({one.label for one in found} - {name}) or 1)
+        _summarize(name, found)
         for name, found in sorted(by_volume.items(), key=lambda item: (item[0] not in needed, item[0]))
         if not any((name, one.lineage) in in_use for one in found)
     )[:FOREIGN_MAX]
+
+
+def _summarize(name: str, snapshots: list[Snapshot]) -> ForeignBackup:
+    newest = {one.label: one for one in reversed(snapshots)}
+    latest = (DataIdentity(lineage=one.lineage, generation=one.generation, backups=one.position[1]) for one in newest.values())
+    return ForeignBackup(volume=name, at=snapshots[0].at, copies=len(newest.keys() - {name}) or 1, latest=tuple(latest))

@@ -8,6 +8,9 @@ from msgspec.structs import replace
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel, RemoveService, RemoveStack, Wake
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.volumes import hold_volumes, reconcile_volumes
+from stackd.engine.state.draft import drafting
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeCondition, VolumeLocation
@@ -249,6 +252,20 @@ def test_removed_task_that_never_started_leaves_the_volume_to_the_redeployed_ser
     cluster.report(removed, TaskState.SHUTDOWN)
     (copy,) = cluster.view.copies_of("shop_data")
     assert [(one.service, one.slot) for one in copy.holders] == [("shop_web", 1), ("shop_web", 2)]
+
+
+def test_old_task_of_a_moved_replica_leaves_its_copy_to_another_service_of_the_same_name() -> None:
+    cluster = a_running_database(settings(1, when_lost=WhenLost.EMPTY), nodes=2)
+    (old,), service = cluster.running(), cluster.service()
+    cluster.crash(number_of(old.node_id))
+    cluster.until(lambda: any(task.node_id != old.node_id for task in cluster.running()))
+    namesake, task = replace(service, id="namesake"), replace(old, id="its-task", service_id="namesake")
+    with drafting(cluster.view, cluster.view.now, None) as draft:
+        for row in (namesake, task, replace(draft.status_of(old.id), id=task.id, state=TaskState.RUNNING)):
+            draft.put(row)
+        hold_volumes(draft, namesake, task, ("shop_data",))
+        reconcile_volumes(SlotSet(draft, service, None))
+        assert draft.volumes.get(f"shop_data@{old.node_id}").holders
 
 
 def test_global_service_has_a_volume_copy_on_each_node() -> None:

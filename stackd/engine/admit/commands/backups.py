@@ -17,6 +17,7 @@ from stackd.engine.admit.inputs import (
     SetBackupTarget,
 )
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.slots.containment import for_successor
 from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live
@@ -137,9 +138,12 @@ def _record_restored_data(draft: Draft, given: RecordRestore) -> None:
         kept = as_next_generation(draft, copy_on(draft, given.kept, given.node), lineage_on_disk(copy, draft.now))
         draft.put(msgspec.structs.replace(kept, since=kept.since or draft.now, backup=None, removing=False, found=None))
     lineage = given.lineage or new_lineage(copy, draft.now)
-    for other in () if given.is_move else draft.copies_of(given.name):
-        if other.candidacy is Candidacy.DISPUTED or identity_of(other).lineage == lineage:
+    for other in [one for one in draft.copies_of(given.name) if one.key != copy.key and not given.is_move]:
+        is_related = identity_of(other).lineage == given.lineage
+        if other.candidacy is Candidacy.DISPUTED or (is_related and other.candidacy is Candidacy.FOUND):
             draft.put(msgspec.structs.replace(other, candidacy=None))
+        elif is_related and (other.candidacy is Candidacy.RESTORED or (other.holders and copy.holders)):
+            lineage = new_lineage(copy, draft.now)  # two replicas will write to the same data separately
     draft.put(
         msgspec.structs.replace(
             as_next_generation(draft, copy, lineage, given.generation),
@@ -243,10 +247,11 @@ def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...],
         slots = SlotSet(draft, service, affected[service_id])
         for slot in slots.in_scope():
             restarts: tuple[Instant, ...] = ()
+            version = slots  # a paused update must not spread
             for task in list(slot.live):
                 slots.stop(task, reason)
-                restarts = task.restarts
-            slots.start(slots.create_task(slot.key, reason, held=True, restarts=restarts), reason)
+                restarts, version = task.restarts, for_successor(slots, task, is_moving=False)
+            slots.start(version.create_task(slot.key, reason, held=True, restarts=restarts), reason)
         dirty.mark([service_id])
         restarted.append(service)
     return restarted

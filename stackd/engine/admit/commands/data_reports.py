@@ -110,10 +110,13 @@ def _candidacy(view: View, copy: Volume, mark: DataIdentity) -> Candidacy | None
     current = max(related or held, key=lambda one: identity_of(one).generation, default=None)
     if current is None:
         return Candidacy.FOUND
-    if mark.generation != (generation := identity_of(current).generation):
-        return Candidacy.DISPUTED if mark.generation > generation else None if related else Candidacy.FOUND
+    lead = mark.generation - identity_of(current).generation
+    if lead > 0:
+        return Candidacy.DISPUTED
     if not related:
-        return Candidacy.FOUND
+        return Candidacy.FOUND  # it may be the data of another replica
+    if lead < 0:
+        return None
     status = view.node_statuses.get(current.node_id)  # the disk is now in another node, or it was duplicated
     return None if status is not None and status.state is NodeState.READY and not is_gone(current) else Candidacy.DISPUTED
 
@@ -131,7 +134,9 @@ def _record_survey(draft: Draft, survey: TargetSurvey) -> None:
 
 def _record_fork(draft: Draft, given: ReportFork) -> None:
     copy = copy_on(draft, given.name, given.node_id)
-    if copy.holders and not is_disputed(copy):
+    if not given.name:
+        update_data_history(draft, state_lineage=draft.new_id())
+    elif copy.holders and not is_disputed(copy):
         draft.put(as_next_generation(draft, copy, new_lineage(copy, draft.now)))
         text = "the target has a snapshot that this cluster has no record of; all snapshots so far are kept"
         draft.event("volume.forked", copy.name, text)

@@ -52,6 +52,7 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
     if given.to:
         message = f"the copy on {_pin_to_node(draft, given)} is used from now on"
     elif _waits_for_decision(draft, given.name):
+        _give_up(draft, [copy for copy in draft.copies_of(given.name) if copy.candidacy is Candidacy.FOUND])
         pause_backups(draft, given.name, PauseReason.RELEASED)
         message = "the new volume may start empty"
     elif copies := [copy for copy in _copies(draft, given.name) if not is_stale(copy)]:
