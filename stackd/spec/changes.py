@@ -27,6 +27,7 @@ _SECTIONS = {
     "reservations": "deploy.resources.reservations",
     "placement": "deploy.placement",
     "each_deploy": "x-stackd.run",
+    "job_timeout_ns": "x-stackd.run.timeout",
     "run": "x-stackd.run",
     "backup": "x-stackd.backup",
     "drain_start_first": "x-stackd.drain",

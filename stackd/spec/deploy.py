@@ -23,6 +23,7 @@ from stackd.spec.document import (
     ServiceDocument,
     UpdateDocument,
 )
+from stackd.spec.run import deployed_job_timeout, runs_on_each_deploy
 from stackd.spec.stack import (
     Dependency,
     DependencyCondition,
@@ -83,7 +84,8 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         drain_start_first=extension.drain == "start-first",
         drain_stop_first=extension.drain == "stop-first" and update.order is UpdateOrder.START_FIRST,
         when_lost=enum_or_default(WhenLost, extension.when_lost, WhenLost.WAIT),
-        each_deploy=extension.run == "each-deploy",
+        each_deploy=runs_on_each_deploy(extension.run),
+        job_timeout_ns=deployed_job_timeout(extension.run),
         run=extension.trigger,
         backup=extension.backup,
         pin_image=bool(extension.pin_image),

@@ -1,4 +1,4 @@
-"""The settings of a triggered job: one that runs on a schedule or by hand, and never because it was deployed."""
+"""The settings that say when a job runs. A triggered job runs on a schedule or by hand, and never because it was deployed."""
 
 from __future__ import annotations
 
@@ -11,6 +11,10 @@ from stackd.base.time import Duration
 
 BY_HAND = "by-hand"
 """The value of `x-stackd.run`, or of its `schedule`, for a job that only `stackd run` starts."""
+
+EACH_DEPLOY = "each-deploy"
+ON_DEPLOYMENT = ("on-change", EACH_DEPLOY)
+"""The values for a job that deployments start."""
 
 
 class RunSettings(Record):
@@ -43,8 +47,21 @@ def run_settings(written: str | RunDocument) -> RunSettings | None:
     """
     if isinstance(written, str):
         return RunSettings() if written == BY_HAND else None
+    if written.schedule in ON_DEPLOYMENT:
+        return None
     return RunSettings(
         schedule="" if written.schedule == BY_HAND else written.schedule,
         time_zone=written.time_zone or "UTC",
         timeout_ns=written.timeout or Duration(0),
     )
+
+
+def runs_on_each_deploy(written: str | RunDocument) -> bool:
+    return (written if isinstance(written, str) else written.schedule) == EACH_DEPLOY
+
+
+def deployed_job_timeout(written: str | RunDocument) -> Duration:
+    """Return the timeout of a job that deployments start, or 0."""
+    if isinstance(written, str) or written.schedule not in ON_DEPLOYMENT:
+        return Duration(0)
+    return written.timeout or Duration(0)

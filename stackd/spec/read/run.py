@@ -6,9 +6,9 @@ from stackd.spec.cron import load_time_zone, parse_schedule
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.value import Value
-from stackd.spec.run import BY_HAND, RunDocument
+from stackd.spec.run import BY_HAND, ON_DEPLOYMENT, RunDocument
 
-_WORDS = ("on-change", "each-deploy", BY_HAND)
+_WORDS = (*ON_DEPLOYMENT, BY_HAND)
 
 
 def read_run(value: Value) -> str | RunDocument:
@@ -25,7 +25,7 @@ def _read_settings(value: Value) -> RunDocument:
     fields = value.fields(keys.RUN)
     schedule = fields.read("schedule", lambda field: field.sound_text(_check_schedule), "")
     if "schedule" not in fields or (fields["schedule"].is_text() and not schedule) or fields["schedule"].is_empty():
-        hint = f'add schedule: "30 2 * * *" for daily at 02:30, or schedule: {BY_HAND}'
+        hint = f'add schedule: "30 2 * * *" for daily at 02:30, schedule: on-change for a migration, or schedule: {BY_HAND}'
         value.key_error("spec.schedule.bad", f"{value.name()} has no schedule", hint)
     return RunDocument(
         schedule=schedule,
@@ -35,5 +35,5 @@ def _read_settings(value: Value) -> RunDocument:
 
 
 def _check_schedule(text: str) -> None:
-    if text != BY_HAND:
+    if text not in _WORDS:
         parse_schedule(text)

@@ -40,6 +40,12 @@ def test_scheduled_or_manual_job_is_retried_only_if_the_stack_file_sets_a_restar
     assert a_service(keys).task.restart.condition is condition
 
 
+@pytest.mark.parametrize("when", ["on-change", "each-deploy"])
+def test_job_that_deployments_start_can_have_a_timeout(when):
+    settings = a_service(f"{JOB}x-stackd: {{run: {{schedule: {when}, timeout: 1h}}}}").settings
+    assert (settings.run, settings.job_timeout_ns, settings.each_deploy) == (None, HOUR, when == "each-deploy")
+
+
 def test_service_that_extends_a_scheduled_job_can_run_by_hand_instead() -> None:
     rest = "\n".join(["  reindex:", "    extends: web", "    x-stackd: {run: by-hand}"])
     text = service_file(f"{JOB}x-stackd: {{run: {{schedule: '@daily'}}}}") + rest
