@@ -37,7 +37,7 @@ from stackd.engine.outcome.service_outcomes import record_outcomes
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import assign
 from stackd.engine.schedule.stuck_tasks import has_no_suitable_node
-from stackd.engine.slots import global_service, jobs, reaper, replicated, triggered_jobs
+from stackd.engine.slots import deployed_jobs, global_service, jobs, reaper, replicated, triggered_jobs
 from stackd.engine.slots.canary import check_canary, fill_canary
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
@@ -170,14 +170,18 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
         _reconcile_beside_canary(draft, dirty, service)
         if unfinished_canary(draft, service) is not None:
             return
-    if service.is_triggered or service.runs is not None:
-        service = triggered_jobs.with_current_schedule(draft, service)
-    if service.one_off is not None:
-        service = remove_if_expired(draft, dirty, service)
+    if service.iteration:
+        service = _with_current_run(draft, dirty, service)
     slots = SlotSet(draft, service, dirty.services[service_id])
     reconcile_volumes(slots)
     if service.is_shutting_down:
         reaper.remove_all(slots)
+        return
+    if service.iteration:
+        jobs.end_earlier_iterations(slots)
+    if deployed_jobs.is_winding_down(service):
+        deployed_jobs.wind_down(slots)
+        orphan_lost(slots)
         return
     count_failures(slots)
     present = draft.services.get(service_id) or service
@@ -192,6 +196,18 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     if _may_have_tasks(slots, dirty, present):
         _orchestrate(slots)
         update(slots)
+
+
+def _with_current_run(draft: Draft, dirty: Dirty, job: Service) -> Service:
+    """Bring the record of a job's run up to date with its settings and the time, and return the job."""
+    iteration = job.iteration
+    if job.is_triggered or job.runs is not None:
+        job = triggered_jobs.with_current_version(draft, triggered_jobs.with_current_schedule(draft, job))
+    if job.iteration != iteration:
+        dirty.mark([job.id])
+    if job.one_off is not None:
+        return remove_if_expired(draft, dirty, job)
+    return deployed_jobs.enforce_timeout(draft, dirty, job)
 
 
 def _may_have_tasks(slots: SlotSet, dirty: Dirty, service: Service) -> bool:
@@ -229,7 +245,7 @@ def _advance_run(slots: SlotSet, dirty: Dirty) -> None:
     run = triggered_jobs.current_run(service)
     if service.one_off is not None:
         retire_if_finished(draft, dirty, service)
-    elif run is None and service.next is not None:
+    elif service.next is not None and not triggered_jobs.is_mid_run(draft, service):
         draft.more[service_id] = None
     elif run is not None and run.result is None and service.settings.depends_on and not has_started(draft, service):
         dirty.waiting.update([service_id] if still_waits(draft, service) else ())

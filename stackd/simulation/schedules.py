@@ -14,6 +14,8 @@ from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND, Duration, Instant
 from stackd.engine.admit.run_inputs import StartRun
+from stackd.engine.slots.slots import is_lost
+from stackd.engine.slots.triggered_jobs import current_run, tasks_of_run
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.runs import Run
 from stackd.engine.state.store import Changes
@@ -43,17 +45,33 @@ class RunInvariants:
         self._report = report
         self._iterations: set[tuple[str, int]] = set()
         self._due: set[tuple[str, Instant]] = set()
+        self._replaced: set[tuple[str, int]] = set()
         self.started: set[tuple[str, int]] = set()
         self.finished: dict[str, Run] = {}
 
     def observe(self, past: View, present: View, changes: Changes) -> None:
         for row in changes.puts:
             if isinstance(row, Service) and row.runs is not None:
+                self._check_replacement(past, present, row)
                 for run in filter(None, (row.runs.last, row.runs.current)):
                     self._check_run(row, run)
         for row in changes.puts:
             if isinstance(row, Task):
                 self._check_task(past, present, row)
+
+    def _check_replacement(self, past: View, present: View, service: Service) -> None:
+        """Accept a run that begins again only if the job has changed, and nothing of the run was running or had completed."""
+        before = past.services.get(service.id)
+        old, new = current_run(before) if before is not None else None, current_run(service)
+        if old is None or new is None or old.iteration == new.iteration or old.due != new.due:
+            return
+        self._iterations.add((service.id, new.iteration))
+        self._replaced.add((service.id, old.iteration))
+        for task in tasks_of_run(present, service, old.iteration):
+            state = present.status_of(task.id).state
+            is_running = state in (TaskState.STARTING, TaskState.RUNNING) and not is_lost(present, task)
+            if is_running or state is TaskState.COMPLETE or task.spec == service.spec:
+                self._report(f"the run of {service.name} began again although its task {task.id} was {state.word}")
 
     def _check_run(self, service: Service, run: Run) -> None:
         if run.finished_at:
@@ -77,7 +95,8 @@ class RunInvariants:
         is_same_run = run is not None and service is not None and service.iteration == run.iteration == task.iteration
         if is_same_run and any(one.spec != task.spec for one in _tasks_of_iteration(present, task)):
             self._report(f"the run of task {task.id} has tasks of two versions")
-        if run is not None and task.iteration == run.iteration and task.desired is TaskState.REMOVE and not is_same_run:
+        may_be_removed = is_same_run or (task.service_id, task.iteration) in self._replaced
+        if run is not None and task.iteration == run.iteration and task.desired is TaskState.REMOVE and not may_be_removed:
             self._report(f"task {task.id} was removed for a new iteration while its run was in progress")
 
 

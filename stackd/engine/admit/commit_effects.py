@@ -72,7 +72,7 @@ def _is_repair(change: RowChange, *, may_run_job: bool) -> bool:
     before, after = change
     if not isinstance(after, Service):
         return not isinstance(after, Stack)
-    if after.iteration and not after.submitted.is_triggered and not after.removing and not may_run_job:
+    if after.submitted.is_deployed_job and not after.removing and not may_run_job:
         return False
     if not isinstance(before, Service) or before.override:
         return True

@@ -12,10 +12,12 @@ import msgspec
 
 from stackd.engine.check.canaries import check_canary
 from stackd.engine.slots.dependencies import dependencies_of, has_started, unmet_dependencies
+from stackd.engine.slots.deployed_jobs import is_winding_down
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.slots.slots import Slot, is_down, is_live, is_lost, slots_of, spec_of
 from stackd.engine.slots.task_moves import is_move_replacement
+from stackd.engine.slots.triggered_jobs import tasks_of_run
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
@@ -31,6 +33,7 @@ def check_services(old: View, new: View) -> Iterator[str]:
             continue
         yield from _check_job(old, new, service)
         yield from _check_runs(old, new, service)
+        yield from _check_winding_down(old, new, service)
         yield from _check_moves(old, new, service)
         yield from check_canary(old, new, service)
         yield from _check_fences(old, new, service)
@@ -64,11 +67,28 @@ def _check_runs(old: View, new: View, service: Service) -> Iterator[str]:
     if runs.served_until < served:
         yield f"the schedule of {service.name} went backwards"
     run = runs.current or runs.last
-    if service.iteration != before.iteration and run is not None and run.iteration > before.iteration and 0 < run.due <= served:
+    is_replacement = run is not None and before.runs.current is not None and before.runs.current.due == run.due
+    if (
+        is_replacement
+        and service.iteration != before.iteration
+        and any(_is_executing(new, one) for one in tasks_of_run(new, service, before.iteration))
+    ):
+        yield f"the run of {service.name} was replaced while it was running"
+    if not is_replacement and run is not None and run.iteration > before.iteration and 0 < run.due <= served:
         yield f"{service.name} started a run for the time {run.due}, which was already served"
     is_idle = runs.current is None and before.runs.current is None
     if is_idle and any(task.id not in old.tasks for task in new.each_task_of_service(service.id)):
         yield f"{service.name} got a task outside a run"
+
+
+def _is_executing(view: View, task: Task) -> bool:
+    return view.status_of(task.id).state in (TaskState.STARTING, TaskState.RUNNING) and not is_lost(view, task)
+
+
+def _check_winding_down(old: View, new: View, service: Service) -> Iterator[str]:
+    """Check that a job starts no attempt after it was stopped, or while a change waits for it."""
+    if is_winding_down(service) and any(_was_released(old, task) for task in new.each_task_of_service(service.id)):
+        yield f"{service.name} started an attempt although its run is ending"
 
 
 def _check_moves(old: View, new: View, service: Service) -> Iterator[str]:
@@ -129,6 +149,7 @@ def _check_startup_order(old: View, new: View, service: Service) -> Iterator[str
     """
     before = old.services.get(service.id)
     begins = has_started(new, service) and not (before is not None and has_started(old, before))
+    begins = begins and service.current_skip is None  # a skipped run has no tasks
     needed = [task for other in dependencies_of(new, service) for task in new.tasks_of_service(other.id)] if begins else []
     if begins and not any(_was_stopped(old, task) for task in needed):
         for why in unmet_dependencies(new, service):
@@ -143,5 +164,7 @@ def _check_update_order(old: View, new: View, service: Service) -> Iterator[str]
         return
     if (service.spec, service.spec_version) != (version.spec, version.spec_version):
         return  # the pending version was cancelled or superseded
+    if service.iteration:
+        return  # it has waited for its own attempts, which `--force` may stop; its tasks wait for its dependencies
     for blocker in update_blockers(new, msgspec.structs.replace(service, next=version)):
         yield f"{service.name} was updated although it {blocker.why}"

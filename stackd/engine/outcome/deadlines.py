@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
 from stackd.engine.slots.health import ConditionKind, service_condition
 from stackd.engine.slots.health_checks import start_period
+from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.rollout import active_rollout, describe_blocking_task, update_config_of
 from stackd.engine.slots.slots import slots_of, spec_of
 from stackd.engine.state.canary import CanaryPhase
@@ -63,7 +64,7 @@ def _allowed_time(view: View, service: Service) -> Duration:
 def _may_still_finish(view: View, awaited: Service) -> bool:
     """Return True if a service that another waits for has no result yet, or runs a program that is meant to end."""
     outcome = view.outcomes.get(awaited.id)
-    if outcome is None or outcome.state in UNFINISHED:
+    if outcome is None or outcome.state in UNFINISHED or is_finishing(awaited):
         return True
     is_meant_to_end = awaited.iteration or spec_of(view, awaited.spec).restart.condition is not RestartCondition.ANY
     return bool(is_meant_to_end and view.ledger.running.count(awaited.id))

@@ -58,6 +58,8 @@ def dependencies_of(view: View, service: Service) -> Iterator[Service]:
 
 def has_started(view: View, service: Service) -> bool:
     """Return True if the service has a task that should be running or, for a job, any task of its current iteration."""
+    if service.current_skip is not None:
+        return True
     if service.iteration:
         return any(task.iteration == service.iteration for task in view.each_task_of_service(service.id))
     return any(is_live(task) for task in view.each_task_of_service(service.id))
@@ -74,6 +76,8 @@ def _unmet_condition(view: View, service: Service, dependency: Dependency) -> st
         return f"waits for {name}, which does not exist" if dependency.required else ""
     wanted = desired_task_count(view, other)
     match dependency.condition:
+        case DependencyCondition.COMPLETED if other.next is not None:
+            return f"waits until the next version of {name} has completed"
         case DependencyCondition.COMPLETED:
             done, word = _completed(view, other), "has completed"
         case DependencyCondition.STARTED:

@@ -19,7 +19,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.dependencies import startup_wait_reason
-from stackd.engine.slots.job_runs import runs_of, wanted_completions
+from stackd.engine.slots.job_runs import is_complete, runs_of, wanted_completions
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import (
@@ -113,9 +113,13 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
     """Return the most severe condition that keeps the service from converging, or None if it has converged."""
     if service.frozen:
         return ServiceCondition(FAILED, ConditionKind.FROZEN, "frozen", service.frozen)
+    if service.keeps_serving and service.iteration:
+        return ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, "removed, but its running attempt is left to finish")
     if service.keeps_serving:
         return ServiceCondition(
-            PROGRESSING, ConditionKind.UNDERWAY, "removed, but still serving until the service that replaces it has converged"
+            PROGRESSING,
+            ConditionKind.UNDERWAY,
+            "removed, but still serving until its successor has converged or a job has ended",
         )
     if service.removing:
         left = len(view.tasks_of_service(service.id))
@@ -158,7 +162,7 @@ def _dependency_condition(view: View, service: Service) -> ServiceCondition | No
             ServiceCondition(PROGRESSING, ConditionKind.TURN, "update is about to start") if service.next is not None else None
         )
     roots = [one for one in found if not update_blockers(view, one.service)] or found
-    for one in roots:
+    for one in (one for one in roots if not one.is_running_job):
         condition = service_condition(view, one.service, set())  # a permanent failure is visible without scanning the slots
         if one.is_lost or (condition is not None and condition.health == FAILED):
             return ServiceCondition(
@@ -177,6 +181,13 @@ def _job_conditions(view: View, service: Service, scope: Scope) -> list[_LazyCon
     runs = runs_of(view, service, scope)
     done, wanted = (len(runs.completed), wanted_completions(view, service)) if scope is None else (0, 0)
     conditions = [_not_restarted_condition(view, service, slot.latest) for slot in runs.given_up.values()]
+    if (stop := service.current_stop) is not None and not is_complete(view, service):
+        task = next((one.task for one in conditions), None)
+        return [
+            _LazyCondition(
+                FAILED, lambda: f"{service.name} did not complete", ConditionKind.GIVEN_UP, task, lambda: stop.message
+            )
+        ]
     failures = [failed for slot in runs.active.values() if (failed := _last_failure(view, slot)) is not None]
     conditions += [_degraded_by(view, service, failed) for failed in failures]
     if why := startup_wait_reason(view, service):

@@ -7,7 +7,17 @@ from dataclasses import dataclass, field
 
 from stackd.base.ids import NodeId
 from stackd.engine.slots.restart_policy import may_restart
-from stackd.engine.slots.slots import Slot, accepts_tasks, has_completed, is_live, never_started, nodes_in, slots_of, spec_of
+from stackd.engine.slots.slots import (
+    Slot,
+    accepts_tasks,
+    has_completed,
+    is_live,
+    never_started,
+    node_matches,
+    nodes_in,
+    slots_of,
+    spec_of,
+)
 from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey
 from stackd.engine.state.model import Service
 from stackd.engine.state.run_outcomes import RunOutcome
@@ -90,11 +100,27 @@ def runs_of(view: View, service: Service, scope: Scope = None) -> JobRuns:
         present = Slot(key, own)
         if any(has_completed(view, task) for task in own):
             runs.completed[key] = present
-        elif own and _is_given_up(view, present):
+        elif own and _is_given_up(view, service, present):
             runs.given_up[key] = present
         elif present.live:
             runs.active[key] = present
+    runs.completed.update((key, Slot(key)) for key in _skipped_slots(view, service) if not runs.has_run(key))
     return runs
+
+
+def is_complete(view: View, service: Service) -> bool:
+    """Return True if a job's current iteration has all the completions that it needs."""
+    return runs_of(view, service, set()).number_completed >= wanted_completions(view, service)
+
+
+def _skipped_slots(view: View, service: Service) -> list[SlotKey]:
+    """Return the slots that count as completed without a task, because a rollback has restored the job's version."""
+    if (skip := service.current_skip) is None:
+        return []
+    if service.settings.mode not in GLOBAL_MODES:
+        return [(number + 1, NodeId("")) for number in range(min(skip.replicas, service.settings.replicas))]
+    spec = spec_of(view, service.spec)
+    return [(0, node.id) for node in view.nodes.values() if node.created_at <= skip.at and node_matches(view, spec, node.id)]
 
 
 def _undetermined_slots(view: View, service: Service) -> set[SlotKey]:
@@ -114,13 +140,15 @@ def _name(key: SlotKey) -> str:
     return str(key[0] or key[1])
 
 
-def _is_given_up(view: View, slot: Slot) -> bool:
+def _is_given_up(view: View, service: Service, slot: Slot) -> bool:
     """Return True if the last task in a job's replica slot ended or was stopped and will not be retried. Tasks marked for
     removal do not count.
     """
     latest = slot.latest
     over = is_terminal(view.status_of(latest.id).state) or not is_live(latest)
-    return over and latest.desired is not TaskState.REMOVE and not (may_restart(view, latest) or never_started(view, latest))
+    if not over or latest.desired is TaskState.REMOVE:
+        return False
+    return service.current_stop is not None or not (may_restart(view, latest) or never_started(view, latest))
 
 
 def wanted_slots(view: View, service: Service, scope: Scope = None) -> list[SlotKey]:

@@ -15,6 +15,7 @@ from stackd.base.time import SECOND, Duration, after
 from stackd.engine.slots import jobs
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.fence import fence_end
+from stackd.engine.slots.job_attempts import running_attempts
 from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import accepts_tasks, has_completed, is_down, is_live
@@ -35,10 +36,25 @@ def current_run(service: Service) -> Run | None:
 
 
 def is_mid_run(view: View, service: Service) -> bool:
-    """Return True if a scheduled or manually started run of a job already has tasks. A new version of the job must then wait
-    until the run ends.
+    """Return True if a scheduled or manually started run of a job is running, or has a result for some slot. A new version of
+    the job must then wait until the run ends. A run that only waits for a node, an image or a retry gives way to it.
     """
-    return current_run(service) is not None and has_started(view, service)
+    if (run := current_run(service)) is None or not has_started(view, service):
+        return False
+    slots = runs_of(view, service, set())
+    return bool(run.result or slots.number_completed or slots.given_up) or any(running_attempts(view, service))
+
+
+def with_current_version(draft: Draft, service: Service) -> Service:
+    """Begin a job's run again if the job has changed before the run got under way, and return the job."""
+    run = current_run(service)
+    if run is None or service.updated_at < run.started_at or is_mid_run(draft, service):
+        return service
+    if all(task.spec == service.spec for task in tasks_of_run(draft, service, run.iteration)):
+        return service
+    draft.event("job.started", service.name, "the waiting run was replaced, because the job has changed", stack=service.stack)
+    service = replace(service, iteration=service.iteration + 1)
+    return put_runs(draft, service, current=replace(run, iteration=service.iteration, started_at=draft.now), skipped=0)
 
 
 def tasks_of_run(view: View, service: Service, iteration: int) -> list[Task]:

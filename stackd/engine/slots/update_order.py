@@ -13,6 +13,7 @@ from typing import NamedTuple
 from stackd.base.time import Instant
 from stackd.engine.slots.dependencies import desired_task_count, has_started, unmet_dependencies
 from stackd.engine.slots.health_checks import healthy_at
+from stackd.engine.slots.job_attempts import is_finishing, migrations_using, next_review, running_attempts
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.slots import DesiredSpec, is_down, slots_of, spec_of
 from stackd.engine.state.dirty import SlotKey, slot_key
@@ -29,12 +30,15 @@ class UpdateBlocker(NamedTuple):
     """A service that another service's update must wait for, with a message that describes the unmet condition.
 
     `at` is the time at which the wait may end by itself, or 0. `is_lost` is True if it will never end without user action.
+    With `is_running_job`, the wait is for the end of a job's attempts, whatever their result. That job may be the waiting
+    service.
     """
 
     service: Service
     condition: str
     at: Instant = Instant(0)
     is_lost: bool = False
+    is_running_job: bool = False
     progress: tuple[int, int] | None = None
     """The numbers of tasks that meet the condition, and that must."""
 
@@ -56,13 +60,31 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
         return []
     if service.is_triggered and (service.next is not None or service.runs is None or service.runs.current is None):
         return []  # its runs wait, not its versions
+    if service.next is not None and service.iteration:
+        return list(_running_jobs(view, [service]))  # its dependencies hold up its tasks afterwards
     if service.next is not None:
-        return list(_dependency_blockers(view, service))
+        users = migrations_using(view, service, service.next.spec_version)
+        return [*_running_jobs(view, users), *_dependency_blockers(view, service)]
     if has_started(view, service):
         return []
     is_new = service.previous is None or bool(service.iteration)
-    ordered = _dependency_blockers(view, service) if is_new and has_ordered_updates(service.settings) else ()
-    return [*_removed_volume_users(view, service), *ordered]
+    ordered = [one for one in _dependency_blockers(view, service) if is_new or one.service.iteration]
+    return [*_running_jobs(view, _removed_jobs(view, service)), *_removed_volume_users(view, service), *ordered]
+
+
+def _running_jobs(view: View, jobs: Iterable[Service]) -> Iterator[UpdateBlocker]:
+    for job in jobs:
+        if attempts := list(running_attempts(view, job)):
+            why = f"waits until the running attempt of {job.name} has ended"
+            yield UpdateBlocker(job, why, next_review(view, attempts), is_running_job=True)
+
+
+def _removed_jobs(view: View, service: Service) -> Iterator[Service]:
+    """Yield the removed jobs that are left to finish, and that a job may replace because it or its stack was renamed."""
+    for other in filter(is_finishing, view.removed_services() if service.is_deployed_job else ()):
+        has_same_key = other.name.removeprefix(other.stack) == service.name.removeprefix(service.stack)
+        if other.stack == service.stack or (has_same_key and other.updated_at == service.created_at):
+            yield other
 
 
 def is_update_blocked(draft: Draft, service: Service) -> bool:
@@ -121,7 +143,12 @@ def _ordered_before(view: View, service: Service) -> Iterable[tuple[Service, Dep
 def _blockers_of(view: View, other: Service, condition: DependencyCondition, submitted: Instant) -> Iterator[UpdateBlocker]:
     """Yield the reason, if there is one, why the dependency `other` blocks a service's update."""
     if other.next is not None:
-        yield UpdateBlocker(other, f"waits until {other.name} is updated, whose own update is waiting too")
+        what = (
+            "has finished its running attempt and is updated"
+            if other.iteration
+            else "is updated, whose own update is waiting too"
+        )
+        yield UpdateBlocker(other, f"waits until {other.name} {what}")
         return
     wanted = desired_task_count(view, other)
     if condition is DependencyCondition.COMPLETED:

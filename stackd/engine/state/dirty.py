@@ -123,15 +123,21 @@ class Dirty:
 
     def mark_dependents(self, view: View, service: ServiceId) -> list[ServiceId]:
         """Mark for reconciliation the services that may be waiting for `service`: those with it in their `depends_on` and, if
-        it is being removed, those without a running task: in its stack or, if it has volumes, in any stack.
+        it is being removed, those without a running task: in its stack or, if it has volumes or is a finishing job, in any
+        stack. A job may also hold up the updates of its own dependencies.
 
         Return the services that were not marked before.
         """
         row = view.services.get(service)
         others = view.dependents_of(row) if row is not None else []
+        if row is not None and row.is_deployed_job:
+            used = (view.service_named(f"{row.stack}_{one.service}") for one in row.settings.depends_on)
+            others += [one for one in used if one is not None and one.next is not None]
         if row is not None and row.removing:
             neighbours = view.services_of_stack(row.stack) if row.stack in view.stacks else []
-            waiting = view.services.values() if _mounts_volumes(view, row) else neighbours
+            waiting = (
+                view.services.values() if _mounts_volumes(view, row) or (row.iteration and row.keeps_serving) else neighbours
+            )
             others += [one for one in waiting if not one.removing and not view.ledger.running.count(one.id)]
         new = [other.id for other in others if other.id not in self.services]
         self.mark_waiting(new)

@@ -160,7 +160,9 @@ class DockerWrites:
             case "previous":
                 with _for(request, service_wording(view, service.name)):
                     await self._command(
-                        RollbackService(name=service.name, principal=principal, version=service.version, override=override)
+                        RollbackService(
+                            name=service.name, principal=principal, version=service.version, override=override, interrupts=True
+                        )
                     )
             case "" | "none":
                 data = decode_json_object(request.body)

@@ -14,6 +14,7 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.time import Instant
 from stackd.engine.admit.run_inputs import StartRun, StopRun
+from stackd.engine.slots.job_attempts import finishing_job
 from stackd.engine.slots.slots import is_down
 from stackd.engine.slots.triggered_jobs import tasks_of_run
 from stackd.engine.state.model import Task
@@ -48,7 +49,7 @@ class RunHandlers:
 
     @handles(STOP_RUN)
     async def stop(self, request: RunRequest, caller: Caller) -> Empty:
-        name = find_service(self._writer.view, request.name).name
+        name = (finishing_job(self._writer.view, request.name) or find_service(self._writer.view, request.name)).name
         await self._writer.execute(StopRun(name=name, principal=caller.principal, iteration=request.iteration))
         return Empty()
 

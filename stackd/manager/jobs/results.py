@@ -34,7 +34,7 @@ class Outcome(NamedTuple):
 def outcome_of(view: View, service_id: ServiceId, iteration: int) -> Outcome | None:
     """Return the outcome of one iteration of a job, or None while it is in progress."""
     job = view.services.get(service_id)
-    if job is None or job.removing:
+    if job is None or job.is_shutting_down:
         return Outcome(EXIT_NO_CODE, "the service was removed")
     if job.runs is not None and job.runs.last is not None and job.runs.last.iteration == iteration:
         return _of_run(job.runs.last)
@@ -56,6 +56,8 @@ def _of_tasks(view: View, job: Service) -> Outcome | None:
     runs = runs_of(view, job)
     if runs.number_completed >= max(wanted_completions(view, job), 1):
         return Outcome(0)
+    if (stop := job.current_stop) is not None:
+        return Outcome(EXIT_TIMED_OUT if stop.result is RunResult.TIMED_OUT else EXIT_NO_CODE, stop.message)
     for task in tasks_of_run(view, job, job.iteration):
         status = view.status_of(task.id)
         has_failed = status.state in (TaskState.FAILED, TaskState.REJECTED)

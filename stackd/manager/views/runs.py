@@ -1,4 +1,4 @@
-"""Views of the runs of scheduled and manually started jobs, and the problems that `stackd status` lists for them."""
+"""Views of the runs of jobs, and the problems that `stackd status` lists for them."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from functools import partial
 from stackd.api.run_views import RunsView, RunView
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.errors import StackdError
-from stackd.base.time import MINUTE, Instant
+from stackd.base.time import MINUTE, Instant, after
 from stackd.engine.slots.dependencies import dependencies_of, startup_wait_reason
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health
+from stackd.engine.slots.job_attempts import is_finishing, running_attempts
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.triggered_jobs import tasks_of_run
 from stackd.engine.slots.update_order import update_blockers
@@ -96,10 +97,36 @@ def _dependency_wait_reason(view: View, service: Service) -> str:
 
 
 def run_problems(view: View, now: Instant) -> Iterator[ProblemView]:
-    """Yield the problems of all triggered jobs. The result of a one-off command is left to the user who ran it."""
+    """Yield the problems of all jobs. The result of a one-off command is left to the user who ran it."""
     for service in view.services.values():
-        if service.one_off is None:
+        if service.is_deployed_job:
+            yield from _held_up_change(view, service, now)
+        elif service.one_off is None:
             yield from problems_of_job(view, service, now)
+
+
+def _held_up_change(view: View, job: Service, now: Instant) -> Iterator[ProblemView]:
+    """Yield a problem if a deployed job's running attempt is past the job's progress deadline, and a change waits for it."""
+    allowed, name = job.settings.update.progress_deadline_ns, job.name
+    if not allowed or not view.ledger.underway.count(job.id):
+        return
+    started = min((task.created_at for task in running_attempts(view, job)), default=now)
+    if now < after(started, allowed):
+        return
+    others = (row for row in view.services_of_stack(job.stack) if not row.removing and not row.is_triggered)
+    waiting = [row for row in others if any(one.service.id == job.id for one in update_blockers(view, row))]
+    waiting += [job] if is_finishing(job) else []
+    if waiting:
+        yield ProblemView(
+            level="act",
+            kind="run-overdue",
+            subject=name,
+            stack=job.stack,
+            since=rfc3339(after(started, allowed)),
+            what=f"{name} is still running after its progress deadline",
+            why=f"it holds up the change of {', '.join(sorted({row.name for row in waiting}))}",
+            next=f"run `stackd logs --follow {name}` to watch it, or `stackd run --stop {name}` to stop it",
+        )
 
 
 def problems_of_job(view: View, service: Service, now: Instant) -> Iterator[ProblemView]:

@@ -86,13 +86,16 @@ def test_job_fails_and_starts_no_new_run_when_attempts_are_exhausted() -> None:
     assert "is not restarted" in cluster.health().message
 
 
-def test_new_job_spec_stops_old_runs_and_restarts_from_slot_one() -> None:
+def test_new_job_spec_waits_for_old_runs_and_restarts_from_slot_one() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), a_job(3, 2))
     cluster.until(lambda: len(cluster.running()) == 2)
     cluster.report(cluster.running()[0], TaskState.COMPLETE)
     cluster.rounds(3)
     cluster.run(a_spec("v2"), a_job(3, 2))
+    cluster.until(lambda: cluster.images() == ["v1", "v1"])
+    for task in cluster.running():
+        cluster.report(task, TaskState.COMPLETE)
     first = [task for task in cluster.live() if task.iteration == 2]
     assert [task.slot for task in first] == [1, 2]
     cluster.until(lambda: cluster.images() == ["v2", "v2"])
@@ -102,9 +105,9 @@ def test_new_job_spec_stops_old_runs_and_restarts_from_slot_one() -> None:
 
 def test_redeploying_an_earlier_job_spec_runs_it_again() -> None:
     cluster = ToyCluster()
-    for image in (ENDING, "v1", ENDING):
+    for image in (ENDING, BAD, ENDING):
         cluster.run(a_spec(image), a_job(1))
-        cluster.rounds(6)
+        cluster.rounds(10)
     assert cluster.service().iteration == 3
     cluster.settle()
     assert [task.iteration for task in completed(cluster)] == [1, 3]

@@ -119,5 +119,5 @@ def test_revert_neither_reruns_nor_waits_for_jobs() -> None:
     cluster.until(lambda: len(cluster.view.revisions) == 3)
     cluster.settle()
     assert cluster.images() == ["v1", "v1"]
-    assert cluster.service("shop_migrate").iteration == 2
+    assert [task.iteration for task in cluster.tasks("shop_migrate")] == [1, 2]
     assert results(cluster)[-1][1] == "converged"

@@ -177,8 +177,8 @@ def test_run_of_a_global_job_fails_without_an_eligible_node() -> None:
     assert finished(cluster).result is RunResult.FAILED
 
 
-def test_job_that_gets_a_schedule_while_it_runs_keeps_running() -> None:
-    cluster = with_job("slow", settings(mode=ServiceMode.REPLICATED_JOB))
+def test_smoke_test_that_gets_a_schedule_while_it_runs_keeps_running() -> None:
+    cluster = with_job("slow", settings(mode=ServiceMode.REPLICATED_JOB, each_deploy=True))
     cluster.until(lambda: bool(cluster.running()))
     cluster.run(a_spec("v2"), scheduled())
     next_minute(cluster)

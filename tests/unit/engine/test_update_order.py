@@ -20,6 +20,7 @@ from stackd.engine.admit.inputs import (
     UpdateFile,
     Wake,
 )
+from stackd.engine.admit.run_inputs import StopRun
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.task_state import TaskState
@@ -105,13 +106,14 @@ def test_service_update_waits_for_a_migration_of_an_earlier_commit() -> None:
     assert cluster.images() == ["v1", "v1"]
 
 
-def test_newer_deploy_supersedes_a_hanging_migration() -> None:
+def test_newer_deploy_supersedes_a_hanging_migration_once_that_is_stopped() -> None:
     cluster = ToyCluster()
     deploy_with_migration(cluster, "v1")
     cluster.settle()
     deploy_with_migration(cluster, "v2", image="never ends")
     cluster.rounds(10)
     deploy_with_migration(cluster, "v3")
+    cluster.submit(StopRun(name="shop_migrate", principal=TEST_USER))
     cluster.settle()
     assert cluster.images() == ["v3", "v3"]
     assert [row.state for row in cluster.view.revisions.values()] == ["converged", "superseded", "converged"]
@@ -175,6 +177,7 @@ def test_update_order_is_transitive_through_an_unchanged_service() -> None:
     assert cluster.images("shop_c") == ["v1"]
     assert cluster.health("shop_c").message == "waits until shop_a has completed (0 of 1)"
     deploy("v3")
+    cluster.submit(StopRun(name="shop_a", principal=TEST_USER))
     cluster.settle()
     assert cluster.images("shop_c") == ["v3"]
 
@@ -263,6 +266,7 @@ def test_redeploying_the_current_version_cancels_an_update_waiting_for_its_depen
     tasks = cluster.running()
     deploy_with_migration(cluster, "v2", image="never ends")
     deploy_with_migration(cluster, "v1")
+    cluster.submit(StopRun(name="shop_migrate", principal=TEST_USER))
     cluster.settle()
     assert cluster.running() == tasks
 

@@ -7,6 +7,7 @@ Deploying an unchanged stack writes nothing.
 
 from __future__ import annotations
 
+import enum
 from collections import Counter
 from collections.abc import Collection
 
@@ -16,14 +17,15 @@ from stackd.base.ids import ManifestDigest, RevisionId, ServiceId, SpecDigest
 from stackd.base.time import after
 from stackd.engine.admit.commands.changes import ChangeCollector
 from stackd.engine.admit.commands.content_updates import update_content_users
-from stackd.engine.admit.commands.handover import begin_handovers
+from stackd.engine.admit.commands.handover import begin_handovers, let_jobs_finish
+from stackd.engine.admit.commands.job_versions import completed_spec, decide_run
 from stackd.engine.admit.commands.previews import check_preview_hosts, check_previews, preview_after
 from stackd.engine.admit.commands.promotion import inherited_problem
 from stackd.engine.admit.commands.removal import drop_stack
 from stackd.engine.admit.commands.services import change_service, drop_service, existing_spec
 from stackd.engine.admit.commands.sources import approver_of, check_source_may_deploy, hold_source, reverts_on_failure
 from stackd.engine.admit.commands.stack_objects import StackObjects, check_externals, check_networks, with_contents
-from stackd.engine.admit.commands.update_order import may_wait
+from stackd.engine.admit.commands.update_order import may_wait, would_interrupt_job
 from stackd.engine.admit.commands.volumes import record_volume_locations
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
 from stackd.engine.admit.policy.dependency_checks import check_dependencies
@@ -35,12 +37,15 @@ from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revision_results import has_rolled_back_service
 from stackd.engine.outcome.revisions import has_converged, keep_manifests, latest_revision
+from stackd.engine.slots.job_attempts import is_protected
+from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.dirty import CONTENT, JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
+from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL
 from stackd.engine.state.values import NextVersion, PrincipalKind, RevisionState
 from stackd.engine.state.view import View
 from stackd.spec.digest import blob_digest, spec_digest
@@ -109,6 +114,7 @@ def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> _Deployme
         for name in given.prune:
             deployment.prune_stack(name)
     begin_handovers(draft, deployment.removed)
+    let_jobs_finish(draft, deployment.removed, deployment.protected)
     deployment.update_content_users()
     return deployment
 
@@ -206,6 +212,15 @@ def _may_repair(service: Service | None, wanted: ServiceManifest) -> bool:
     return not runs_job and (service is None or service.override)
 
 
+class _JobRollback(enum.Enum):
+    """What a rollback does to a job in place of running it: its effects remain, and an older version may not handle them."""
+
+    RESTORE = enum.auto()
+    """It gets the earlier definition, which counts as completed."""
+    LEAVE = enum.auto()
+    """It keeps its definition and its result, and loses a queued version."""
+
+
 class _Deployment:
     """Writes one deployment to the state. `written` lists the created or changed services, and `services` all to reconcile."""
 
@@ -218,6 +233,8 @@ class _Deployment:
         self.services: list[ServiceId] = []
         self.written: list[Service] = []
         self.removed: list[Service] = []
+        self.protected: set[ServiceId] = set()
+        """The jobs that must not be interrupted. They are found first, because the deployment may change what awaits them."""
         self.touched = False
         self._objects = StackObjects(draft, dirty, given)
         self._changed_objects: set[str] = set()
@@ -244,6 +261,7 @@ class _Deployment:
 
     def put_stack(self, manifest: StackManifest) -> None:
         draft = self._draft
+        self._protect_jobs(manifest.name)
         restored = self._restore_serving(manifest)
         present = {row.name: row for row in draft.services_of_stack(manifest.name) if not row.removing}
         is_deferred = manifest.name in self._given.left
@@ -266,12 +284,16 @@ class _Deployment:
         wrote = self._objects.drop_unlisted(manifest) or wrote
         self._put_stack_row(manifest, wrote)
 
+    def _protect_jobs(self, stack: str) -> None:
+        self.protected.update(row.id for row in self._draft.services_of_stack(stack) if is_protected(self._draft, row))
+
     def _restore_serving(self, manifest: StackManifest) -> bool:
-        """Cancel the removal of services that are back in the stack file and were still serving their host names, so that their
+        """Cancel the removal of services that are back in the stack file and were still serving or finishing, so that their
         tasks keep running. Return True if there are any.
         """
         names = {f"{manifest.name}_{one.name}" for one in manifest.services}
         found = [row for row in self._draft.services_of_stack(manifest.name) if row.keeps_serving and row.name in names]
+        found = list({row.name: row for row in found if self._draft.service_named(row.name) is None}.values())
         for row in found:
             version, revision = self._draft.next_version, self.revision_id
             restored = msgspec.structs.replace(row, removing=False, keeps_serving=False, version=version, revision=revision)
@@ -295,15 +317,17 @@ class _Deployment:
             service = self._draft.service_named(f"{manifest.name}_{one.name}")
             if service is None or not (service.iteration and one.settings.each_deploy) or service.id in changed:
                 continue
-            version = self._draft.next_version
-            again = msgspec.structs.replace(
-                service,
-                iteration=service.iteration + 1,
-                revision=self.revision_id,
-                version=version,
-                spec_version=version,
-                updated_at=self._draft.now,
+            version, latest = self._draft.next_version, service.submitted
+            queued = NextVersion(
+                spec=latest.spec, settings=latest.settings, spec_version=version, at=self._draft.now, allowed=latest.allowed
             )
+            again = msgspec.structs.replace(service, revision=self.revision_id, version=version)
+            if service.next is not None or self._would_interrupt_job(service, queued):
+                again = msgspec.structs.replace(again, next=queued)
+            else:
+                again = msgspec.structs.replace(
+                    again, iteration=service.iteration + 1, spec_version=version, updated_at=self._draft.now
+                )
             self._draft.put(again, "the job runs on every deployment of its stack")
             self.services.append(again.id)
             self.written.append(again)
@@ -377,10 +401,16 @@ class _Deployment:
         """Create or update one service. Return True if anything was written."""
         wanted = existing_spec(self._draft, one.spec)
         allowed = self.rights.grant(stack.name, name, wanted, service, source=stack.owner.source)
+        job_rollback = self._job_rollback(service, one)
         if service is None:
             service = self._create(stack, one, allowed, name)
-        elif self._given.back_from and service.iteration and not (service.is_triggered and one.settings.run):
-            return False  # never revert a job: its effects remain, and an older version may not handle them
+        elif job_rollback is _JobRollback.RESTORE:
+            self._restore_job(service, one, allowed)
+            return True
+        elif job_rollback is _JobRollback.LEAVE:
+            self._draft.put(msgspec.structs.replace(service, next=None))
+            self.services += [service.id] if service.next is not None else []
+            return service.next is not None
         else:
             unchanged = self._if_unchanged(service, self._keep_force(service, one.spec), one.settings, allowed)
             if unchanged is not None:
@@ -395,6 +425,32 @@ class _Deployment:
         self.written.append(service)
         return True
 
+    def _job_rollback(self, job: Service | None, one: ServiceManifest) -> _JobRollback | None:
+        """Decide what a rollback does to a deployed job, or return None if the service is deployed as usual."""
+        draft = self._draft
+        if job is None or not (self._given.back_from and job.iteration) or (job.is_triggered and one.settings.run):
+            return None
+        if (self._keep_force(job, one.spec), one.settings) == (job.spec, job.settings) and not (
+            one.settings.each_deploy and not is_complete(draft, job)  # that run is for the release which is undone
+        ):
+            return _JobRollback.LEAVE
+        if self._has_run_before or completed_spec(draft, job):
+            return _JobRollback.RESTORE if draft.level >= DEPLOYED_RUNS_LEVEL else _JobRollback.LEAVE
+        return _JobRollback.LEAVE if job.next is None and job.current_skip is None else None
+
+    def _restore_job(self, job: Service, one: ServiceManifest, allowed: tuple[str, ...]) -> None:
+        """Give a job an earlier definition without running it. The rollback's result doesn't wait for a running attempt."""
+        restored = self._change(job, one, allowed, skips_run=True)
+        self._changes.updated(self._draft, job.submitted, restored.submitted)
+        self.services.append(job.id)
+        if restored.next is None:
+            self.written.append(restored)
+        else:
+            self._draft.put(msgspec.structs.replace(restored, revision=job.revision))
+
+    def _would_interrupt_job(self, service: Service, version: NextVersion) -> bool:
+        return would_interrupt_job(self._draft, service, version, is_protected=service.id in self.protected)
+
     def _if_unchanged(
         self, service: Service, spec: SpecDigest, settings: ServiceSettings, allowed: tuple[str, ...]
     ) -> Service | None:
@@ -402,26 +458,33 @@ class _Deployment:
         spec and settings. Return None if the service needs an update.
         """
         version = service.next
+        if version is not None and (spec, settings) == (version.spec, version.settings):
+            return msgspec.structs.replace(service, override=False, next=msgspec.structs.replace(version, allowed=allowed))
         if (spec, settings) == (service.spec, service.settings):
             return msgspec.structs.replace(service, override=False, allowed=allowed, next=None)
-        if version is None or (spec, settings) != (version.spec, version.settings):
-            return None
-        return msgspec.structs.replace(service, override=False, next=msgspec.structs.replace(version, allowed=allowed))
+        return None
 
-    def _change(self, service: Service, one: ServiceManifest, allowed: tuple[str, ...]) -> Service:
-        """Apply a new version of a service, or queue it if it may have to wait for the services in its `depends_on`.
+    def _change(self, service: Service, one: ServiceManifest, allowed: tuple[str, ...], *, skips_run: bool = False) -> Service:
+        """Apply a new version of a service, or queue it if it may have to wait for a job or the services in its `depends_on`.
 
         The dependencies are checked later, once the whole deployment has been written.
         """
         draft, spec = self._draft, self._keep_force(service, one.spec)
-        version = NextVersion(spec=spec, settings=one.settings, spec_version=draft.next_version, at=draft.now, allowed=allowed)
-        if not self._has_run_before and may_wait(draft, service, version):
+        version = NextVersion(
+            spec=spec,
+            settings=one.settings,
+            spec_version=draft.next_version,
+            at=draft.now,
+            allowed=allowed,
+            skips_run=skips_run,
+        )
+        if self._would_interrupt_job(service, version) or (not self._has_run_before and may_wait(draft, service, version)):
             service = msgspec.structs.replace(
                 service, next=version, revision=self.revision_id, override=False, version=draft.next_version
             )
             draft.put(service)
             return service
-        return change_service(
+        changed = change_service(
             draft,
             self._dirty,
             msgspec.structs.replace(service, next=None),
@@ -433,6 +496,7 @@ class _Deployment:
             override=False,
             allowed=allowed,
         )
+        return decide_run(draft, service, changed, skips_run=skips_run)
 
     def _keep_force(self, service: Service, wanted: SpecDigest) -> SpecDigest:
         """Return the digest of the spec to deploy: `wanted`, or the service's current spec if the two differ only in the
@@ -472,6 +536,7 @@ class _Deployment:
         stack = self._draft.stacks.get(name)
         if stack is not None and stack.owner.source == self._given.source:
             self.touched = True
+            self._protect_jobs(name)
             for service in self._draft.services_of_stack(name):
                 if not service.removing:
                     self.removed.append(service)

@@ -4,18 +4,21 @@ converged, as when a service or stack is renamed (semantics 8.6).
 The other services that the deployment removes from the same stack stay too, because the routed one may need them, and stop
 after it. They all count as removed: their names are free, and they claim nothing. There is no handover if old and new services
 cannot run side by side.
+
+A removed job stays in the same way until its running attempts have ended, with the removed services that it depends on.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 import msgspec
 
-from stackd.base.ids import TaskId
+from stackd.base.ids import ServiceId, TaskId
 from stackd.engine.schedule.stuck_tasks import PERSISTENT_FAILURE_CODES
 from stackd.engine.slots.health import service_health
+from stackd.engine.slots.job_attempts import running_attempts
 from stackd.engine.slots.slots import is_down, spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
@@ -37,6 +40,31 @@ def begin_handovers(draft: Draft, removed: Iterable[Service]) -> None:
                 draft.put(msgspec.structs.replace(service, keeps_serving=True))
 
 
+def let_jobs_finish(draft: Draft, removed: Iterable[Service], protected: Container[ServiceId]) -> None:
+    """Keep those of a deployment's `removed` services running that are `protected` jobs, or that such a job needs."""
+    rows = [row for one in removed if (row := draft.services.get(one.id)) is not None]
+    for group in _by_stack(rows) if draft.level >= HANDOVER_LEVEL else ():
+        earlier = [row for row in draft.services_of_stack(group[0].stack) if row.keeps_serving and row not in group]
+        candidates = [row for row in (*group, *earlier) if not row.iteration or row.id in protected]
+        for service in _needed_by_jobs(draft, candidates):
+            draft.put(msgspec.structs.replace(service, keeps_serving=True))
+            if service.iteration and not service.keeps_serving:
+                draft.event("service.waits", service.name, "its removal waits for the running attempt", stack=service.stack)
+
+
+def _needed_by_jobs(view: View, removed: list[Service]) -> list[Service]:
+    """Return the running jobs among the `removed` services of one stack, and the removed services that a finishing job depends
+    on, directly or not.
+    """
+    others = view.services_of_stack(removed[0].stack) if removed else []
+    changing = [row for row in others if not row.removing and row.next is not None]
+    needed = [row for row in (*removed, *changing) if row.is_deployed_job and any(running_attempts(view, row))]
+    left = {row.name: row for row in removed if not row.iteration}
+    for row in needed:  # the list grows
+        needed += filter(None, [left.pop(f"{row.stack}_{one.service}", None) for one in row.settings.depends_on])
+    return [row for row in needed if row.removing]
+
+
 def finish_handovers(draft: Draft, dirty: Dirty) -> None:
     """Stop the removed services that were kept running to serve their host names, once they are no longer needed or conflict
     with another service.
@@ -46,8 +74,12 @@ def finish_handovers(draft: Draft, dirty: Dirty) -> None:
         return
     remaining = _Remaining(draft)
     for group in _by_stack(serving):
-        for service in _unneeded(draft, remaining, group):
-            draft.put(msgspec.structs.replace(service, keeps_serving=False), "another service has taken over its host names")
+        jobs, others = [row for row in group if row.iteration], [row for row in group if not row.iteration]
+        needed = _needed_by_jobs(draft, group)
+        for service in (*jobs, *(_unneeded(draft, remaining, others) if others else ())):
+            if service in needed:
+                continue
+            draft.put(msgspec.structs.replace(service, keeps_serving=False), "the removed service is no longer needed")
             draft.more[service.id] = None
 
 

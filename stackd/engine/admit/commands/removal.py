@@ -18,6 +18,9 @@ def remove_stack(draft: Draft, dirty: Dirty, given: RemoveStack) -> Applied:
     """Remove a stack with all its services."""
     stack = stack_of(draft, given.name)
     check_not_owned(draft, given.name, override=given.override)
+    for job in [row for row in draft.services_of_stack(stack.name) if row.iteration and row.keeps_serving]:
+        draft.put(msgspec.structs.replace(job, keeps_serving=False))
+        dirty.mark([job.id])
     drop_stack(draft, dirty, stack, "removed manually", given.principal)
     return Applied(changed=True, version=draft.next_version)
 

@@ -14,11 +14,13 @@ from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import Applied, PauseService
 from stackd.engine.admit.refusal import Refusal, service_of
 from stackd.engine.admit.run_inputs import ScheduledTime, StartRun, StopRun
+from stackd.engine.slots.deployed_jobs import stop_job
+from stackd.engine.slots.job_attempts import finishing_job
 from stackd.engine.slots.triggered_jobs import current_run, put_runs, with_current_schedule
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
-from stackd.engine.state.runs import Run, RunResult
+from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, Run, RunResult
 from stackd.spec.stack import ServiceMode
 
 
@@ -57,8 +59,7 @@ def start_run(draft: Draft, dirty: Dirty, given: StartRun) -> Applied:
     if service.is_triggered:
         service = with_current_schedule(draft, service)
     if current_run(service) is not None or draft.ledger.underway.count(service.id):
-        stop = "stackd run --stop" if service.is_triggered else "stackd service update --force"
-        hint = f"run `stackd logs --follow {service.name}` to watch it, or `{stop} {service.name}` to end it"
+        hint = f"run `stackd logs --follow {service.name}` to watch it, or `stackd run --stop {service.name}` to end it"
         raise Refusal("run.in_progress", f"cannot run {service.name}: its previous run is still in progress", hint)
     _begin(draft, dirty, service, Instant(0), "started by hand")
     return Applied(changed=True, version=service.version)
@@ -74,10 +75,12 @@ def _begin(draft: Draft, dirty: Dirty, service: Service, due: Instant, message: 
 
 
 def stop_run(draft: Draft, dirty: Dirty, given: StopRun) -> Applied:
-    """Stop the current run of a triggered job or one-off command."""
-    service = service_of(draft, given.name)
+    """Stop the current run of a job or one-off command. A removed job that is left to finish still answers to its name."""
+    service = finishing_job(draft, given.name) or service_of(draft, given.name)
+    if service.is_deployed_job:
+        return _stop_deployed_job(draft, dirty, service, given)
     if not service.is_triggered:
-        message = f"cannot stop a run of {service.name}: it is not a job that runs on a schedule or by hand"
+        message = f"cannot stop a run of {service.name}: it is not a job"
         raise Refusal("run.not_job", message, f"run `stackd service scale {service.name}=0` to stop its tasks")
     run = current_run(service)
     if run is None or given.iteration not in (0, run.iteration):
@@ -86,6 +89,18 @@ def stop_run(draft: Draft, dirty: Dirty, given: StopRun) -> Applied:
         return Applied(changed=False, version=service.version)
     end_run(draft, dirty, service, given.reason or f"stopped by {given.principal.name}")
     return Applied(changed=True, version=service.version)
+
+
+def _stop_deployed_job(draft: Draft, dirty: Dirty, job: Service, given: StopRun) -> Applied:
+    if job.current_stop is not None:
+        return Applied(changed=False, version=job.version)
+    if not draft.ledger.underway.count(job.id) or given.iteration not in (0, job.iteration):
+        raise Refusal("run.none", f"cannot stop a run of {job.name}: none is in progress")
+    if draft.level < DEPLOYED_RUNS_LEVEL:
+        message = f"cannot stop the run of {job.name}: that needs a version of stackd that not every manager has yet"
+        raise Refusal("cluster.upgrading", message, f"run `stackd service update --force {job.name}` to replace the run")
+    stop_job(draft, dirty, job, RunResult.STOPPED, given.reason or f"stopped by {given.principal.name}")
+    return Applied(changed=True, version=job.version)
 
 
 def end_run(draft: Draft, dirty: Dirty, service: Service, reason: str) -> None:

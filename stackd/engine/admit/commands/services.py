@@ -16,12 +16,14 @@ from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
 from stackd.engine.slots.canary import begin_canary
 from stackd.engine.slots.canary_state import unfinished_canary
+from stackd.engine.slots.job_attempts import is_protected, running_attempts
 from stackd.engine.slots.rollout import next_iteration, roll_back
 from stackd.engine.slots.triggered_jobs import is_mid_run
+from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.slots.versions import present_version, rollback_target, with_history
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Service, SpecRow
+from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, SpecRow
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Rollout
@@ -246,22 +248,38 @@ def _is_owned(view: View, service: Service) -> bool:
 def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Applied:
     service = service_of(draft, given.name, given.version)
     check_not_owned(draft, service.stack, override=given.override)
+    if service.is_deployed_job and not given.interrupts:
+        _cancel_updates_that_await(draft, dirty, service, given.principal)
     if service.next is not None:
         return _cancel_pending_version(draft, dirty, service, given.principal)
     if service.previous is None:
         raise Refusal("service.rollback.none", f"{service.name} has no previous spec to roll back to")
-    existing_spec(draft, service.previous.spec)
+    previous = service.previous
+    existing_spec(draft, previous.spec)
     if is_mid_run(draft, service):  # queued until the run's end, like any other change
-        previous = service.previous
         return _submit(draft, dirty, service, previous.spec, previous.settings, given.principal, allowed=previous.allowed)
     if _is_owned(draft, service):
         service = msgspec.structs.replace(service, override=True)
+    may_wait = not (given.interrupts or service.frozen) and draft.level >= UPDATE_ORDER_LEVEL and is_protected(draft, service)
+    if may_wait and any(running_attempts(draft, service)):
+        fields = {"allowed": previous.allowed}
+        queued = _queue_change(draft, dirty, service, previous.spec, previous.settings, given.principal, fields)
+        check_ports(draft, [queued])
+        return Applied(changed=True, version=queued.version)
     roll_back(draft, service, "manually requested rollback", keep_present=True)
     restored = service_of(draft, given.name)
     check_ports(draft, [restored])
     dirty.mark([service.id])
     draft.event("service.changed", service.name, "rolled back manually", stack=service.stack, principal=given.principal)
     return Applied(changed=True, version=restored.version)
+
+
+def _cancel_updates_that_await(draft: Draft, dirty: Dirty, job: Service, principal: Principal) -> None:
+    """Discard the queued updates that need the version of a job which is rolled back. Another version must not release them."""
+    queued = [row for row in draft.services_of_stack(job.stack) if row.next is not None and not row.removing]
+    for row in queued:
+        if any(one.service.id == job.id and not one.is_running_job for one in update_blockers(draft, row)):
+            _cancel_pending_version(draft, dirty, row, principal)
 
 
 def _cancel_pending_version(draft: Draft, dirty: Dirty, service: Service, principal: Principal) -> Applied:

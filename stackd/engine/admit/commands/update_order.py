@@ -1,13 +1,15 @@
 """Queued (pending) service updates: a new version is stored beside the current one until the services in its `depends_on` are
-ready.
+ready, and no running job would be interrupted.
 """
 
 from __future__ import annotations
 
 import msgspec
 
+from stackd.engine.admit.commands.job_versions import decide_run
 from stackd.engine.admit.commands.services import change_service
 from stackd.engine.slots.dependencies import has_started
+from stackd.engine.slots.job_attempts import migrations_using, next_review, running_attempts
 from stackd.engine.slots.triggered_jobs import is_mid_run
 from stackd.engine.slots.update_order import has_ordered_updates, is_update_blocked, update_blockers
 from stackd.engine.state.dirty import JOB_MODES, Dirty
@@ -27,12 +29,24 @@ def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
     return has_ordered_updates(version.settings) and has_started(draft, service)
 
 
+def would_interrupt_job(draft: Draft, service: Service, version: NextVersion, *, is_protected: bool) -> bool:
+    """Return True if a new version must wait for a running job: the service itself, or a migration that uses it."""
+    if service.frozen or draft.level < UPDATE_ORDER_LEVEL:
+        return False
+    if service.iteration:
+        return any(running_attempts(draft, service)) if is_protected else version.skips_run and is_mid_run(draft, service)
+    return version.spec != service.spec and any(migrations_using(draft, service, version.spec_version))
+
+
 def apply_pending_version(draft: Draft, dirty: Dirty, service: Service) -> Service:
     """Apply a service's queued update unless a service in its `depends_on` still blocks it. If the block can expire with time,
     schedule another check for then.
     """
     version = service.next
-    if version is None or service.removing or is_mid_run(draft, service):
+    if version is None or service.removing:
+        return service
+    if is_mid_run(draft, service):
+        draft.wake(next_review(draft, running_attempts(draft, service)), service.id)
         return service
     if not is_update_blocked(draft, service):
         return _submit(draft, dirty, service, version)
@@ -48,7 +62,7 @@ def _submit(draft: Draft, dirty: Dirty, service: Service, version: NextVersion) 
     deployment.
     """
     revision = draft.revisions.get(service.revision)
-    return change_service(
+    changed = change_service(
         draft,
         dirty,
         msgspec.structs.replace(service, next=None),
@@ -60,3 +74,4 @@ def _submit(draft: Draft, dirty: Dirty, service: Service, version: NextVersion) 
         spec_version=version.spec_version,
         is_revert=revision is not None and bool(revision.back_from),
     )
+    return decide_run(draft, service, changed, skips_run=version.skips_run, was_queued=True)
