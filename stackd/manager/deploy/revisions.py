@@ -24,11 +24,14 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.forecast import forecast
 from stackd.engine.outcome.revisions import can_restore, has_converged, inherited_failure, last_good_revision, latest_revision
+from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.state.definitions import as_defined, has_definition
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
-from stackd.engine.state.model import Revision
+from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.gitops.sync import reason_to_hold
 from stackd.manager.core.reply import accepted
@@ -85,18 +88,20 @@ class RevisionHandlers:
 
     @handles(PREVIEW_ROLLBACK)
     async def preview_rollback(self, request: RollbackRevisionRequest, caller: Caller) -> RollbackPreview:
-        """Return what `roll_back` would change. Raises the same errors for the choice of the revision."""
+        """Return what `roll_back` would change, by running it on a copy of the state. Raises its refusals."""
         view = self._view
-        target, manifests, gone = _plan_rollback(view, request)
+        target, manifests, gone = rollback = _plan_rollback(view, request)
+        trial = forecast(self._writer.store.fork(), (_rollback_command(view, rollback),), view.now, ahead=False)
+        accepted(trial.replies[0])
         later = [row for row in view.revisions.values() if row.source == target.source and row.created_at > target.created_at]
         later = [row for row in later if not row.back_from and not manifests.keys().isdisjoint(row.stacks)]
         later.sort(key=lambda row: (row.created_at, row.id), reverse=True)
         return RollbackPreview(
             target=revision_view(view, target),
             latest=_latest_id(view, target.source),
-            changes=tuple(_rollback_changes(view, manifests, gone)),
+            changes=tuple(_rollback_changes(view, trial.view, (*manifests, *gone))),
             skipped=tuple(revision_view(view, row) for row in later),
-            warnings=tuple(_rollback_warnings(view, _Rollback(target, manifests, gone))),
+            warnings=tuple(_rollback_warnings(view, trial.view, rollback)),
         )
 
     @handles(ROLLBACK_REVISION)
@@ -107,27 +112,17 @@ class RevisionHandlers:
         removed, or Unavailable if the repository files that it mounts are gone.
         """
         view = self._view
-        target, manifests, gone = _plan_rollback(view, request)
+        target, manifests, gone = rollback = _plan_rollback(view, request)
         services = tuple(
             view.full_service_name(stack.name, service.name)
             for stack in manifests.values()
             for service in stack.services
-            if service.settings.mode not in JOB_MODES  # jobs are left unchanged
+            if service.settings.mode not in JOB_MODES  # jobs don't run again
         )
         kept = {view.full_service_name(stack.name, service.name) for stack in manifests.values() for service in stack.services}
         leaving = {service.name for stack in (*gone, *manifests) for service in view.services_of_stack(stack)} - kept
         left = _current_commit(view, target.source)
-        command = DeployRevision(
-            label=target.label,
-            source=target.source,
-            stacks=tuple(manifests.values()),
-            principal=caller.principal,
-            role=caller.role,
-            prune=gone,
-            author=target.author,
-            subject=target.subject,
-            back_from=left if left != target.label else "",
-        )
+        command = msgspec.structs.replace(_rollback_command(view, rollback), principal=caller.principal, role=caller.role)
         specs = (view.specs.get(service.spec) for stack in manifests.values() for service in stack.services)
         await self._have_contents({content for row in specs if row is not None for content in contents_of(row.spec)})
         reply = accepted(await self._writer.submit(command))
@@ -198,24 +193,42 @@ def _latest_id(view: View, source: str) -> str:
     return latest.id if latest is not None else ""
 
 
-def _rollback_changes(view: View, manifests: dict[str, StackManifest], gone: Sequence[str]) -> Iterator[RevisionChangeView]:
-    """Yield the changes from the services as they are now to `manifests`, without the stacks in `gone`. Existing jobs stay."""
-    for stack in sorted((*manifests, *gone)):
-        present = {row.name: row for row in view.services_of_stack(stack) if not row.removing}
-        wanted = (
-            {view.full_service_name(stack, one.name): one for one in manifests[stack].services} if stack not in gone else {}
-        )
-        for name in sorted(present.keys() | wanted.keys()):
-            service, one = present.get(name), wanted.get(name)
-            if service is None or one is None:
-                yield RevisionChangeView(service=name, action="remove" if one is None else "create")
-            elif not service.iteration or (service.is_triggered and one.settings.run):
-                running = msgspec.structs.replace(service, next=None)
-                now = ServiceManifest(name=one.name, spec=service.spec, settings=service.settings)
-                yield from () if has_definition(view, running, one) else _updates(view, name, now, one, is_stored=True)
+def _rollback_command(view: View, rollback: _Rollback) -> DeployRevision:
+    target, left = rollback.target, _current_commit(view, rollback.target.source)
+    return DeployRevision(
+        label=target.label,
+        source=target.source,
+        stacks=tuple(rollback.manifests.values()),
+        principal=SYSTEM,
+        prune=rollback.gone,
+        author=target.author,
+        subject=target.subject,
+        back_from=left if left != target.label else "",
+    )
 
 
-def _rollback_warnings(view: View, rollback: _Rollback) -> Iterator[str]:
+def _rollback_changes(before: View, after: View, stacks: Sequence[str]) -> Iterator[RevisionChangeView]:
+    """Yield the changes from what the services of `stacks` run now, except for the jobs that don't run again."""
+    for stack in sorted(stacks):
+        old, new = ({row.name: row for row in view.services_of_stack(stack) if not row.removing} for view in (before, after))
+        for name in sorted(old | new):
+            if name not in old or name not in new:
+                yield RevisionChangeView(service=name, action="create" if name in new else "remove")
+            elif not _is_not_run(old[name], new[name]):
+                was, will = (
+                    ServiceManifest(name=name, spec=row.spec, settings=row.settings) for row in (old[name], new[name].submitted)
+                )
+                yield from _updates(after, name, was, will, is_stored=True)
+
+
+def _is_not_run(before: Service, after: Service) -> bool:
+    """Return True for a deployed job that a rollback restores or leaves without running it."""
+    if after.id != before.id or not after.submitted.is_deployed_job:
+        return False
+    return after.next.skips_run if after.next else after.current_skip is not None or after.iteration == before.iteration
+
+
+def _rollback_warnings(view: View, after: View, rollback: _Rollback) -> Iterator[str]:
     """Yield warnings about a rollback: a target revision that never converged, volumes that would be left unused, and jobs
     whose effects are not undone.
     """
@@ -229,9 +242,12 @@ def _rollback_warnings(view: View, rollback: _Rollback) -> Iterator[str]:
     for stack in manifests.values():
         for one in stack.services:
             service = view.service_named(f"{stack.name}_{one.name}")
-            is_reverted = service is not None and service.is_triggered and one.settings.run
-            if service is not None and service.iteration and not is_reverted and not has_definition(view, service, one):
+            if service is None or (later := after.service_named(service.name)) is None:
+                continue
+            if _is_not_run(service, later) and not has_definition(view, service, one):
                 yield f"the job {service.name} is not run again, and the effects of its newer version are not undone"
+    for job in (row for stack in (*manifests, *gone) for row in after.services_of_stack(stack) if is_finishing(row)):
+        yield f"the job {job.name} is still running, and its change waits until that attempt has ended"
 
 
 def find_revision(view: View, name: str, source: str = "") -> Revision:
