@@ -106,7 +106,7 @@ def test_new_job_spec_waits_for_old_runs_and_restarts_from_slot_one() -> None:
 def test_redeploying_an_earlier_job_spec_runs_it_again() -> None:
     cluster = ToyCluster()
     for image in (ENDING, BAD, ENDING):
-        cluster.run(a_spec(image), a_job(1))
+        cluster.run(a_spec(image, restart=once()), a_job(1))
         cluster.rounds(10)
     assert cluster.service().iteration == 3
     cluster.settle()

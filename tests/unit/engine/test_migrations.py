@@ -68,6 +68,15 @@ def test_only_the_newest_change_is_applied_after_the_running_attempt_and_nothing
     assert cluster.images() == ["v4"]
 
 
+@pytest.mark.parametrize("rounds", [9, 10, 11])
+def test_change_replaces_a_migration_that_is_retried_without_delay(rounds):
+    cluster = ToyCluster()
+    cluster.run(a_spec(BAD), JOB)
+    cluster.rounds(rounds)
+    cluster.run(a_spec(ENDING), JOB)
+    cluster.settle()
+
+
 def test_failed_replica_is_not_retried_while_a_change_waits_for_another():
     cluster, _ = migrating(job=replace(JOB, replicas=2))
     first, second = cluster.running("shop_migrate")

@@ -213,7 +213,7 @@ def _may_repair(service: Service | None, wanted: ServiceManifest) -> bool:
 
 
 class _JobRollback(enum.Enum):
-    """What a rollback does to a job in place of running it: its effects remain, and an older version may not handle them."""
+    """The alternatives to running a job in a rollback: its effects remain, and an older version may not handle them."""
 
     RESTORE = enum.auto()
     """It gets the earlier definition, which counts as completed."""
