@@ -25,6 +25,7 @@ from stackd.engine.admit.inputs import Input, PauseService, Reply, ReportTasks, 
 from stackd.engine.schedule.data_gate import (
     VOLUME_UNCHECKED,
 )
+from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.data_history import (
@@ -197,7 +198,10 @@ class ForecastRun:
         """Return the state that a node reports after an operation on a task and how long that takes, if it ends."""
         if operation not in _STATE_AFTER or (operation is Step.WAIT and not task.iteration):
             return None
-        return _STATE_AFTER[operation], self._timings.duration_of(operation)
+        duration, service = self._timings.duration_of(operation), self._store.view.services.get(task.service_id)
+        if operation is Step.WAIT and service is not None and service.settings.job_timeout_ns:
+            duration = Duration(min(duration, service.settings.job_timeout_ns // 2))  # jobs are assumed to complete
+        return _STATE_AFTER[operation], duration
 
     def _take_due(self, now: Instant) -> list[Input]:
         inputs: list[Input] = []
@@ -242,13 +246,15 @@ class ForecastRun:
         view = self._store.view
         task_events = list(_task_events(view, transaction))
         self._store.apply(self._store.index + 1, encode(transaction))
+        completed = {row.id for row in transaction.puts if isinstance(row, TaskStatus) and row.state is TaskState.COMPLETE}
         for task, action in task_events:
             passed = Duration(now - self._start)
-            self.result.moments.append(ForecastEvent(passed, task.service_id, task, action, self._reasons.get(task.id, "")))
+            reason = "it has completed" if task.id in completed else self._reasons.get(task.id, "")
+            self.result.moments.append(ForecastEvent(passed, task.service_id, task, action, reason))
             self.result.settled_after[task.service_id] = passed
         self._count(task_events)
         for row in transaction.puts:
-            if isinstance(row, Service) and not row.removing and (found := update_blockers(view, row)):
+            if isinstance(row, Service) and (not row.removing or is_finishing(row)) and (found := update_blockers(view, row)):
                 self.result.waits.setdefault(row.id, found[0].condition)
             if isinstance(row, Rollout):
                 self._expect_verdict(row, now)

@@ -60,7 +60,7 @@ def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
         return []
     if service.is_triggered and (service.next is not None or service.runs is None or service.runs.current is None):
         return []  # its runs wait, not its versions
-    if service.next is not None and service.iteration:
+    if is_finishing(service):
         return list(_running_jobs(view, [service]))  # its dependencies hold up its tasks afterwards
     if service.next is not None:
         users = migrations_using(view, service, service.next.spec_version)

@@ -4,8 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND
-from stackd.engine.admit.inputs import ForceUpdate, RemoveStack, RollbackService, ScaleService
+from stackd.engine.admit.inputs import ForceUpdate, RaiseLevel, RemoveStack, RollbackService, ScaleService
 from stackd.engine.admit.run_inputs import StartRun, StopRun
+from stackd.engine.forecast import STOPPED, forecast
 from stackd.engine.slots.job_attempts import PULL_PATIENCE
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.views.runs import run_problems
@@ -293,6 +294,32 @@ def test_return_to_the_rolled_back_release_runs_its_migration_only_if_it_had_not
     release(cluster, "v2", image, back_from=back_from)
     cluster.rounds(30)
     assert (attempts(cluster) != ran, cluster.images()) == (runs_again, ["v1" if runs_again else "v2"])
+
+
+def test_rollback_does_not_run_a_migration_that_the_undone_release_had_renamed():
+    cluster = ToyCluster()
+    for version, fields in (("v1", {}), ("v2", {"name": "schema"}), ("v1", {"back_from": "v2"})):
+        reply = release(cluster, version, **fields)
+        cluster.settle()
+    assert (attempts(cluster), cluster.images(), result_of(cluster, reply)) == ([], ["v1"], "converged")
+
+
+def test_git_revert_runs_no_migration_after_a_rollback_from_before_the_upgrade():
+    cluster = ToyCluster(level=6)
+    for version, back_from in (("v1", ""), ("v2", ""), ("v1", "v2")):
+        release(cluster, version, back_from=back_from)
+        cluster.settle()
+    cluster.submit(RaiseLevel(level=7))
+    reply = release(cluster, "v1", label="git revert")
+    assert (attempts(cluster), result_of(cluster, reply)) == (["v1", "v2"], "converged")
+
+
+def test_plan_says_that_a_removed_migration_completes_first_however_short_its_timeout():
+    cluster, task = migrating(job=replace(JOB, job_timeout_ns=2 * SECOND))
+    command = cluster.deployment(("web", a_spec("v1"), settings()))
+    plan = forecast(cluster.store.fork(), [command], cluster.now)
+    assert "running attempt" in plan.waits[task.service_id]
+    assert [(one.action, one.reason) for one in plan.moments] == [(STOPPED, "it has completed")]
 
 
 def test_restored_global_job_runs_on_a_node_that_joins_later():

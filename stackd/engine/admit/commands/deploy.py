@@ -18,7 +18,7 @@ from stackd.base.time import after
 from stackd.engine.admit.commands.changes import ChangeCollector
 from stackd.engine.admit.commands.content_updates import update_content_users
 from stackd.engine.admit.commands.handover import begin_handovers, let_jobs_finish
-from stackd.engine.admit.commands.job_versions import completed_spec, decide_run
+from stackd.engine.admit.commands.job_versions import completed_spec, decide_run, was_left_by_rollback
 from stackd.engine.admit.commands.previews import check_preview_hosts, check_previews, preview_after
 from stackd.engine.admit.commands.promotion import inherited_problem
 from stackd.engine.admit.commands.removal import drop_stack
@@ -401,7 +401,7 @@ class _Deployment:
         """Create or update one service. Return True if anything was written."""
         wanted = existing_spec(self._draft, one.spec)
         allowed = self.rights.grant(stack.name, name, wanted, service, source=stack.owner.source)
-        job_rollback = self._job_rollback(service, one)
+        job_rollback = self._job_rollback(stack, service, one)
         if service is None:
             service = self._create(stack, one, allowed, name)
         elif job_rollback is _JobRollback.RESTORE:
@@ -425,11 +425,13 @@ class _Deployment:
         self.written.append(service)
         return True
 
-    def _job_rollback(self, job: Service | None, one: ServiceManifest) -> _JobRollback | None:
+    def _job_rollback(self, stack: StackManifest, job: Service | None, one: ServiceManifest) -> _JobRollback | None:
         """Decide what a rollback does to a deployed job, or return None if the service is deployed as usual."""
         draft = self._draft
-        if job is None or not (self._given.back_from and job.iteration) or (job.is_triggered and one.settings.run):
+        if job is None or not job.iteration or (job.is_triggered and one.settings.run):
             return None
+        if not self._given.back_from:
+            return _JobRollback.RESTORE if was_left_by_rollback(draft, job, stack, one) else None
         if (self._keep_force(job, one.spec), one.settings) == (job.spec, job.settings) and not (
             one.settings.each_deploy and not is_complete(draft, job)  # that run is for the release which is undone
         ):
@@ -527,6 +529,8 @@ class _Deployment:
         draft.put(service, "added to the stack")
         self._changes.created(service.name)
         self._emit_event("service.created", service.name, "created", stack.name)
+        if self._has_run_before and stack.name in draft.stacks and draft.level >= DEPLOYED_RUNS_LEVEL:
+            return decide_run(draft, service, service, skips_run=True)  # a job that the undone release had renamed or removed
         return service
 
     def prune_stack(self, name: str) -> None:

@@ -7,9 +7,12 @@ from msgspec.structs import replace
 from stackd.base.ids import SpecDigest
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.runs import SkippedRun
+from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, SkippedRun
+from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 from stackd.spec.digest import spec_digest
 
@@ -31,6 +34,17 @@ def decide_run(draft: Draft, before: Service, job: Service, *, skips_run: bool, 
         job = replace(job, iteration=before.iteration + 1)
     draft.put(job)
     return job
+
+
+def was_left_by_rollback(draft: Draft, job: Service, stack: StackManifest, wanted: ServiceManifest) -> bool:
+    """Return True if a rollback has already restored `stack` except for this job, as rollbacks before feature level 7 do."""
+    if draft.level < DEPLOYED_RUNS_LEVEL or job.next is not None or has_definition(draft, job, wanted):
+        return False
+    own = (row for row in draft.revisions.values() if stack.name in row.stacks)
+    latest = max(own, key=lambda row: (row.created_at, row.id), default=None)
+    if latest is None or not latest.back_from or latest.state is not RevisionState.CONVERGED:
+        return False
+    return job.updated_at < latest.created_at and manifest_of(stack).digest in latest.manifests
 
 
 def completed_spec(view: View, job: Service) -> SpecDigest:
