@@ -99,6 +99,7 @@ class DaemonHandlers:
 
     async def _remove_everything(self, caller: Caller) -> AsyncIterator[service.DownProgress]:
         names = [stack.name for stack in self._view.stacks.values()]
+        names += sorted({row.stack for row in self._view.removed_services() if row.keeps_serving}.difference(names))
         if names:
             await self._writer.submit_all([RemoveStack(name=name, principal=caller.principal, override=True) for name in names])
         last: service.DownProgress | None = None

@@ -163,6 +163,14 @@ def test_removed_migration_finishes_with_its_database_before_its_successor_start
     assert not cluster.view.removed_services()
 
 
+@pytest.mark.parametrize("change", [{"name": "schema"}, {"stack": "store", "prune": ("shop",)}])
+def test_stack_rm_stops_a_removed_migration_that_was_left_to_finish(change):
+    cluster, task = migrating()
+    release(cluster, "v3", **change)
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
+    assert not keeps_running(cluster, task)
+
+
 def test_migration_that_is_removed_and_added_again_keeps_its_attempt():
     cluster, task = migrating()
     cluster.run(a_spec("v1"))

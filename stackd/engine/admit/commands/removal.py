@@ -15,13 +15,15 @@ from stackd.engine.state.values import Principal
 
 
 def remove_stack(draft: Draft, dirty: Dirty, given: RemoveStack) -> Applied:
-    """Remove a stack with all its services."""
-    stack = stack_of(draft, given.name)
+    """Remove a stack with all its services, including the jobs that a deployment has removed and left to finish."""
     check_not_owned(draft, given.name, override=given.override)
-    for job in [row for row in draft.services_of_stack(stack.name) if row.iteration and row.keeps_serving]:
+    finishing = [row for row in draft.services_of_stack(given.name) if row.iteration and row.keeps_serving]
+    for job in finishing:
         draft.put(msgspec.structs.replace(job, keeps_serving=False))
+        draft.event("job.stopping", job.name, "its stack was removed manually", stack=job.stack, principal=given.principal)
         dirty.mark([job.id])
-    drop_stack(draft, dirty, stack, "removed manually", given.principal)
+    if given.name in draft.stacks or not finishing:
+        drop_stack(draft, dirty, stack_of(draft, given.name), "removed manually", given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
