@@ -19,9 +19,10 @@ def remove_stack(draft: Draft, dirty: Dirty, given: RemoveStack) -> Applied:
     check_not_owned(draft, given.name, override=given.override)
     finishing = [row for row in draft.services_of_stack(given.name) if row.iteration and row.keeps_serving]
     for job in finishing:
+        dirty.mark([job.id])
+        dirty.mark_dependents(draft, job.id)  # its successor is found only while it still waits
         draft.put(msgspec.structs.replace(job, keeps_serving=False))
         draft.event("job.stopping", job.name, "its stack was removed manually", stack=job.stack, principal=given.principal)
-        dirty.mark([job.id])
     if given.name in draft.stacks or not finishing:
         drop_stack(draft, dirty, stack_of(draft, given.name), "removed manually", given.principal)
     return Applied(changed=True, version=draft.next_version)
