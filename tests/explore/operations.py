@@ -100,8 +100,10 @@ async def release(run, kind, port_change=0):
     await commit(run, Release(Build(len(run.commits), kind, build.port + port_change), replicas, worker))
 
 
-for _kind in ("good", "crash", "sick", "unplaceable", "unpullable"):
+for _kind in ("good", "crash", "sick", "unpullable"):
     operation(_kind)(partial(release, kind=_kind))
+# Constraints are how a global service is scaled, so one that no node meets asks for no replicas.
+operation("unplaceable", lambda run: not run.shape.is_global)(partial(release, kind="unplaceable"))
 # A wrong build passes its health check, but answers requests with errors.
 operation("wrong", lambda run: run.shape.has_smoke_test or run.shape.has_canary)(partial(release, kind="wrong"))
 operation("bad-migration", lambda run: run.shape.has_migration)(partial(release, kind="bad-migration"))
