@@ -67,10 +67,10 @@ def parse_scenario(scenario):
     return SHAPES[shape], [Step.parse(one) for one in steps]
 
 
-def replay(scenario, seed=1, trace=None):
-    """Run one scenario, also with the simulator's own invariants, and return its violations. Raises NotApplicable."""
+def replay(scenario, seed=1, trace=None, *, checks_invariants=True):
+    """Run one scenario, by default with the simulator's own invariants, and return its violations. Raises NotApplicable."""
     shape, steps = parse_scenario(scenario)
-    with simulation(shape, seed, trace, checks_invariants=True) as (run, advance):
+    with simulation(shape, seed, trace, checks_invariants=checks_invariants) as (run, advance):
         advance(run.play(steps))
         advance(run.finish())
         return dict(run.violations)

@@ -1,10 +1,13 @@
 """The search itself: it visits each sequence once, and what it reports can be replayed."""
 
+import pkgutil
+
 import pytest
 
 from tests.explore.run import Step
-from tests.explore.search import Search
+from tests.explore.search import Search, replay
 from tests.explore.shapes import SHAPES
+from tests.mutants.guarantees import MUTANTS
 
 
 def test_the_shards_together_have_each_possible_sequence_once():
@@ -17,3 +20,15 @@ def test_the_shards_together_have_each_possible_sequence_once():
 @pytest.mark.parametrize("text", ["good", "+good", "7+good"])
 def test_a_step_is_printed_as_it_was_written(text):
     assert str(Step.parse(text)) == text
+
+
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.bug.name)
+def test_the_search_finds_a_planted_bug_and_its_scenario_reproduces_it(mutant, monkeypatch):
+    bug = mutant.bug
+    with monkeypatch.context() as planted:
+        planted.setattr(bug.where.replace(":", "."), bug.change(pkgutil.resolve_name(bug.where)))
+        results = Search(mutant.operations).results(SHAPES[mutant.shape])
+        found = [one for one in results if any(rule.startswith(f"{mutant.guarantee}:") for rule in one.violations)]
+        assert found
+        assert replay(found[0].scenario, checks_invariants=False) == found[0].violations
+    assert replay(found[0].scenario) == {}

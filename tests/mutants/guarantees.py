@@ -1,0 +1,59 @@
+"""A planted bug for each guarantee about releases. tests/explore/test_search.py checks that the search finds them."""
+
+from typing import NamedTuple
+
+from stackd.engine.slots.fitness import Fitness
+from tests.mutants.planted import Bug
+
+
+class Mutant(NamedTuple):
+    """A bug that violates `guarantee`, with the shape and the operations among whose pairs the search must find that."""
+
+    guarantee: int
+    bug: Bug
+    shape: str
+    operations: tuple[str, ...]
+
+
+def _returns(value):
+    return lambda _original: lambda *_, **__: value
+
+
+MUTANTS = (
+    Mutant(
+        1,
+        Bug("a new service has no deadline", "stackd.engine.outcome.deadlines:_allowed_time", _returns(0)),
+        "stop-first",
+        ("bad-service",),
+    ),
+    Mutant(
+        2,
+        Bug("a broken replica counts as serving", "stackd.engine.slots.fitness:_task_fitness", _returns(Fitness.SERVING)),
+        "stop-first",
+        ("sick",),
+    ),
+    Mutant(
+        3,
+        Bug("a replica without a node blocks the update", "stackd.engine.slots.update_slots:_is_stranded", _returns(False)),
+        "one-per-node",
+        ("drain",),
+    ),
+    Mutant(
+        4,
+        Bug("every version counts as having worked", "stackd.engine.slots.versions:has_worked", _returns(True)),
+        "auto-rollback",
+        ("unplaceable",),
+    ),
+    Mutant(
+        5,
+        Bug("a change doesn't wait for a migration", "stackd.engine.slots.job_attempts:may_be_running", _returns(False)),
+        "pipeline",
+        ("good",),
+    ),
+    Mutant(
+        6,
+        Bug("scaling counts as no change", "stackd.engine.admit.commit_effects:_definition", lambda _: lambda one: one.spec),
+        "approval",
+        ("scale-up",),
+    ),
+)
