@@ -4,8 +4,8 @@ import json
 from dataclasses import dataclass
 from typing import NamedTuple
 
-STACK, SOURCE, WEB = "app", "production", "app_web"
-STAGING = "staging"
+STACK, WEB, MIGRATION = "app", "app_web", "app_migrate"
+SOURCE, STAGING = "production", "staging"
 
 DEADLINE_SECONDS = 25
 WINDOW_PERIOD_MINUTES = 2

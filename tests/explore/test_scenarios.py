@@ -6,6 +6,15 @@ from tests.explore.search import replay
 
 SCENARIOS = {
     "stop-first bad-service": "a new service that always crashes fails its deployment",
+    "stop-first sick sick": "a second bad release stops no second replica",
+    "stop-first crash crash service-rollback": "a rollback skips the release that failed before",
+    "start-first crash drain-each": "drains don't spread a paused release",
+    "auto-rollback drain-each drain-each drain-each": "drains don't use up max_attempts",
+    "one-per-node drain good": "a replica without a node doesn't block a release",
+    "scheduled unplaceable good": "a run without a node doesn't block its correction",
+    "approval rollback git-revert": "the git revert after a rollback runs no migration",
+    "pipeline good +good": "a second commit waits for the running migration",
+    "pipeline wrong service-rollback": "a reverted release is no target for a rollback",
     "pipeline wrong": "a failed smoke test reverts the release",
     "pipeline good 9+rollback": "a user's rollback is not reported as an automatic revert",
     "pipeline crash +bad-service": "a sync reports its own commit, and not the revert of the next",

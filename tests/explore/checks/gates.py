@@ -2,7 +2,7 @@
 
 from tests.explore.checks.check import Check
 from tests.explore.operations import is_window_open
-from tests.explore.shapes import STACK, WEB
+from tests.explore.shapes import MIGRATION, STACK, WEB
 
 
 class Gates(Check):
@@ -65,7 +65,10 @@ class Previews(Check):
     guarantee = 6
 
     def step_began(self, step):
-        self._announced = None
+        self._announced, self._has_migrated = None, False
+
+    def started(self, process):
+        self._has_migrated |= (process.stack, process.role) == (STACK, "migrate")
 
     def previewed(self, services):
         self._announced, self._before = services, self.world.definitions
@@ -76,4 +79,8 @@ class Previews(Check):
             return
         before, after = self._before, self.world.definitions
         changed = {name for name in before | after if name.startswith(f"{STACK}_") and before.get(name) != after.get(name)}
+        if self._has_migrated:
+            changed.add(MIGRATION)
+        elif MIGRATION not in self._announced:
+            changed.discard(MIGRATION)  # the effect of a job is its run
         self.require(changed == self._announced, "the preview differs from the effect", self._announced, changed)
