@@ -208,13 +208,13 @@ def _rollback_command(view: View, rollback: _Rollback) -> DeployRevision:
 
 
 def _rollback_changes(before: View, after: View, stacks: Sequence[str]) -> Iterator[RevisionChangeView]:
-    """Yield the changes from what the services of `stacks` run now, except for the jobs that don't run again."""
+    """Yield the changes from what the services of `stacks` run now."""
     for stack in sorted(stacks):
         old, new = ({row.name: row for row in view.services_of_stack(stack) if not row.removing} for view in (before, after))
         for name in sorted(old | new):
             if name not in old or name not in new:
                 yield RevisionChangeView(service=name, action="create" if name in new else "remove")
-            elif not _is_not_run(old[name], new[name]):
+            else:
                 was, will = (
                     ServiceManifest(name=name, spec=row.spec, settings=row.settings) for row in (old[name], new[name].submitted)
                 )

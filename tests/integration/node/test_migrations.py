@@ -76,3 +76,29 @@ def test_gitops_sync_reverts_a_failed_deployment_and_resumes_with_the_next_chang
     release(4)
     node.eventually(lambda: node.status().sources[0].hold is None, "the source is followed again")
     assert node.converged("shop_web")["shop_web"].spec_digest != good
+
+
+def test_change_waits_for_a_migration_until_it_is_stopped_and_a_rollback_runs_none(process_node):
+    node, file = process_node, process_node.home / "shop.yaml"
+
+    def apply(seconds, *options):
+        job = f"image: busybox, command: sleep {seconds}, stop_signal: SIGKILL, deploy: {{mode: replicated-job}}"
+        file.write_text(f"services: {{migrate: {{{job}}}}}")
+        assert node.cli("apply", "-f", file, *options).code == 0
+
+    def states():
+        return sorted(task.state for task in node.history("shop_migrate"))
+
+    apply(0)
+    first = node.cli("history", "-o", "json").json()["items"][0]["commit"]
+    apply(1000, "--detach")
+    node.eventually(lambda: "running" in states(), "the migration runs")
+    apply(0.1, "--detach")
+    assert "waits until the running attempt" in node.services()["shop_migrate"].message
+    assert node.cli("run", "--stop", "shop_migrate").code == 0
+    node.converged("shop_migrate")
+
+    shown = node.cli("rollback", first, "--yes")
+    assert (shown.code, "~ shop_migrate" in shown.err, "is not run again" in shown.err) == (0, True, True)
+    apply(0)
+    assert states() == ["complete", "complete", "shutdown"]
