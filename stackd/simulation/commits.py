@@ -21,6 +21,7 @@ from stackd.api.control.revisions import RevisionView
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.engine.admit.commands.sources import SKIPPED_COMMITS_MAX
 from stackd.engine.admit.inputs import ApproveSource, PutSource, Rejected
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
@@ -165,8 +166,9 @@ class CommitSimulation:
         self._rng = self.cluster.make_rng("commits")
         self._reader = StackReader({})
         self._revisions: dict[str, ObservedRevision] = {}
-        self._expected_images: dict[str, str] = {}
-        """The images that the cluster should have deployed, by stack."""
+        self._images_at_poll: dict[str, str] = {}
+        """The image of each stack when the source was last read. It may be one that the stack has rolled back to."""
+        self._revisions_at_poll: list[Revision] = []
         self.cluster.checker.observers.append(self._check_revisions)
 
     # User actions.
@@ -258,24 +260,27 @@ class CommitSimulation:
         await self.sync()
 
     def _expect(self, commit: Commit, manual: frozenset[str]) -> None:
-        """Record which images should be deployed now that the cluster has processed a git commit. The `manual` stacks keep
-        their old image, because their changes need approval.
+        """Record whether a git commit that the cluster has processed should be deployed. Its changes to the `manual` stacks
+        need approval.
         """
         commit.answered = True
-        changed = {name for name in STACKS if commit.images.get(name) != self._expected_images.get(name)}
+        changed = {name for name in STACKS if commit.images.get(name) != self._images_at_poll.get(name)}
         commit.left = manual & changed
-        if changed and changed == commit.left and not commit.deployed:
+        is_repeated = any(one.label == commit.label for one in self._revisions_at_poll)  # a reply was lost
+        if changed and changed == commit.left and not commit.deployed and not is_repeated:
             self.counts["fully awaiting approval"] += 1
             return
         self.counts["partly awaiting approval"] += bool(commit.left)
         commit.deployed = True
-        kept = {name: self._expected_images[name] for name in commit.left if name in self._expected_images}
-        self._expected_images = {name: image for name, image in commit.images.items() if name not in commit.left} | kept
 
     # The Origin interface.
 
     async def snapshot(self) -> SourceSnapshot:
         commit = self.commits[-1]
+        view = self.cluster.leader.writer.view
+        services = (row for row in view.services.values() if not row.removing)
+        self._images_at_poll = {row.stack: spec_of(view, row.spec).container.image for row in services}
+        self._revisions_at_poll = list(view.revisions.values())
         found = self._reader.read(_CommitTree(commit.files), "source")
         return SourceSnapshot(
             label=commit.label,

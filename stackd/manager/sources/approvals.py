@@ -11,11 +11,14 @@ from collections.abc import Iterable, Mapping
 from random import Random
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from stackd.base.time import Instant
 from stackd.engine.admit.commit_effects import changed_stacks
 from stackd.engine.admit.inputs import DeployRevision, StageContent
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.definitions import has_definition
+from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Source
 from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Approval, Wait, WaitReason
@@ -65,7 +68,7 @@ def deployable_part(
     if not is_known or (len(waits) == len(changed) and (latest is None or latest.label != label)):
         return waits
     return DeployablePart(
-        _merge(wanted.stacks, current, waiting), tuple(name for name in wanted.prune if name not in waiting), waits
+        _merge(view, wanted.stacks, current, waiting), tuple(name for name in wanted.prune if name not in waiting), waits
     )
 
 
@@ -75,6 +78,20 @@ def deployed_manifests(view: View, source: str) -> dict[str, StackManifest]:
     owned = {stack.name for stack in view.stacks.values() if stack.owner.source == source}
     rows = (view.manifests.get(digest) for digest in (latest.manifests if latest is not None else ()))
     return {row.stack.name: row.stack for row in rows if row is not None and row.stack.name in owned}
+
+
+def as_running(view: View, stack: StackManifest) -> StackManifest:
+    """Return a deployed stack with the versions that its services have rolled back to. A revision that leaves the stack alone
+    records this, so that it isn't judged by a release that no longer runs.
+    """
+
+    def running(one: ServiceManifest) -> ServiceManifest:
+        service = view.service_named(f"{stack.name}_{one.name}")
+        if service is None or service.override or has_definition(view, service, one):
+            return one
+        return replace(one, spec=service.submitted.spec, settings=service.submitted.settings)
+
+    return replace(stack, services=tuple(map(running, stack.services)))
 
 
 def wait_of(stack: str, rules: StackRules, approval: Approval | None, now: Instant) -> Wait | None:
@@ -93,11 +110,11 @@ def _approval(source: Source | None, label: str) -> Approval | None:
 
 
 def _merge(
-    wanted: Iterable[StackManifest], current: Mapping[str, StackManifest], waiting: set[str]
+    view: View, wanted: Iterable[StackManifest], current: Mapping[str, StackManifest], waiting: set[str]
 ) -> tuple[StackManifest, ...]:
     """Return the stacks to deploy. A stack that waits for approval or a deploy window keeps its current version, or is omitted
     if it is new.
     """
     new = {one.name: one for one in wanted if one.name not in waiting}
-    kept = {name: current[name] for name in waiting if name in current}
+    kept = {name: as_running(view, current[name]) for name in waiting if name in current}
     return tuple(stack for _, stack in sorted((new | kept).items()))

@@ -34,7 +34,7 @@ from stackd.manager.deploy.orphaned_volumes import (
 )
 from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
-from stackd.manager.sources.approvals import DeployablePart, deployable_part, deployed_manifests
+from stackd.manager.sources.approvals import DeployablePart, as_running, deployable_part, deployed_manifests
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.manager.sources.image_waits import image_waits
 from stackd.manager.sources.promotion import promoted_digests
@@ -189,7 +189,7 @@ class SourceDeployer:
         waiting = {wait.stack for wait in part.waits}
         command = replace(
             command,
-            stacks=(*part.stacks, *(deployed[name] for name in kept if name in deployed)),
+            stacks=(*part.stacks, *(as_running(view, deployed[name]) for name in kept if name in deployed)),
             prune=part.prune,
             author=snapshot.author,
             subject=snapshot.subject,

@@ -99,6 +99,8 @@ def _dependency_wait_reason(view: View, service: Service) -> str:
 def run_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     """Yield the problems of all jobs. The result of a one-off command is left to the user who ran it."""
     for service in view.services.values():
+        if not service.iteration:
+            continue
         if service.is_deployed_job:
             yield from _held_up_change(view, service, now)
         elif service.one_off is None:

@@ -163,6 +163,8 @@ def test_unrelated_commit_does_not_retry_a_rolled_back_release_without_approval(
         await source.sync()
         assert (manager.service(), await waiting_stacks(manager)) == (shop, ["shop"])
         assert manager.service("blog_web").spec != blog.spec
+        await manager.settle()
+        assert (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0].result == "converged"
 
     play(story, FaultyNode())
 
