@@ -44,6 +44,7 @@ from stackd.daemon.roles.tag_lookup import RegistryTagLookup
 from stackd.daemon.state.ca_copy import CaCopy, renew_if_expired
 from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir
+from stackd.engine.admit.inputs import Input
 from stackd.engine.state.model import Node as NodeRecord
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
@@ -251,7 +252,10 @@ async def run_manager(
         source_controller = SourceController(controls.options, deps.node_id, keys.cluster, clock)
         tag_lookup = RegistryTagLookup(home, lambda: manager.writer.view, keys.cluster.open_blob)
 
-        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve)
+        async def submit(report: Input) -> None:
+            await manager.writer.submit(report)
+
+        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve, submit)
         controllers = (source_controller.controller, tags.controller)
         previews = MirrorPreviews(controls.options, deps.node_id, keys.cluster, lambda: manager.writer, lambda: contents)
         manager: Manager = Manager(

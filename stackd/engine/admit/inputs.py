@@ -27,6 +27,7 @@ from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Blob, Certificate, CertificateAuthority, CertificateOrder, Node, Source, SpecRow
 from stackd.engine.state.status import TaskStatus, VolumeBackup
+from stackd.engine.state.tag_lookups import ReportTagLookups
 from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
     Acme,
@@ -738,6 +739,7 @@ Input = (
     | ApproveSource
     | ReportSource
     | ReportNotifications
+    | ReportTagLookups
     | RegisterNode
     | ReportNode
     | RemoveNode
@@ -782,6 +784,7 @@ OBSERVATIONS = (
     ReportManagers,
     ReportSource,
     ReportNotifications,
+    ReportTagLookups,
     Wake,
     FullPass,
     RaiseLevel,

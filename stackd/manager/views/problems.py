@@ -77,7 +77,7 @@ _NEXT_FOR_NO_NODE = {
 }
 """Generic fix for an unschedulable task, by reason code. Used when nodes are not compared individually."""
 
-_EXPECTED = ("suspended", "held", "window", "promotion")
+_EXPECTED = ("suspended", "held", "window", "promotion", "image")
 """Kinds of warnings about a git source that only reflect an operator's decision."""
 
 _NEXT_FOR_NODE = "run `stackd node inspect {}` for details"
@@ -474,6 +474,11 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             why = f"the window opens at {wait.until}" if wait.until else "the window never opens"
             then = f"run `stackd approve {source.name} --now` to deploy them immediately"
             yield problem("window", KNOW, what, why, then, since=wait.since)
+        elif wait.reason == WaitReason.IMAGE:
+            what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is waiting for the image {wait.image}"
+            why = f"its registry doesn't have it yet; the wait ends at {wait.until}"
+            then = f"push the image, or run `stackd approve {source.name} --now` if the nodes have it"
+            yield problem("image", KNOW, what, why, then, since=wait.since, effect="the current release keeps running")
     if (promotion := source.promotion) is not None:
         why = f"it deploys only commits that have converged on {promotion.after} and stayed healthy there"
         now = f"run `stackd approve {source.name} --now` to deploy it immediately"

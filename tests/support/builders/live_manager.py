@@ -208,7 +208,7 @@ class LiveManager:
             node_idle=self._idle,
             stop=self._stop,
             off_loop=asyncio.to_thread if self._threads else at_once,
-            tags=TagResolver(lambda: self.view, self._ask),
+            tags=TagResolver(lambda: self.view, self._ask, self.writer.submit),
         )
         self.handlers = control.handlers
         self.calls = RpcRouter(self.handlers, access=Authorizer(lambda: self.view))

@@ -12,8 +12,8 @@ from stackd.api.control.service import STATUS, UPDATE, UpdateRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.cli.render.plan import plan_text
-from stackd.engine.admit.inputs import RaiseLevel, SetImages
-from stackd.engine.state.values import PushedImage
+from stackd.engine.admit.inputs import RaiseLevel, SetImages, SetLogin
+from stackd.engine.state.values import PushedImage, SealedLogin
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.stack import CONTAINER, ContainerSpec, Mount, MountType, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
@@ -225,5 +225,36 @@ def test_moved_tag_moves_the_unchanged_services_of_its_stack_unless_they_have_da
         await manager.apply(shop(change, *others), blog)
         names = (f"shop_{change.name}", "shop_worker", "shop_db", "shop_pinned", "blog_web")
         assert [digest(manager, name) for name in names] == [NEW, NEW, OLD, OLD, OLD]
+
+    play(story)
+
+
+@pytest.mark.parametrize(("error", "level"), [("denied", "act"), ("unreachable", "know")])
+def test_failed_lookup_is_shown_by_plan_apply_and_status_until_any_leader_resolves_the_tag(error, level) -> None:
+    async def story(manager: LiveManager) -> None:
+        async def problems():
+            return [one.level for one in (await manager.calls.call(STATUS, Empty(), ANN)).problems if one.kind == "image"]
+
+        await ready(manager)
+        await manager.submit(
+            SetLogin(
+                registry="docker.io",
+                login=SealedLogin(registry="docker.io", sealed=b"x", created_at=0),
+                principal=ANN.principal,
+            )
+        )
+        await manager.apply(shop())
+        manager.registry["nginx:1"], manager.registry_errors["nginx:1"] = NEW, error
+        changed = shop(a_service(env=("A=1",)))
+        planned = (await manager.plan(changed)).warnings
+        assert await problems() == []
+        (warning,) = (await manager.apply(changed)).warnings
+        assert warning in planned
+        assert "deployed before stays in use" in warning.message
+        assert await problems() == [level]
+        manager.registry_errors.clear()
+        tags = TagResolver(lambda: manager.view, manager._ask, manager.writer.submit)
+        await tags.check_for_updates()
+        assert (await problems(), tags.newer()) == ([], {"nginx:1": ("shop_web",)})
 
     play(story)
