@@ -36,6 +36,9 @@ TIP = "refs/stackd/tip"
 MAX_HISTORY_DEPTH = 50
 """Maximum history depth that is searched for commits skipped between two polls."""
 
+MAX_GRAPH_DEPTH = 500
+"""Maximum history depth that is searched for the commit of `stackd sync --commit`."""
+
 MAX_BLOB_BYTES = 32 * 1024 * 1024
 """Maximum size of a fetched blob, if the server supports filters. Larger files are never read and cannot be mounted."""
 
@@ -191,6 +194,16 @@ class GitMirror:
         parents = [line[len("parent ") :].decode() for line in header.splitlines() if line.startswith(b"parent ")]
         if parents[:1] in ([], [known]):
             return []
+        line = _parse_log(await self._remote_log(wanted, MAX_HISTORY_DEPTH, "--first-parent", *_LOG_OPTIONS))
+        indexes = {commit.id: index for index, commit in enumerate(line)}
+        return line[indexes[present] + 1 : indexes[known]] if indexes.keys() >= {present, known} else []
+
+    async def parents(self, wanted: str) -> dict[str, list[str]]:
+        """Return the parents of the last MAX_GRAPH_DEPTH commits of the remote ref `wanted`."""
+        lines = (await self._remote_log(wanted, MAX_GRAPH_DEPTH, "--format=%H %P")).decode().splitlines()
+        return {commit: parents for commit, *parents in map(str.split, lines)}
+
+    async def _remote_log(self, wanted: str, depth: int, *log_options: str) -> bytes:
         # Use a separate repository: git assumes that a repository with a commit also has its files.
         git_dir = self._home / "line.git"
         options = ("--git-dir", str(git_dir))
@@ -199,13 +212,11 @@ class GitMirror:
             await self._git.run("init", "--quiet", "--bare", "--template=", object_hash, str(git_dir))
             remote_options = (*options, *self._remote_options("tree:0"))
             await self._git.run(
-                "fetch", *_FETCH_OPTIONS, f"--depth={MAX_HISTORY_DEPTH}", "origin", f"+{wanted}:{TIP}", options=remote_options
+                "fetch", *_FETCH_OPTIONS, f"--depth={depth}", "origin", f"+{wanted}:{TIP}", options=remote_options
             )
-            line = _parse_log(await self._git.run("log", "--first-parent", *_LOG_OPTIONS, TIP, options=options))
+            return await self._git.run("log", *log_options, TIP, options=options)
         finally:
             await asyncio.to_thread(shutil.rmtree, git_dir, ignore_errors=True)
-        indexes = {commit.id: index for index, commit in enumerate(line)}
-        return line[indexes[present] + 1 : indexes[known]] if indexes.keys() >= {present, known} else []
 
     async def check_signature(self, commit: str, signers: str) -> Problem | None:
         """Return a problem if the commit is not signed by one of `signers`. Raises StackdError if the check cannot run."""

@@ -16,6 +16,7 @@ from pathlib import Path
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.values import SkippedCommit
+from stackd.gitops.ancestry import CommitGraph
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.gitops.git import SUBMODULE, Commit, TreeEntry
 from stackd.gitops.git_merge import MergingMirror
@@ -109,6 +110,12 @@ class GitSource:
         merge = await self._git.merge(base, head, commit)
         reading = await asyncio.to_thread(self._read, entries := await self._git.tree(merge.tree))
         return Preview(self._snapshot_from(reading, entries, merge.head), merge.base.id)
+
+    async def graph(self) -> CommitGraph:
+        """Read the recent history of the tracked ref. Raises the errors of `snapshot`."""
+        wanted, commit = await self._resolve(self._ref)
+        await self._git.fetch(wanted, commit)  # which also selects the repository's hash function
+        return await self._git.parents(wanted)
 
     async def _mounts_are_stored(self, snapshot: SourceSnapshot) -> bool:
         """Return True if this manager still has the archives from which nodes get the repository files that the stacks in

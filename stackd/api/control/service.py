@@ -7,6 +7,7 @@ from typing import Any, cast
 import msgspec
 
 from stackd.api.control.backups import BACKUP_METHODS
+from stackd.api.control.commits import COMMIT_METHODS
 from stackd.api.control.dashboard import DASHBOARD_METHODS
 from stackd.api.control.docker_api import DOCKER_METHODS
 from stackd.api.control.exec import EXEC_METHODS
@@ -512,6 +513,7 @@ METHODS = (
     *SOURCE_METHODS,
     *REVISION_METHODS,
     *PLAN_METHODS,
+    *COMMIT_METHODS,
     *REGISTRY_METHODS,
     *INGRESS_METHODS,
     *PUSHED_IMAGE_METHODS,

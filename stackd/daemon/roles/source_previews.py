@@ -8,7 +8,8 @@ from __future__ import annotations
 import asyncio
 import tarfile
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
 
 from msgspec.structs import replace
 
@@ -18,7 +19,9 @@ from stackd.content.archive import ROOT
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import origin_on, with_allowlist
 from stackd.engine.state.model import Source
+from stackd.gitops.ancestry import CommitGraph
 from stackd.gitops.git_source import GitSource
+from stackd.gitops.runner import SnapshotProvider
 from stackd.gitops.snapshot import Preview
 from stackd.manager.core.writer import Writer
 from stackd.manager.images.content_replicator import ContentReplicator
@@ -57,6 +60,20 @@ class MirrorPreviews:
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def read(self, source: Source, ref: str, commit: str = "") -> Preview:
+        async with self._open(source) as origin:
+            if isinstance(origin, GitSource):
+                return await origin.merged(ref) if ref else Preview(await origin.snapshot(commit))
+            if ref:
+                message = f"cannot plan {ref}: source {source.name} is a directory, not a git repository"
+                raise Refused("source.git.needed", message, hint="omit --ref")
+            return Preview(await origin.snapshot())
+
+    async def graph(self, source: Source) -> CommitGraph:
+        async with self._open(source) as origin:
+            return await origin.graph() if isinstance(origin, GitSource) else {}
+
+    @asynccontextmanager
+    async def _open(self, source: Source) -> AsyncIterator[SnapshotProvider]:
         writer = self._writer()
         source = replace(with_allowlist(writer.view, source), approval=None, hold=None, suspension=None, moved=False)
         async with self._locks[source.name]:
@@ -68,21 +85,11 @@ class MirrorPreviews:
                 else origin_on(self._node, source, self._options, writer, self._key, self._contents(), PREVIEW_MIRROR)
             )
             try:
-                if not ref:
-                    preview = Preview(await (origin.snapshot(commit) if isinstance(origin, GitSource) else origin.snapshot()))
-                elif isinstance(origin, GitSource):
-                    preview = await origin.merged(ref)
-                else:
-                    raise Refused(
-                        "source.git.needed",
-                        f"cannot plan {ref}: source {source.name} is a directory, not a git repository",
-                        hint="omit --ref",
-                    )
+                yield origin
             finally:
                 await origin.close()
             if isinstance(origin, GitSource):
                 self._readers[source.name] = source, origin
-            return preview
 
     def archive(self, digest: str) -> Mapping[str, bytes] | None:
         try:

@@ -25,6 +25,7 @@ from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotable_commits, promotion_of
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
+from stackd.gitops.ancestry import CommitGraph
 from stackd.gitops.runner import DeployResult, select_stacks
 from stackd.gitops.settings import NO_SETTINGS, read_settings
 from stackd.gitops.snapshot import BrokenStack, Preview, SourceSnapshot
@@ -58,6 +59,10 @@ class SourcePreviews(Protocol):
         """
         ...
 
+    async def graph(self, source: Source) -> CommitGraph:
+        """Read the recent history of a git source's branch. Raises StackdError."""
+        ...
+
     def archive(self, digest: str) -> Mapping[str, bytes] | None:
         """Return the files, by path, in the archive of a bind mount from git, or None if it is unavailable. Blocks."""
         ...
@@ -75,6 +80,13 @@ class SourcePlanner:
         self._off_loop = off_loop
         self._deployer = SourceDeployer(writer, sealer, tags=tags, off_loop=off_loop, dry_run=True)
         self._lock = asyncio.Lock()
+
+    @property
+    def previews(self) -> SourcePreviews:
+        """Return the reader of commits. Raises Refused if this manager has none."""
+        if self._previews is None:
+            raise Refused("source.unreadable", "cannot read the commit: this manager doesn't read sources")
+        return self._previews
 
     async def plan(self, request: PlanSourceRequest, *, values: bool) -> PlanView:
         """Return the plan of a commit. Without `values`, it has only what may be posted.
@@ -131,9 +143,7 @@ class SourcePlanner:
     async def _read(self, source: Source, request: PlanSourceRequest) -> Preview:
         if request.checkout is not None:
             return Preview(_snapshot_of(request.checkout, NamedEnvironment(source.environment, source.suffix)))
-        if self._previews is None:
-            raise Refused("source.unreadable", f"cannot plan source {source.name}: this manager doesn't read sources")
-        return await self._previews.read(source, request.ref, commit_to_plan(self._writer, source, request.commit))
+        return await self.previews.read(source, request.ref, commit_to_plan(self._writer, source, request.commit))
 
     async def _plan(
         self, source: Source, snapshot: SourceSnapshot, decision: SyncDecision, *, values: bool, is_trusted: bool

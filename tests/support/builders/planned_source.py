@@ -82,6 +82,10 @@ class PlannedSource:
         newest = await self.snapshot(commit)
         return Preview(self._snapshot_of(self.branches[ref]), newest.label) if ref else Preview(newest)
 
+    async def graph(self, source):
+        line = list(self.commits)
+        return {commit: line[:index][-1:] for index, commit in enumerate(line)}
+
     def archive(self, digest):
         return self._archives.get(digest)
 

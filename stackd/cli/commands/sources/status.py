@@ -4,6 +4,8 @@ sync.
 
 from __future__ import annotations
 
+import re
+
 import click
 import msgspec
 
@@ -16,8 +18,9 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, timeout_option
 from stackd.cli.render.formats import document, table, truncate_middle
 from stackd.cli.render.humanize import ago, count, format_expiry, parse_instant, yes_no
-from stackd.cli.render.problems import problem_blocks
+from stackd.cli.render.problems import problem_blocks, problem_lines
 from stackd.cli.render.sources import skipped_files, source_row
+from stackd.cli.wait.commit import describe_commit, sync_commit
 from stackd.cli.wait.sources import wait_for_sources
 from stackd.cli.wait.urls import fetch_urls, url_lines
 
@@ -36,7 +39,11 @@ def status(invocation: Invocation) -> None:
     click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
 
 
-@click.command(epilog=example("stackd sync", "stackd sync main --wait", "stackd sync --approve-prune"))
+@click.command(
+    epilog=example(
+        "stackd sync", "stackd sync main --wait", "stackd sync main --wait --commit 3f2a91c0", "stackd sync --approve-prune"
+    )
+)
 @click.argument("source", default="")
 @click.option("--approve-prune", is_flag=True, help="Approve the stack removals that are waiting for confirmation.")
 @click.option("--adopt", is_flag=True, help="Take over stacks that were deployed manually or by another git source.")
@@ -48,6 +55,7 @@ def status(invocation: Invocation) -> None:
     help="Deploy a commit even though its services get an empty volume in place of this one. The volume is not deleted.",
 )
 @click.option("--wait", is_flag=True, help="Wait until the services converge, or fail with the reason.")
+@click.option("--commit", metavar="SHA", help="With --wait, report the result of this commit instead of the newest one.")
 @timeout_option
 @output_option("table", "json")
 @host_option
@@ -59,19 +67,27 @@ def sync(
     adopt: bool,
     abandoned: tuple[str, ...],
     wait: bool,
+    commit: str | None,
     timeout: Duration,
 ) -> None:
     """Sync sources now instead of at the next poll.
 
     SOURCE is a name from `stackd status`. Without it, all sources are synced.
+
+    With --commit, the command also waits for a promotion. A commit that was skipped or superseded succeeds only if a later one
+    that still has its changes converges.
     """
     if adopt and not source:
         raise click.UsageError("--adopt requires a source name")
+    request = SyncRequest(source=source, approve_prune=approve_prune, adopt=adopt, abandon_volumes=abandoned)
+    if commit is not None:
+        if not (wait and source):
+            raise click.UsageError("--commit requires --wait and a source name")
+        _sync_commit(invocation, request, commit.lower(), timeout)
+        return
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest()).items if wait else ()
-        found = daemon.call(
-            SYNC, SyncRequest(source=source, approve_prune=approve_prune, adopt=adopt, abandon_volumes=abandoned)
-        )
+        found = daemon.call(SYNC, request)
         if wait:
             wait_for_sources(daemon, invocation, source, earlier, timeout)
             found = daemon.call(STATUS, Empty())
@@ -94,6 +110,22 @@ def sync(
                 f"source {one.name} {one.promotion.message}",
                 hint="run `stackd status` later to see whether the commit has been deployed",
             )
+
+
+def _sync_commit(invocation: Invocation, request: SyncRequest, commit: str, timeout: Duration) -> None:
+    if not re.fullmatch("[0-9a-f]{7,64}", commit):
+        raise click.UsageError('--commit needs at least 7 digits of a commit ID, such as "$(git rev-parse HEAD)"')
+    with invocation.daemon() as daemon:
+        result = sync_commit(daemon, invocation, request, commit, timeout)
+        found = daemon.call(STATUS, Empty())
+        urls = fetch_urls(daemon, (one.name for one in found.stacks if one.source == request.source))
+    for problem in found.problems or ():
+        if (problem.kind, problem.source) == ("image", request.source):
+            click.echo(problem_lines(problem, invocation.now()), err=True)
+    if invocation.as_json:
+        click.echo(document("Status", msgspec.structs.asdict(found) | {"urls": urls, "commit": result}))
+    else:
+        click.echo("\n".join((f"Converged on {request.source}: {describe_commit(result)}.", *url_lines(urls))))
 
 
 def format_status(status: StatusView, now: Instant) -> str:

@@ -100,7 +100,7 @@ VIEWER = """
 """
 DEPLOYER = f"""{VIEWER}
     Control: StartRun StopRun FollowRun
-    Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork CreateConfig
+    Control: Apply Sync CommitResult Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork CreateConfig
     Control: CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack Pause
     Control: PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
     Control: ResumeBackups PlanServiceCommand

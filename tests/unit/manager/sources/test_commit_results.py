@@ -1,0 +1,83 @@
+"""The result of one commit, when others come before and after it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import pytest
+
+from stackd.api.control.commits import CommitResultRequest
+from stackd.base.errors import NotFound, StackdError
+from stackd.manager.sources.commit_results import CommitHandlers
+from tests.support.builders.commits import FaultyNode
+from tests.support.builders.live_manager import ANN, play
+from tests.support.builders.planned_source import PlannedSource, app
+from tests.unit.manager.sources.test_promotion import Pipeline
+
+
+async def commit(source, stack):
+    source.commit({"shop.yaml": stack, "log": str(len(source.commits))})
+    return (await source.snapshot()).label
+
+
+async def result(source, label):
+    request = CommitResultRequest(source=source.name, commit=label[:10])
+    return await CommitHandlers(source.manager.writer, source.planner).commit_result(request, ANN)
+
+
+@pytest.mark.parametrize("was_started", [False, True])
+@pytest.mark.parametrize(
+    ("later", "state"),
+    [
+        (app("app:2", "environment: {A: a, B: b}"), "converged"),
+        (app("app:2"), "superseded"),
+        (app("app:3", "environment: {A: a}"), "superseded"),
+        (app("app:1"), "superseded"),
+    ],
+)
+def test_overtaken_commit_succeeds_only_through_a_descendant_with_all_its_changes(later, state, was_started):
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        await source.push({"shop.yaml": app()})
+        ours = await commit(source, app("app:2", "environment: {A: a}"))
+        assert (await result(source, ours)).state == "pending"
+        if was_started:
+            await source.sync()
+        theirs = await commit(source, later)
+        await source.sync()
+        assert (await result(source, ours)).state != "converged"
+        await asyncio.sleep(60)
+        found = await result(source, ours)
+        assert (found.commit, found.state, found.included_in) == (ours, state, theirs if state == "converged" else "")
+
+    play(story)
+
+
+def test_each_commit_keeps_its_own_result_whatever_follows():
+    async def story(manager):
+        source = await PlannedSource(manager).add(reverts=True)
+        commits = []
+        for stack in (app(), app("bad"), app("app:2"), "services: ["):
+            commits.append(await commit(source, stack))
+            with contextlib.suppress(StackdError):
+                await source.sync()
+            await asyncio.sleep(120)
+        assert [(await result(source, one)).state for one in commits] == ["converged", "rolled_back", "converged", "refused"]
+        with pytest.raises(NotFound):
+            await result(source, "0" * 40)
+
+    play(story, FaultyNode())
+
+
+def test_production_waits_through_the_promotion_and_stops_at_an_approval_or_a_failure_on_staging():
+    async def story(manager):
+        pipeline = await Pipeline(manager).start(needs_approval=True)
+        good = await pipeline.push("app:2")
+        found = await result(pipeline.production, good)
+        assert (found.state, "waiting for staging" in found.message) == ("pending", True)
+        await pipeline.image_after(31)
+        bad = await pipeline.push("bad")
+        assert [(await result(pipeline.production, one)).state for one in (good, bad)] == ["blocked", "failed"]
+
+    play(story, FaultyNode())
