@@ -6,7 +6,7 @@ The caller opens the Raft log first and closes it last, exposes the RPC handlers
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from stackd.base.ids import Entropy, NodeId
@@ -70,7 +70,8 @@ class ManagerDeps:
 class Manager:
     """Creates and connects all components of a manager; `run` starts them. `controllers` are background control loops to run on
     the leader in addition to the built-in ones. `tags` and `previews` are needed to compute the plan of a git commit without
-    deploying it. `polls_usage` is off in simulations, whose tasks have no processes to measure.
+    deploying it. `polls_usage` is off in simulations, whose tasks have no processes to measure. `dashboard` returns the
+    URL that commit statuses link to, or "".
     """
 
     def __init__(
@@ -85,6 +86,7 @@ class Manager:
         tags: TagResolver | None = None,
         previews: SourcePreviews | None = None,
         polls_usage: bool = False,
+        dashboard: Callable[[], str] = str,
     ) -> None:
         self.consensus = members = deps.consensus
         key = self._key = deps.cluster_key
@@ -119,7 +121,7 @@ class Manager:
         roles = RoleManager(self._view, writer.submit, members, self.managers)
         rotation = RootRotationReconciler(self._view, writer.submit, self.issuer)
         certificates = CertificateReconciler(self._view, writer.submit, key, clock, acme_orders)
-        sender = NotificationSender(writer, key, clock, planner=self.planner if previews else None)
+        sender = NotificationSender(writer, key, clock, planner=self.planner if previews else None, dashboard=dashboard)
         self.usage = UsageMonitor(writer, self._session)
         controllers = (
             Controller("roles", roles.reconcile, (Node, NodeStatus), MEMBER_POLL_SECONDS),

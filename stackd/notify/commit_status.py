@@ -58,9 +58,13 @@ _SSH_HOSTS = {"ssh.github.com": "github.com", "altssh.gitlab.com": "gitlab.com"}
 
 @dataclass(frozen=True, slots=True)
 class CommitStatus:
+    """`link` is the page with details. On GitLab, the status becomes a job of the existing `pipeline`, if that is set."""
+
     commit: str
     outcome: Outcome
     description: str = ""
+    link: str = ""
+    pipeline: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +104,8 @@ def status_request(api: RepositoryApi, name: str, status: CommitStatus) -> PostR
         "state": _STATE_NAMES[api.forge][list(Outcome).index(status.outcome)],
         "name" if api.forge is Forge.GITLAB else "context": f"stackd/{name}",
         "description": plain_line(status.description)[:MAX_DESCRIPTION_LENGTH],
+        **({"target_url": status.link} if status.link else {}),
+        **({"pipeline_id": status.pipeline} if status.pipeline else {}),
     }
     return PostRequest(f"{api.url}/statuses/{status.commit}", body, api.headers)
 

@@ -37,6 +37,7 @@ from stackd.content.fetcher import ContentFetcher
 from stackd.daemon.roles.advertise import keep_address
 from stackd.daemon.roles.base import ALONE, MANAGER, REMOVED
 from stackd.daemon.roles.control_factory import ControlFactory
+from stackd.daemon.roles.dashboard_url import dashboard_url
 from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.source_previews import MirrorPreviews
 from stackd.daemon.roles.sources import SourceController
@@ -267,6 +268,7 @@ async def run_manager(
             tags=tags,
             previews=previews,
             polls_usage=True,
+            dashboard=lambda: dashboard_url(controls.options, home.identity.advertise),
         )
         contents: ContentReplicator = ContentReplicator(
             carrier, manager.writer, member, manager.managers, _make_hold_client(network)

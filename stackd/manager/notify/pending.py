@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import zlib
+from collections.abc import Iterable
 
+from stackd.api.control.commits import CommitState
 from stackd.base.time import Instant
-from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Source
-from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import RevisionState, SentNotification, SourceKind, WaitReason
+from stackd.engine.state.values import SentNotification, SourceKind
 from stackd.engine.state.view import View
+from stackd.manager.views.commits import commit_result, current_commits
 from stackd.notify.commit_status import CommitStatus, Outcome
 
 COMMITS_REMEMBERED = 10
@@ -17,18 +18,21 @@ COMMITS_REMEMBERED = 10
 change.
 """
 
-_NO_FAULT_OF_THE_COMMIT = (
-    "source.git.",
-    "source.ref.",
-    "source.unreadable",
-    "source.elsewhere",
-    "source.failed",
-    "source.suspended",
-)
+_OUTCOMES = {
+    CommitState.PENDING: Outcome.WAITING,
+    CommitState.BLOCKED: Outcome.WAITING,
+    CommitState.ROLLING: Outcome.ROLLING,
+    CommitState.PAUSED: Outcome.ROLLING,
+    CommitState.CONVERGED: Outcome.DONE,
+    CommitState.REFUSED: Outcome.FAILED,
+    CommitState.FAILED: Outcome.FAILED,
+    CommitState.ROLLED_BACK: Outcome.FAILED,
+    CommitState.SUPERSEDED: Outcome.SUPERSEDED,
+}
 
 
 def statuses_due(
-    view: View, source: Source, sent: Iterable[SentNotification]
+    view: View, source: Source, sent: Iterable[SentNotification], now: Instant
 ) -> tuple[tuple[CommitStatus, SentNotification], ...]:
     """Return the deployment statuses of commits that still have to be posted to the git forge (such as GitHub), each with the
     record that marks it as posted.
@@ -36,16 +40,17 @@ def statuses_due(
     if source.kind is not SourceKind.GIT:
         return ()
     known = {one.subject: one for one in sent if one.key.startswith(_STATUS)}
-    latest, status = latest_revision(view, source.name), view.source_statuses.get(source.name)
-    commits = [one.subject for one in known.values() if not one.is_over]
-    commits += [latest.label if latest is not None else "", status.seen if status is not None else ""]
-    found = []
-    for commit in dict.fromkeys(filter(None, commits)):
-        one = _status_of(view, source, status, commit)
-        key = f"{_STATUS}{one.outcome}"
-        if commit not in known or known[commit].key != key:
-            is_over = one.outcome in (Outcome.DONE, Outcome.FAILED, Outcome.SUPERSEDED)
-            found.append((one, SentNotification(key=key, subject=commit, at=Instant(0), is_over=is_over)))
+    current, found = current_commits(view, source), []
+    for commit in dict.fromkeys((*known, *current)):
+        result = commit_result(view, source, commit, now)
+        outcome, is_rolled_back = _OUTCOMES[result.state], result.state is CommitState.ROLLED_BACK
+        if commit not in current and known[commit].is_over and not is_rolled_back:
+            continue  # its revision may have left the history
+        is_over = outcome not in (Outcome.WAITING, Outcome.ROLLING)
+        detail = "" if is_over and not is_rolled_back else f":{zlib.crc32(result.message.encode()):x}"
+        record = SentNotification(key=f"{_STATUS}{outcome}{detail}", subject=commit, at=Instant(0), is_over=is_over)
+        if commit not in known or known[commit].key != record.key:
+            found.append((CommitStatus(commit, outcome, result.message), record))
     return tuple(found)
 
 
@@ -65,34 +70,3 @@ def with_statuses(sent: Iterable[SentNotification], new: Iterable[SentNotificati
         records.pop(one.subject, None)
         records[one.subject] = one
     return tuple(records.values())[-COMMITS_REMEMBERED:]
-
-
-def _status_of(view: View, source: Source, status: SourceStatus | None, commit: str) -> CommitStatus:
-    is_present = status is not None and status.seen == commit
-    revisions = [row for row in view.revisions.values() if (row.source, row.label) == (source.name, commit)]
-    revision = max(revisions, key=lambda row: (row.created_at, row.id), default=None)
-    if is_present and status is not None:
-        if status.error and revision is None and not status.error_code.startswith(_NO_FAULT_OF_THE_COMMIT):
-            return CommitStatus(commit, Outcome.FAILED, status.error)
-        if status.waits and (revision is None or revision.state is RevisionState.CONVERGED):
-            return CommitStatus(commit, Outcome.WAITING, "; ".join(_waits(status)))
-    if revision is None:
-        return CommitStatus(
-            commit, *((Outcome.WAITING, "") if is_present else (Outcome.SUPERSEDED, "superseded by a newer commit"))
-        )
-    return CommitStatus(commit, _OUTCOMES.get(revision.state, Outcome.FAILED), revision.message)
-
-
-_OUTCOMES = {
-    RevisionState.PENDING: Outcome.WAITING,
-    RevisionState.AWAITING_APPROVAL: Outcome.WAITING,
-    RevisionState.ROLLING: Outcome.ROLLING,
-    RevisionState.CONVERGED: Outcome.DONE,
-    RevisionState.SUPERSEDED: Outcome.SUPERSEDED,
-}
-
-
-def _waits(status: SourceStatus) -> Iterator[str]:
-    for wait in status.waits:
-        what = "for approval" if wait.reason is WaitReason.APPROVAL else "for its deployment window"
-        yield f"{wait.stack or 'the commit'} is waiting {what}"

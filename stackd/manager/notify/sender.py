@@ -9,19 +9,20 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Container, Iterable
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import Protocol
 
-from stackd.base.errors import Retry, StackdError
+from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.levels import downgrade
 from stackd.base.masking import Mask
-from stackd.base.time import HOUR, MINUTE, SECOND, Clock, Instant, after
+from stackd.base.time import SECOND, Clock
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.admit.policy.isolation import may_share
 from stackd.engine.state.model import Cluster, Revision, Service, Source
+from stackd.engine.state.outcomes import ServiceOutcome
 from stackd.engine.state.ownership import is_foreign_secret
 from stackd.engine.state.status import NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 from stackd.engine.state.values import NodeState, NotificationSettings, SentNotification
@@ -30,6 +31,7 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.notify.approval_plans import with_plans
+from stackd.manager.notify.attempts import Attempts, Undelivered
 from stackd.manager.notify.pending import statuses_due, with_statuses, without_statuses
 from stackd.manager.notify.schedule import DueNotifications, NotificationSchedule
 from stackd.manager.notify.topics import CLUSTER, Topic, channels_of, is_for_channel, targets_of, topics_of, unsettled_groups
@@ -57,11 +59,12 @@ MAX_BUSY_SHARE = 0.025
 NOTIFY_INTERVAL_SECONDS = 60.0
 """Interval between notification checks while the state is unchanged, for retries and for problems that arise with time."""
 
-NOTIFY_WATCHES = (Source, SourceStatus, Revision, Service, Rollout, TaskStatus, NodeStatus, Volume, Cluster)
+NOTIFY_WATCHES = (Source, SourceStatus, Revision, Service, ServiceOutcome, Rollout, TaskStatus, NodeStatus, Volume, Cluster)
 """Record types whose changes can trigger a notification."""
 
-_RETRY_DELAY = MINUTE
-_GIVE_UP = HOUR
+_FORGE = ""
+"""The target of commit statuses. The other targets are names of secrets."""
+
 _PLAN_ERROR = "cannot post plans on pull requests: "
 
 
@@ -71,52 +74,19 @@ class Keys(Protocol):
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 
 
-class _Attempts:
-    """The attempts to deliver notifications to one set of targets: those of a git source, or the cluster-wide ones.
-    `not_before` is the time of the next retry.
-    """
+class _Channel:
+    """What the leader remembers about the targets of one git source, or the cluster-wide ones."""
 
-    def __init__(self) -> None:
-        self.not_before = Instant(0)
-        self._began: dict[str, Instant] = {}
-        self._delivered: set[tuple[str, str]] = set()
+    def __init__(self, attempts: Attempts) -> None:
+        self.attempts = attempts
         self.schedule = NotificationSchedule()
         self.unsaved: dict[tuple[SentNotification, ...], tuple[SentNotification, ...]] = {}
         """The records that could not be stored, as on a full disk, by the stored records that they replace."""
 
-    def begin(self, records: Iterable[SentNotification], now: Instant) -> None:
-        """Start a delivery round for these notifications: note when each was first attempted, and forget the attempts of those
-        that are no longer due.
-        """
-        self._began = {key: self._began.get(key, now) for key in map(_key, records)}
-        self._delivered = {(target, key) for target, key in self._delivered if key in self._began}
-
-    def lacks(self, target: str, key: str) -> bool:
-        """Return True if this notification has not been delivered to the target yet."""
-        return (target, key) not in self._delivered
-
-    def succeeded(self, target: str, key: str) -> None:
-        self._delivered.add((target, key))
-
-    def finished(self, errors: Mapping[str, StackdError], problems: Container[str], now: Instant) -> set[str]:
-        """End a delivery round, given its `errors` by notification key. Return the keys that need no retry, because they were
-        delivered, failed permanently or have been retried for an hour. Schedule a retry for the rest, and for `problems` that
-        no target has received.
-        """
-        received = {key for _, key in self._delivered}
-        done = {
-            key
-            for key, began in self._began.items()
-            if key not in errors
-            or ((errors[key].retry is Retry.NEVER or now - began >= _GIVE_UP) and (key in received or key not in problems))
-        }
-        self.not_before = after(now, _RETRY_DELAY) if len(done) < len(self._began) else Instant(0)
-        return done
-
 
 class NotificationSender:
     """Sends notifications about problems to users, and commit statuses to git forges. `deliver` and `send` do that
-    with blocking calls, so `off_loop` runs them in threads.
+    with blocking calls, so `off_loop` runs them in threads. Commit statuses link to the `dashboard`, if it has a URL.
     """
 
     def __init__(
@@ -129,7 +99,9 @@ class NotificationSender:
         send: Callable[[PostRequest, str], None] = send,
         off_loop: OffLoop = asyncio.to_thread,
         planner: SourcePlanner | None = None,
+        dashboard: Callable[[], str] = str,
     ) -> None:
+        self._dashboard = dashboard
         self._planner = planner
         self._writer = writer
         self._keys = keys
@@ -137,7 +109,7 @@ class NotificationSender:
         self._deliver = deliver
         self._send = send
         self._off_loop = off_loop
-        self._attempts: defaultdict[str, _Attempts] = defaultdict(_Attempts)
+        self._states: defaultdict[str, _Channel] = defaultdict(lambda: _Channel(Attempts(clock, self.controller.wake)))
         self._listing_seconds = 0.0
         self._plan_errors: dict[str, str] = {}
         self.controller = Controller("notifications", self.reconcile, NOTIFY_WATCHES, NOTIFY_INTERVAL_SECONDS)
@@ -156,9 +128,8 @@ class NotificationSender:
         if any(troubles[service.id] and service.name not in urgent for service in show.view.services.values()):
             self.controller.wake()  # the severity of a service's problem rises with time, without any change of state
         for channel in self._channels():
-            if self._clock.now() >= self._attempts[channel].not_before:
-                with self.controller.isolated(f"send the notifications of {label_of(channel)}", label_of(channel)):
-                    await self._notify_channel(channel, topics, unsettled)
+            with self.controller.isolated(f"send the notifications of {label_of(channel)}", label_of(channel)):
+                await self._notify_channel(channel, topics, unsettled)
 
     def report_plan_error(self, source: str, error: StackdError | None) -> None:
         """Record or clear the error from posting deployment plans on a git source's pull requests. The next reconcile pass
@@ -182,44 +153,45 @@ class NotificationSender:
         return list(dict.fromkeys((*channels_of(self._view), *forges)))
 
     async def _notify_channel(self, channel: str, topics: Iterable[Topic], unsettled: Container[str]) -> None:
-        view, attempts, now = self._view, self._attempts[channel], self._clock.now()
+        view, state, now = self._view, self._states[channel], self._clock.now()
         stored, former_error = stored_notifications(view, channel)
-        before = attempts.unsaved.get(stored, stored)
+        before = state.unsaved.get(stored, stored)
         known = without_statuses(before)
         if view.nodes_in(NodeState.UNKNOWN):  # after an election, the nodes have yet to repeat what they had reported
             unsettled = {one.subject for one in known}
         own = [topic for topic in topics if is_for_channel(view, channel, topic)]
-        found = attempts.schedule.due(own, unsettled, known, now)
+        found = state.schedule.due(own, unsettled, known, now)
         source, status = view.sources.get(channel), view.source_statuses.get(channel)
-        statuses = statuses_due(view, source, before) if source and status and status.outlets.forge is not None else ()
-        attempts.begin([record for _, record in (*found.news, *statuses)], now)
-        errors = await self._notify_targets(channel, found, attempts)
+        has_forge = status is not None and status.outlets.forge is not None
+        statuses = statuses_due(view, source, before, self._writer.deadline_time()) if source and has_forge else ()
+        state.attempts.begin(_key(record) for _, record in (*found.news, *statuses))
+        results = []
         if source is not None and status is not None:
             for one, record in statuses:
-                try:
-                    await self._post_commit_status(source, status.outlets, one)
-                except StackdError as error:
-                    errors[_key(record)] = error
+                post = partial(self._post_commit_status, source, status.outlets, one)
+                results.append(await state.attempts.deliver(_FORGE, (_key(record),), post))
+        results += await self._notify_targets(channel, found, state.attempts)
+        errors = [error for one in results for error in one.values() if error is not None]
         problems = {_key(record) for _, record in found.news if not record.is_over}
-        sent = _records_to_store(before, found, statuses, attempts.finished(errors, problems, self._clock.now()))
+        sent = _records_to_store(before, found, statuses, state.attempts.finished(results, problems))
         sent = tuple(downgrade(one, view.cluster.feature_level if view.cluster is not None else 1) for one in sent)
-        delivery_error = next(map(_error_text, errors.values()), "") if found.news or statuses else former_error
-        if errors:
+        delivery_error = next(map(_error_text, errors), "") if found.news or statuses else former_error
+        if errors and delivery_error != former_error:
             log.warning("notification failed: source=%s reason=%s", label_of(channel), delivery_error)
         if not delivery_error or delivery_error.startswith(_PLAN_ERROR):
             has_plans = status is not None and status.outlets.pull_requests
             delivery_error = self._plan_errors.get(channel, delivery_error) if has_plans else ""
-        attempts.unsaved = {}
+        state.unsaved = {}
         if (set(sent), delivery_error) != (set(stored), former_error):
             try:
                 await self._writer.submit(ReportNotifications(name=channel, told=sent, untold=delivery_error))
             except StackdError as error:
-                attempts.unsaved = {stored: sent}
+                state.unsaved = {stored: sent}
                 log.info("failed to store sent notifications: source=%s reason=%s", label_of(channel), error.message)
 
-    async def _notify_targets(self, channel: str, found: DueNotifications, attempts: _Attempts) -> dict[str, StackdError]:
+    async def _notify_targets(self, channel: str, found: DueNotifications, attempts: Attempts) -> list[Undelivered]:
         """Send the due notifications of one git source, or of the whole cluster (`channel`), combined into one message per
-        target. Return the delivery errors by notification key.
+        target.
         """
         wanted: defaultdict[str, list[tuple[Notification, str]]] = defaultdict(list)
         mask_of = cache(self._mask_of)
@@ -228,17 +200,11 @@ class NotificationSender:
             for target in self._targets(channel, news, record):
                 if attempts.lacks(target, _key(record)):
                     wanted[target].append((_with_removal(self._view, news, record), _key(record)))
-        results = await asyncio.gather(
-            *(self._notify_target(target, channel, tuple(news for news, _ in items)) for target, items in wanted.items())
-        )
-        errors: dict[str, StackdError] = {}
-        for (target, items), error in zip(wanted.items(), results, strict=True):
-            for _, key in items:
-                if error is None:
-                    attempts.succeeded(target, key)
-                elif key not in errors or errors[key].retry is Retry.NEVER:  # prefer a retryable error
-                    errors[key] = error
-        return errors
+        deliveries = []
+        for target, items in wanted.items():
+            messages, keys = zip(*items, strict=True)
+            deliveries.append(attempts.deliver(target, keys, partial(self._notify_target, target, channel, messages)))
+        return await asyncio.gather(*deliveries)
 
     def _mask_of(self, stack: str, source: str) -> Mask:
         """Return the mask for a message about a stack or, without one, about all stacks of a git source."""
@@ -251,19 +217,19 @@ class NotificationSender:
         service = self._view.service_named(news.subject)  # the record is from before feature level 6
         return targets_of(self._view, channel, service.stack if service is not None else "", channel)
 
-    async def _notify_target(self, target: str, channel: str, news: tuple[Notification, ...]) -> StackdError | None:
+    async def _notify_target(self, target: str, channel: str, news: tuple[Notification, ...]) -> None:
         try:
             address = read_secret(self._view, self._keys, channel, target)
             await guard_delivery(self._off_loop(self._deliver, address, label_of(channel), news))
         except StackdError as error:
-            return StackdError(error.code, f"{target}: {error.message}", hint=error.hint, retry=error.retry)
-        return None
+            raise StackdError(error.code, f"{target}: {error.message}", hint=error.hint, retry=error.retry) from None
 
     async def _post_commit_status(self, source: Source, outlets: NotificationSettings, status: CommitStatus) -> None:
         credentials = unseal_credentials(source, self._keys)
         token = forge_token(self._view, self._keys, source, outlets)
         forge = detect_forge(source.location, outlets.forge or "")
         status = public_status(status, self._mask_of("", source.name))
+        status = replace(status, link=f"{url}#/history") if (url := self._dashboard()) else status
         post = build_status_request(forge, source.location, token, source.name, status, outlets.api)
         try:
             await guard_delivery(self._off_loop(self._send, post, credentials.authority))

@@ -11,7 +11,10 @@ async function signIn(remaining = MAX_ATTEMPTS) {
   return signIn(remaining - 1);
 }
 
-if (code) {
+if (code.startsWith('/')) {
+  // A link from a commit status. Browsers send the session cookie only with a request that this site has started.
+  location.replace(`/page/#${code}`);
+} else if (code) {
   const response = await signIn();
   if (response?.ok) location.replace(await response.text());
   else message.textContent = response ? await response.text() : 'Cannot reach the dashboard server. Check that `stackd ui` is still running.';

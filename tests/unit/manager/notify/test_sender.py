@@ -13,6 +13,7 @@ from stackd.api.control.sources import SEND_TEST_NOTIFICATION, NotificationTestR
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Problem, Retry, StackdError
 from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import DeployRevision, PutSource, RaiseLevel, ReportNode, ReportNotifications, UpdateCluster
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.manifest import FileManifest, StackManifest
@@ -27,6 +28,7 @@ from stackd.simulation.loop import VirtualClock
 from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
+from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.servers.recording_http import recording_server
 
 
@@ -339,3 +341,43 @@ def test_cluster_notification_target_must_be_an_existing_secret(name: str, messa
             await manager.calls.call(UPDATE_CLUSTER, ClusterRequest(notify=(name,)), ANN)
 
     play(story)
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+def test_failing_chat_target_delays_neither_commit_statuses_nor_other_targets(hangs) -> None:
+    async def off_loop(function, *arguments):
+        if hangs and arguments[0] == "chat":
+            await asyncio.sleep(30)
+        function(*arguments)
+
+    async def story(manager: LiveManager) -> None:
+        targets, clock = Targets(), VirtualClock()
+        targets.broken.add("chat")
+        source = await PlannedSource(manager).add("https://github.com/acme/ops", reverts=True)
+        for name in ("chat", "phone", "forge"):
+            await manager.calls.call(CREATE_SECRET, FileRequest(name=name, data=name.encode()), ANN)
+        sender = NotificationSender(
+            manager.writer,
+            manager.key,
+            clock,
+            deliver=targets.deliver,
+            send=targets.send,
+            off_loop=off_loop,
+            dashboard=lambda: "https://ui/",
+        )
+        await source.push({".stackd.yaml": "{notify: [chat, phone], commit_status: {token: forge}}", "shop.yaml": app()})
+        source.commit({"shop.yaml": app("bad")})
+        await source.sync()
+        await asyncio.sleep(120)
+        began = clock.now()
+        await sender.reconcile()
+        assert (targets.posts[-1].body["state"], targets.received[0][0]) == ("failure", "phone")
+        assert targets.posts[-1].body["description"].startswith("rolled back to")
+        source.commit({"shop.yaml": app("app:2", "deploy: {update_config: {monitor: 1m}}")})
+        await source.sync()
+        await sender.reconcile()
+        assert targets.posts[-1].body["description"] == "0 of 1 services converged; deploying shop_web"
+        assert (targets.posts[-1].body["target_url"], clock.now() - began < 20 * SECOND) == ("https://ui/#/history", True)
+        await asyncio.sleep(60)
+
+    play(story, FaultyNode())
