@@ -5,16 +5,20 @@ Page URLs are built here and never taken from a response, so the token only goes
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 import msgspec
 
-from stackd.base.errors import StackdError
+from stackd.base.errors import Retry, StackdError
 from stackd.notify.commit_status import CommitStatus, Forge, RepositoryApi, is_duplicate_status, status_request
 from stackd.notify.http_post import PostRequest, Reply, exchange
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -27,13 +31,23 @@ _COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
 @dataclass(frozen=True, slots=True)
 class PullRequest:
-    """An open pull request from `branch`, whose newest commit is `commit`, into `target`."""
+    """An open pull request from `branch`, whose newest commit is `commit`, into `target`. With `is_queued`, it is the
+    temporary branch on which a merge queue tests that pull request.
+    """
 
     number: int
     commit: str
     branch: str
     target: str
     is_fork: bool
+    is_queued: bool = False
+
+
+class StatusTarget(msgspec.Struct, frozen=True):
+    """The commit that gets a pull request's status, and on GitLab the ID of its pipeline."""
+
+    sha: str
+    id: int = 0
 
 
 class Comment(msgspec.Struct, frozen=True):
@@ -67,6 +81,12 @@ class _GitLabMerge(msgspec.Struct, frozen=True):
     target_project_id: int
     source_project_id: int | None = None
     sha: str | None = None
+    head_pipeline: StatusTarget | None = None
+
+
+class _GitHubRef(msgspec.Struct, frozen=True):
+    ref: str
+    object: StatusTarget
 
 
 class ForgeClient:
@@ -100,6 +120,32 @@ class ForgeClient:
                 if one is not None  # Gitea lists null for a pull request that it fails to load
             ]
         return [one for one in found if _COMMIT_ID.fullmatch(one.commit)]
+
+    def merge_queue(self, target: str) -> list[PullRequest]:
+        """List the entries of GitHub's merge queue for a branch. The queue waits for every required status on each of them."""
+        if self._api.forge is not Forge.GITHUB:
+            return []
+        try:
+            reply = self._request("GET", f"/git/matching-refs/heads/gh-readonly-queue/{quote(target)}/pr-")
+        except StackdError as error:
+            if error.retry is not Retry.NEVER:
+                raise
+            log.info("cannot list the merge queue: reason=%s", error.message)  # a token for plans needn't read contents
+            return []
+        return [
+            PullRequest(0, one.object.sha, one.ref.removeprefix("refs/heads/"), target, is_fork=False, is_queued=True)
+            for one in _decode(reply, list[_GitHubRef])
+            if _COMMIT_ID.fullmatch(one.object.sha)
+        ]
+
+    def status_target(self, pull: PullRequest) -> StatusTarget | None:
+        """Return where to post a pull request's status, or None while a merge request has no pipeline. GitLab would create one
+        for the status, whose success allows the merge in place of the tests.
+        """
+        if not self._is_gitlab:
+            return StatusTarget(pull.commit)
+        pipeline = _decode(self._request("GET", f"/merge_requests/{pull.number}"), _GitLabMerge).head_pipeline
+        return pipeline if pipeline is not None and _COMMIT_ID.fullmatch(pipeline.sha) else None
 
     def find_comment(self, number: int, marker: str) -> Comment | None:
         """Return the oldest comment on a pull request that starts with `marker`."""

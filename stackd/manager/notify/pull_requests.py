@@ -13,11 +13,12 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from stackd.api.control.plans import PlanSourceRequest
-from stackd.base.errors import StackdError
+from stackd.base.errors import Refused, StackdError
 from stackd.base.time import MINUTE, SECOND, Clock, Instant, after
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import NotificationSettings, SourceKind
+from stackd.gitops.snapshot import Preview
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
@@ -25,6 +26,7 @@ from stackd.manager.notify.plan_report import FORK_REPORT, PlanReport, comment_t
 from stackd.manager.notify.sender import forge_token
 from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.views.commits import source_chain
 from stackd.notify.commit_status import CommitStatus, Outcome, detect_forge, repository_api
 from stackd.notify.http_post import RateLimited
 from stackd.notify.pull_requests import ForgeClient, PullRequest
@@ -41,14 +43,20 @@ REPLAN_INTERVAL = 15 * MINUTE
 
 
 @dataclass(slots=True)
+class _Planned:
+    """The work done for one commit of a pull request. `merge` and `report` are kept with the inputs that they came from."""
+
+    merge: tuple[object, Preview | Refused] | None = None
+    report: tuple[object, PlanReport] | None = None
+    posted: object = None
+
+
+@dataclass(slots=True)
 class _Progress:
-    """The state of planning one git source's pull requests: the inputs and the report of each one's last plan, by number, and
-    when to list the pull requests again.
-    """
+    """The state of planning one git source's pull requests, and when to list them again."""
 
     not_before: Instant = Instant(0)
-    inputs: dict[int, object] = field(default_factory=dict)
-    reports: dict[int, object] = field(default_factory=dict)
+    pulls: dict[PullRequest, _Planned] = field(default_factory=dict)
 
 
 class PullRequestPlans:
@@ -106,14 +114,13 @@ class PullRequestPlans:
         client = ForgeClient(api, unseal_credentials(source, self._keys).authority)
         found: list[PullRequest] = await self._off_loop(client.open_pull_requests)
         target = source.ref.removeprefix("refs/heads/") or (await self._off_loop(client.default_branch) if found else "")
-        pulls = {one.number: one for one in found if one.target == target}
-        for known in (progress.inputs, progress.reports):
-            for number in known.keys() - pulls.keys():
-                del known[number]
+        pulls = [one for one in found if one.target == target]
+        pulls += await self._off_loop(client.merge_queue, target) if pulls else ()
+        progress.pulls = {one: progress.pulls.get(one) or _Planned() for one in pulls}
         errors: list[Exception] = []
-        for pull in pulls.values():
+        for pull, planned in progress.pulls.items():
             try:
-                await self._update_one(client, source, settings.pull_requests, pull, progress)
+                await self._update_one(client, source, settings.pull_requests, pull, planned)
             except RateLimited:
                 raise
             except Exception as error:  # a locked pull request, or a bug that one triggers, must not block the others
@@ -121,32 +128,52 @@ class PullRequestPlans:
         if errors:
             raise min(errors, key=lambda error: isinstance(error, StackdError))  # an internal error first
 
-    async def _update_one(self, client: ForgeClient, source: Source, mode: str, pull: PullRequest, progress: _Progress) -> None:
-        view = self._writer.view
-        status = view.source_statuses.get(source.name)
-        inputs = (pull, mode, source, status.seen if status else "", base_version(view), self._clock.now() // REPLAN_INTERVAL)
-        if progress.inputs.get(pull.number) == inputs:
+    async def _update_one(self, client: ForgeClient, source: Source, mode: str, pull: PullRequest, planned: _Planned) -> None:
+        report = await self._report_of(source, pull, planned)
+        target = await self._off_loop(client.status_target, pull)
+        if planned.posted == (mode, target, report):
             return
-        report = await self._report_of(source, pull)
-        if progress.reports.get(pull.number) != (pull.commit, mode, report):
-            progress.reports.pop(pull.number, None)
-            if mode == "comment" and not pull.is_fork:
-                await self._put_comment(client, source, pull, report)
-            await self._off_loop(
-                client.post_status, f"{source.name}/plan", CommitStatus(pull.commit, report.outcome, report.summary)
-            )
-            progress.reports[pull.number] = pull.commit, mode, report
-        progress.inputs[pull.number] = None if report.outcome is Outcome.WAITING else inputs
+        planned.posted = None
+        if mode == "comment" and not (pull.is_fork or pull.is_queued):
+            await self._put_comment(client, source, pull, report)
+        if target is not None:
+            status = CommitStatus(target.sha, report.outcome, report.summary, pipeline=target.id)
+            await self._off_loop(client.post_status, f"{source.name}/plan", status)
+        planned.posted = mode, target, report
 
-    async def _report_of(self, source: Source, pull: PullRequest) -> PlanReport:
+    async def _report_of(self, source: Source, pull: PullRequest, planned: _Planned) -> PlanReport:
+        """Plan a pull request again if the cluster has changed, but fetch it again only if its target branch has."""
         if pull.is_fork:
             return FORK_REPORT
+        view = self._writer.view
+        branch = view.source_statuses.get(source_chain(view, source)[-1].name)
+        of_git = (source, branch.seen if branch else "", self._clock.now() // REPLAN_INTERVAL)
+        inputs = (of_git, base_version(view))
+        if planned.report is not None and planned.report[0] == inputs:
+            return planned.report[1]
         request = PlanSourceRequest(source=source.name, ref=f"refs/heads/{pull.branch}", commit=pull.commit)
         try:
-            return plan_report(await self._planner.plan(request, values=False))
+            if planned.merge is None or planned.merge[0] != of_git:
+                planned.merge = of_git, await self._merge(source, request.ref)
+            if isinstance(merge := planned.merge[1], Refused):
+                report = error_report(merge)
+            else:
+                report = plan_report(await self._planner.plan(request, values=False, preview=merge))
         except StackdError as error:
             log.info("failed to plan a pull request: source=%s number=%d code=%s", source.name, pull.number, error.code)
-            return error_report(error)
+            report = error_report(error)
+        if report.outcome is Outcome.WAITING:
+            planned.merge = None
+        else:
+            planned.report = inputs, report
+        return report
+
+    async def _merge(self, source: Source, ref: str) -> Preview | Refused:
+        """Fetch and merge a branch. A conflict is returned, because fetching the same commits again would repeat it."""
+        try:
+            return await self._planner.previews.read(source, ref)
+        except Refused as error:
+            return error
 
     async def _put_comment(self, client: ForgeClient, source: Source, pull: PullRequest, report: PlanReport) -> None:
         """Add or edit the pull request comment that shows the deployment plan. The marker that identifies the comment is

@@ -88,8 +88,8 @@ class SourcePlanner:
             raise Refused("source.unreadable", "cannot read the commit: this manager doesn't read sources")
         return self._previews
 
-    async def plan(self, request: PlanSourceRequest, *, values: bool) -> PlanView:
-        """Return the plan of a commit. Without `values`, it has only what may be posted.
+    async def plan(self, request: PlanSourceRequest, *, values: bool, preview: Preview | None = None) -> PlanView:
+        """Return the plan of a commit. Without `values`, it has only what may be posted. `preview` saves reading it.
 
         Raises StackdError if the commit can't be read or has errors, and Refused("source.stale") if it isn't `request.commit`.
         """
@@ -98,7 +98,7 @@ class SourcePlanner:
             raise NotFound("source.not_found", f'there is no source "{request.source}"', hint="run `stackd source ls`")
         if request.resumes:  # a hold outlasts a suspension
             source = replace(source, suspension=None, hold=source.hold if source.suspension else None)
-        preview = await self._read(source, request)
+        preview = preview or await self._read(source, request)
         snapshot = preview.snapshot
         if request.commit not in ("", snapshot.label):
             message = f"source {source.name} has moved to another commit"

@@ -47,11 +47,14 @@ class FakeForge:
         self.comments: dict[int, list[dict]] = {}
         self.statuses: dict[str, dict] = {}
         self.failures: list[tuple[int, dict[str, str], str]] = []
+        self.pipelines: dict[int, dict | None] = {}
+        self.queue: dict[str, str] = {}
         self.writes = 0
 
     def open(self, number: int, branch: str, commit: str, *, target: str = "main", fork: bool = False) -> None:
         self.comments.setdefault(number, [{"id": 100 * number, "body": "looks good"}])
         if self.kind == "gitlab":
+            self.pipelines[number] = {"id": number, "sha": commit}
             projects = {"source_project_id": 1 + fork, "target_project_id": 1}
             self.pulls[number] = {"iid": number, "sha": commit, "source_branch": branch, "target_branch": target, **projects}
         else:
@@ -80,8 +83,8 @@ class FakeForge:
         route, query = f"{method} {urlsplit(url).path.removeprefix(_ROOTS[self.kind])}", parse_qs(urlsplit(url).query)
         is_gitlab = self.kind == "gitlab"
         comments = r"/merge_requests/(\d+)/notes" if is_gitlab else r"/issues/(\d+)/comments"
-        if route == "GET ":
-            return 200, {}, {"id": 1, "default_branch": "main"}
+        if (document := self._document(route)) is not None:
+            return 200, {}, document
         if (route, query.get("state")) == (("GET /merge_requests", ["opened"]) if is_gitlab else ("GET /pulls", ["open"])):
             return self._page(list(self.pulls.values()), query)
         if found := re.fullmatch(f"GET {comments}", route):
@@ -97,6 +100,13 @@ class FakeForge:
             next(one for each in self.comments.values() for one in each if one["id"] == int(found["id"])).update(body)
             return 200, {}, body
         return 404, {}, {"message": "Not Found"}
+
+    def _document(self, route: str):
+        if found := re.fullmatch(r"GET /merge_requests/(\d+)", route):
+            return self.pulls[int(found[1])] | {"head_pipeline": self.pipelines[int(found[1])]}
+        if found := re.fullmatch("GET /git/matching-(refs/.*)", route):
+            return [{"ref": ref, "object": {"sha": sha}} for ref, sha in self.queue.items() if ref.startswith(found[1])]
+        return {"id": 1, "default_branch": "main"} if route == "GET " else None
 
     def _set_status(self, commit: str, body):
         if body["state"] not in _STATES[self.kind]:

@@ -9,6 +9,7 @@ import pytest
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Retry, StackdError
+from stackd.engine.admit.inputs import ScaleService
 from stackd.gitops.credentials import Credentials
 from stackd.manager.notify.plan_report import PlanReport, comment_text, error_report
 from stackd.manager.notify.pull_requests import PullRequestPlans
@@ -171,3 +172,54 @@ def test_an_unreachable_repository_leaves_the_status_pending_and_hides_the_cause
 def test_text_in_a_pull_request_comment_cannot_escape_its_code_block_or_reveal_a_node_name() -> None:
     report = PlanReport(Outcome.DONE, "Plan", ("a\n```\n@all", "on worker1"))
     assert comment_text("M", "ops", report, ["worker1"]).endswith("\n````diff\na ``` @all\non a node\n````")
+
+
+async def with_pull_request(manager, forge):
+    """Return a source with the open pull request 1, and a function that updates its plan."""
+    credentials = seal_credentials(Credentials(token=TOKEN), "main", manager.key)
+    source = await PlannedSource(manager).add(f"{forge.address}/acme/old.git", credentials=credentials)
+    await source.push(
+        {".stackd.yaml": f"{{pull_requests: {{plan: comment}}, commit_status: {{forge: {forge.kind}}}}}", "shop.yaml": app()}
+    )
+    forge.open(1, "change", await source.branch("refs/heads/change", {"shop.yaml": app("app:2")}))
+    plans = PullRequestPlans(manager.writer, manager.key, VirtualClock(), source.planner, lambda *_: None, at_once)
+    return source, lambda: plans.update(manager.view.sources["main"], manager.view.source_statuses["main"].outlets)
+
+
+def test_plan_joins_the_pipeline_of_a_merge_request_and_never_creates_one() -> None:
+    async def story(manager) -> None:
+        _, update = await with_pull_request(manager, forge)
+        forge.pipelines[1] = None
+        await update()
+        assert (forge.statuses, forge.writes) == ({}, 1)
+        forge.pipelines[1] = {"id": 77, "sha": "7" * 40}  # a merged-results pipeline has its own commit
+        await update()
+        assert {commit: one["pipeline_id"] for commit, one in forge.statuses.items()} == {"7" * 40: 77}
+
+    with forge_server("gitlab") as forge:
+        play(story)
+
+
+def test_entry_of_a_merge_queue_gets_the_status_of_its_own_plan_and_no_comment() -> None:
+    async def story(manager) -> None:
+        source, update = await with_pull_request(manager, forge)
+        ref = "refs/heads/gh-readonly-queue/main/pr-1-abc"
+        forge.queue[ref] = await source.branch(ref, {"blog.yaml": app()})
+        await update()
+        assert (forge.statuses[forge.queue[ref]]["description"].endswith("1 to create"), forge.writes) == (True, 1)
+
+    with forge_server("github") as forge:
+        play(story)
+
+
+def test_change_of_the_cluster_updates_the_plan_without_fetching_the_pull_request() -> None:
+    async def story(manager) -> None:
+        source, update = await with_pull_request(manager, forge)
+        await update()
+        source.branches.clear()
+        await manager.submit(ScaleService(name="shop_web", replicas=3, principal=ANN.principal, override=True))
+        await update()
+        assert "3 -> 1" in forge.comments[1][1]["body"]
+
+    with forge_server("gitea") as forge:
+        play(story)
