@@ -13,7 +13,9 @@ import msgspec
 
 from stackd.api.views import ProblemView, SourceView, rfc3339
 from stackd.base.time import Instant
+from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.ownership import source_of
+from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.view import View
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.views.certificates import certificate_problems
@@ -92,10 +94,11 @@ def _with_source(view: View, problem: ProblemView) -> ProblemView:
 
 
 def _with_evidence(view: View, source: SourceView, problem: ProblemView) -> ProblemView:
-    """Add the task errors and last log lines of the failed commit to the problem of a git source that was rolled back."""
+    """Add the cause and the last log lines of the failed commit to the problem of a git source that was rolled back."""
     if problem.kind != "held" or source.hold is None:
         return problem
-    failed = [row for row in view.revisions.values() if row.label == source.hold.commit]
-    evidence = max(failed, key=lambda row: row.created_at).evidence if failed else ()
-    lines = tuple(line for one in evidence for line in (f"{one.task}: {one.message}", *one.last_lines))
-    return msgspec.structs.replace(problem, evidence=lines)
+    own = [row for row in revisions_of(view, source.name) if row.label == source.hold.commit]
+    if not own or own[-1].state not in FAILURES:
+        return problem
+    lines = tuple(line for one in own[-1].evidence for line in (f"{one.task}: {one.message}", *one.last_lines))
+    return msgspec.structs.replace(problem, why=f"{problem.why}. The cause: {own[-1].message}", evidence=lines)

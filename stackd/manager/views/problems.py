@@ -455,7 +455,8 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
             ACT if has_failed else KNOW,
             what,
             why,
-            f"run `stackd source resume {source.name}` to deploy its current commit again",
+            f"push a fix or run `git revert {commit}`; to try the same commit again, run `stackd source resume {source.name}`",
+            since=source.hold.at,
         )
     if source.awaits:
         what = f"commit {source.awaits[:COMMIT_DIGITS]} of source {source.name} is awaiting approval"
