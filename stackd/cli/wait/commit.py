@@ -52,8 +52,8 @@ def describe_commit(result: CommitResultView) -> str:
 
 
 def _sync_chain(daemon: Daemon, request: SyncRequest) -> list[str]:
-    """Sync the sources that the requested one follows, then that one, and return their names. An error is only a warning, because
-    it may be that of a newer commit.
+    """Sync the sources that the requested one follows, then that one, and return their names. An error is only a warning,
+    because it may be that of a newer commit.
     """
     upstream = {one.name: one.after for one in daemon.call(STATUS, Empty()).sources}
     requests = [request]

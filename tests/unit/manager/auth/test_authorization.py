@@ -100,10 +100,10 @@ VIEWER = """
 """
 DEPLOYER = f"""{VIEWER}
     Control: StartRun StopRun FollowRun
-    Control: Apply Sync CommitResult Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork CreateConfig
-    Control: CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack Pause
-    Control: PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
-    Control: ResumeBackups PlanServiceCommand
+    Control: Apply Sync Scale Update Rollback RemoveService RemoveStack ReleaseVolume RemoveVolume CreateNetwork
+    Control: CommitResult
+    CreateConfig Control: CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack Pause Control:
+    PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume Control: ResumeBackups PlanServiceCommand
     Content: Send
 """
 LIMITED = """
