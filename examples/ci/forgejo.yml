@@ -1,5 +1,5 @@
 # Forgejo Actions: copy this file to .forgejo/workflows/stackd.yml. README.md shows how to create the contexts in ci/.
-# The runner's image needs Node.js, git, pipx and the Docker CLI. The secret REGISTRY_TOKEN needs the scope write:package.
+# The runner's image needs Node.js, git, curl, pipx and the Docker CLI. The secret REGISTRY_TOKEN needs the scope write:package.
 name: stackd
 
 on:
@@ -16,7 +16,7 @@ env:
   NUMBER: ${{ github.event.pull_request.number || 0 }}
 
 concurrency:
-  group: stackd-${{ github.event.pull_request.number || 'main' }}
+  group: stackd-${{ github.event.pull_request.number || github.sha }}
   cancel-in-progress: false
 
 jobs:
@@ -26,8 +26,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: pipx install "$STACKD_PACKAGE"
-      - run: stackd validate -f shop
-      - run: stackd validate -f shop --environment preview
+      - run: stackd validate --git -f shop
 
   build:
     needs: validate
@@ -53,7 +52,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: pipx install "$STACKD_PACKAGE"
-      - run: stackd plan -f shop
+      - run: stackd image set -f shop "$IMAGE:$TAG"
+      - run: stackd plan -f shop --environment production
 
   preview:
     needs: build
@@ -62,10 +62,19 @@ jobs:
     enable-openid-connect: true
     env:
       STACKD_CONTEXT: ci/preview.json
+      FORGE_TOKEN: ${{ github.token }}
+      HEAD: ${{ github.event.pull_request.head.sha }}
     steps:
       - uses: actions/checkout@v4
       - run: pipx install "$STACKD_PACKAGE"
+      - run: stackd image set -f shop "$IMAGE:$TAG"
       - run: stackd apply -f shop --environment preview -p "shop-pr-$NUMBER" --preview 3d --yes
+      - name: Link the preview on the pull request
+        run: |
+          curl --fail --silent --show-error --header "Authorization: token $FORGE_TOKEN" \
+            --header "Content-Type: application/json" --data @- "$GITHUB_API_URL/repos/$GITHUB_REPOSITORY/statuses/$HEAD" <<EOF
+          {"state": "success", "context": "preview", "target_url": "https://pr-$NUMBER.preview.example.com"}
+          EOF
 
   remove-preview:
     if: github.event.action == 'closed' && github.event.pull_request.head.repo.full_name == github.repository
@@ -90,4 +99,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: pipx install "$STACKD_PACKAGE"
-      - run: stackd apply -f shop --on-failure revert --yes
+      - run: stackd image set -f shop "$IMAGE:$TAG" --commit --push --branch main --message "Deploy $TAG [skip ci]"
+      - run: stackd sync staging --wait --commit "$(git rev-parse HEAD)"
+      # Exit code 3 means that the commit has passed staging, and waits for `stackd approve production`.
+      - run: stackd sync production --wait --commit "$(git rev-parse HEAD)" || [ $? -eq 3 ]

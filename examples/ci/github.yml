@@ -16,7 +16,7 @@ env:
 permissions:
   contents: read
 
-concurrency: stackd-${{ github.event.pull_request.number || 'main' }}
+concurrency: stackd-${{ github.event.pull_request.number || github.sha }}
 
 jobs:
   validate:
@@ -25,8 +25,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: pipx install "$STACKD_PACKAGE"
-      - run: stackd validate -f shop -o github
-      - run: stackd validate -f shop --environment preview -o github
+      - run: stackd validate --git -f shop -o github
 
   build:
     needs: validate
@@ -53,19 +52,29 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: pipx install "$STACKD_PACKAGE"
-      - run: stackd plan -f shop -o markdown >> "$GITHUB_STEP_SUMMARY"
+      - run: stackd image set -f shop "$IMAGE:$TAG"
+      - run: stackd plan -f shop --environment production -o markdown >> "$GITHUB_STEP_SUMMARY"
 
   preview:
     needs: build
     if: github.event_name == 'pull_request'
     runs-on: ubuntu-latest
-    permissions: {contents: read, id-token: write}
+    permissions: {contents: read, id-token: write, statuses: write}
     env:
       STACKD_CONTEXT: ci/preview.json
+      FORGE_TOKEN: ${{ github.token }}
+      HEAD: ${{ github.event.pull_request.head.sha }}
     steps:
       - uses: actions/checkout@v4
       - run: pipx install "$STACKD_PACKAGE"
+      - run: stackd image set -f shop "$IMAGE:$TAG"
       - run: stackd apply -f shop --environment preview -p "shop-pr-$NUMBER" --preview 3d --yes >> "$GITHUB_STEP_SUMMARY"
+      - name: Link the preview on the pull request
+        run: |
+          curl --fail --silent --show-error --header "Authorization: token $FORGE_TOKEN" \
+            --header "Content-Type: application/json" --data @- "$GITHUB_API_URL/repos/$GITHUB_REPOSITORY/statuses/$HEAD" <<EOF
+          {"state": "success", "context": "preview", "target_url": "https://pr-$NUMBER.preview.example.com"}
+          EOF
 
   remove-preview:
     if: github.event.action == 'closed' && github.event.pull_request.head.repo.full_name == github.repository
@@ -84,10 +93,13 @@ jobs:
     needs: build
     if: github.event_name == 'push'
     runs-on: ubuntu-latest
-    permissions: {contents: read, id-token: write}
+    permissions: {contents: write, id-token: write}
     env:
       STACKD_CONTEXT: ci/deploy.json
     steps:
       - uses: actions/checkout@v4
       - run: pipx install "$STACKD_PACKAGE"
-      - run: stackd apply -f shop --on-failure revert --yes
+      - run: stackd image set -f shop "$IMAGE:$TAG" --commit --push --branch main --message "Deploy $TAG [skip ci]"
+      - run: stackd sync staging --wait --commit "$(git rev-parse HEAD)"
+      # Exit code 3 means that the commit has passed staging, and waits for `stackd approve production`.
+      - run: stackd sync production --wait --commit "$(git rev-parse HEAD)" || [ $? -eq 3 ]

@@ -28,8 +28,7 @@ validate:
   extends: .client
   stage: validate
   script:
-    - stackd validate -f shop
-    - NUMBER=0 stackd validate -f shop --environment preview
+    - stackd validate --git -f shop
 
 build:
   stage: build
@@ -47,7 +46,8 @@ plan:
   variables:
     STACKD_CONTEXT: ci/plan.json
   script:
-    - stackd plan -f shop -o markdown > plan.md
+    - stackd image set -f shop "$IMAGE:$TAG"
+    - stackd plan -f shop --environment production -o markdown > plan.md
   artifacts:
     when: always
     expose_as: plan
@@ -61,6 +61,7 @@ preview:
   variables:
     STACKD_CONTEXT: ci/preview.json
   script:
+    - stackd image set -f shop "$IMAGE:$TAG"
     - stackd apply -f shop --environment preview -p "shop-pr-$NUMBER" --preview 3d --yes
   environment:
     name: preview/$CI_MERGE_REQUEST_IID
@@ -88,11 +89,13 @@ deploy:
   extends: .login
   rules:
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH
-  resource_group: production
   variables:
     STACKD_CONTEXT: ci/deploy.json
   script:
-    - stackd apply -f shop --on-failure revert --yes
+    - stackd image set -f shop "$IMAGE:$TAG" --commit --push --branch "$CI_DEFAULT_BRANCH" --message "Deploy $TAG [skip ci]"
+    - stackd sync staging --wait --commit "$(git rev-parse HEAD)"
+    # Exit code 3 means that the commit has passed staging, and waits for `stackd approve production`.
+    - stackd sync production --wait --commit "$(git rev-parse HEAD)" || [ $? -eq 3 ]
   environment:
-    name: production
-    url: https://shop.example.com
+    name: staging
+    url: https://staging.shop.example.com

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from ruamel.yaml import YAML
 
 from tests.support.fakes.oidc_issuer import OidcIssuer
+from tests.support.servers.gitea import ADDRESS, REPOSITORY
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "ci"
 
@@ -47,13 +48,23 @@ def _actions_job(
     issuer.job["event_name"] = "pull_request" if event.number else "push"
     issuer.job["ref"] = f"refs/pull/{event.number}/merge" if event.number else "refs/heads/main"
     expressions = {"github.sha": event.commit, "github.event.pull_request.number || 0": str(event.number)}
-    expressions |= dict.fromkeys(("github.actor", "github.repository_owner", "github.token", "secrets.REGISTRY_TOKEN"), "ann")
+    expressions |= dict.fromkeys(("github.actor", "github.repository_owner", "secrets.REGISTRY_TOKEN"), "ann")
+    expressions |= {"github.token": settings["TOKEN"], "github.event.pull_request.head.sha": event.commit}
     written = {**pipeline["env"], **job.get("env", {})}
     variables = {key: re.sub(r"\$\{\{ (.*?) \}\}", lambda found: expressions[found[1]], text) for key, text in written.items()}
     if job.get("enable-openid-connect") or job.get("permissions", {}).get("id-token") == "write":
         variables |= issuer.actions_variables
     commands = [step["run"] for step in job["steps"] if "run" in step]
-    return commands, {**variables, "IMAGE": settings["IMAGE"], "GITHUB_STEP_SUMMARY": "summary.md"}
+    return commands, {
+        **variables,
+        "IMAGE": settings["IMAGE"],
+        "GITHUB_STEP_SUMMARY": "summary.md",
+        "GITHUB_SHA": event.commit,
+        "GITHUB_RUN_ID": "12",
+        "GITHUB_SERVER_URL": ADDRESS,
+        "GITHUB_API_URL": f"{ADDRESS}/api/v1",
+        "GITHUB_REPOSITORY": REPOSITORY,
+    }
 
 
 def _gitlab_job(
@@ -64,6 +75,8 @@ def _gitlab_job(
         job = pipeline[job.pop("extends")] | job
     predefined = {
         "CI_COMMIT_SHA": event.commit,
+        "CI_DEFAULT_BRANCH": "main",
+        "CI_PIPELINE_URL": f"{ADDRESS}/{REPOSITORY}/-/pipelines/12",
         "CI_MERGE_REQUEST_IID": str(event.number or ""),
         "CI_REGISTRY_IMAGE": settings["IMAGE"],
         "CI_REGISTRY": settings["IMAGE"].partition("/")[0],

@@ -2,4 +2,4 @@
 services:
   web:
     x-stackd:
-      route: !override pr-${NUMBER:?set NUMBER to the pull request's number}.preview.example.com:8080
+      route: !override pr-${NUMBER:-0}.preview.example.com:8080

@@ -1,6 +1,6 @@
 services:
   web:
-    image: ${IMAGE:?set IMAGE to the image's repository}:${TAG:?set TAG to the image's tag}
+    image: registry.example.com/example/shop:first
     init: true
     deploy:
       update_config: {order: start-first, monitor: 2s}

@@ -1,0 +1,6 @@
+on_failure: revert
+commit_status: {} # on your own server, name the forge: {forge: forgejo}
+environments:
+  preview: {}
+  staging: {}
+  production: {approval: manual}

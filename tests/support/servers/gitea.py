@@ -1,0 +1,81 @@
+"""A real Gitea with HTTPS and the private repository example/shop, on the loopback address of a network namespace."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.support.hosts.node import NOBODY, WAIT_SECONDS, poll_until
+
+ADDRESS = "https://127.0.0.1:3000"
+REPOSITORY = "example/shop"
+
+_SETTINGS = f"""
+RUN_USER = nobody
+[server]
+PROTOCOL = https
+HTTP_ADDR = 127.0.0.1
+ROOT_URL = {ADDRESS}
+CERT_FILE = ../cert.pem
+KEY_FILE = ../key.pem
+DISABLE_SSH = true
+[database]
+DB_TYPE = sqlite3
+[security]
+INSTALL_LOCK = true
+[cron.update_checker]
+ENABLED = false
+[actions]
+ENABLED = false
+"""
+
+
+class Gitea:
+    def __init__(self, enter, certificate, token):
+        self._enter, self.certificate, self.token = enter, certificate, token
+
+    def api(self, path, body=None):
+        """Return the response to a GET, or to a POST of `body`, or None if the request fails."""
+        options = ["-sf", "--noproxy", "*", "--cacert", self.certificate, "-H", f"Authorization: token {self.token}"]
+        options += ["--json", json.dumps(body)] if body else []
+        done = subprocess.run([*self._enter, "curl", *options, f"{ADDRESS}/api/v1/{path}"], capture_output=True, check=False)
+        return json.loads(done.stdout or "null")
+
+    def statuses(self, commit, context):
+        """Return every status of that name that a commit has had, oldest first."""
+        found = self.api(f"repos/{REPOSITORY}/statuses/{commit}?limit=50") or ()
+        return sorted((one for one in found if one["context"] == context), key=lambda one: one["id"])
+
+
+@contextmanager
+def gitea_server(enter):
+    """Run Gitea as the user nobody, because it refuses to run as root."""
+    with tempfile.TemporaryDirectory(prefix="gitea-") as folder:
+        home = Path(folder)
+        (home / "app.ini").write_text(_SETTINGS)
+        for path in (home, home / "app.ini"):
+            os.chown(path, NOBODY, NOBODY)
+        user = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
+        program = [*enter, *user, shutil.copy(shutil.which("gitea"), home), "--work-path", home, "--config", home / "app.ini"]
+        place = {"cwd": home, "env": {"PATH": "/usr/bin:/bin:/usr/sbin", "HOME": folder, "USER": "nobody"}}
+
+        def run(command):
+            return subprocess.check_output([*program, *command.split()], text=True, **place)
+
+        run("cert --host 127.0.0.1 --ca --ecdsa-curve P256")
+        run("migrate")
+        run("admin user create --username example --random-password --email a@example.org --must-change-password=false")
+        token = run("admin user generate-access-token --username example --scopes all --raw").split()[-1]
+        with (home / "output").open("w") as log, subprocess.Popen([*program, "web"], stdout=log, stderr=log, **place) as server:
+            try:
+                gitea = Gitea(enter, home / "cert.pem", token)
+                poll_until(lambda: gitea.api("version"), "Gitea", WAIT_SECONDS, (home / "output").read_text)
+                assert gitea.api("user/repos", {"name": "shop", "private": True, "default_branch": "main"})
+                yield gitea
+            finally:
+                server.kill()
