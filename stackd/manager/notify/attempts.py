@@ -42,12 +42,15 @@ class Attempts:
     def lacks(self, target: str, key: str) -> bool:
         return (target, key) not in self._delivered
 
+    def is_due(self, target: str, key: str) -> bool:
+        """Return True if a target lacks a message, and has not failed to take it recently."""
+        return self.lacks(target, key) and self._clock.now() >= self._not_before.get((target, key), 0)
+
     async def deliver(self, target: str, keys: Collection[str], send: Callable[[], Awaitable[None]]) -> Undelivered:
         """Call `send` to deliver messages, unless the target is busy, or has failed recently and none of them is new."""
         if (earlier := self._requests.get(target)) is not None and earlier.done():
             self._requests.pop(target).result()
-        is_due = any(self._clock.now() >= self._not_before.get((target, key), 0) for key in keys)
-        if is_due and target not in self._requests and any(self.lacks(target, key) for key in keys):
+        if target not in self._requests and any(self.is_due(target, key) for key in keys):
             request = self._requests[target] = asyncio.create_task(self._request(target, keys, send))
             await asyncio.wait((request,), timeout=PATIENCE_SECONDS)
             if request.done():

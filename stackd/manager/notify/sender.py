@@ -195,7 +195,10 @@ class NotificationSender:
         """
         wanted: defaultdict[str, list[tuple[Notification, str]]] = defaultdict(list)
         mask_of = cache(self._mask_of)
-        for private, record in await with_plans(found.news, self._planner, self.controller):
+        is_due = any(
+            attempts.is_due(one, _key(record)) for news, record in found.news for one in self._targets(channel, news, record)
+        )
+        for private, record in await with_plans(found.news, self._planner if is_due else None, self.controller):
             news = public_notification(private, mask_of(private.stack, record.source))
             for target in self._targets(channel, news, record):
                 if attempts.lacks(target, _key(record)):
