@@ -112,7 +112,7 @@ class NotificationSender:
         self._states: defaultdict[str, _Channel] = defaultdict(lambda: _Channel(Attempts(clock, self.controller.wake)))
         self._listing_seconds = 0.0
         self._plan_errors: dict[str, str] = {}
-        self.controller = Controller("notifications", self.reconcile, NOTIFY_WATCHES, NOTIFY_INTERVAL_SECONDS)
+        self.controller: Controller = Controller("notifications", self.reconcile, NOTIFY_WATCHES, NOTIFY_INTERVAL_SECONDS)
 
     async def reconcile(self) -> None:
         """Send all due notifications and commit statuses."""
