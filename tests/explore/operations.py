@@ -110,6 +110,14 @@ operation("bad-migration", lambda run: run.shape.has_migration)(partial(release,
 operation("new-port", lambda run: run.shape.has_route)(partial(release, kind="good", port_change=1))
 
 
+@operation("late-image", lambda run: run.shape.has_migration and hasattr(run.world, "published_at"))
+async def release_before_its_image(run):
+    """Commit a good build that the simulated registry gets only later."""
+    run.world.published_at[len(run.commits)] = run.world.now() + 8
+    run.expect_effects_within(16)
+    await release(run, "good")
+
+
 @operation("add-service", lambda run: not run.release.worker)
 async def add_service(run):
     await commit(run, run.release._replace(worker=Build()))
@@ -185,6 +193,16 @@ async def approve(run):
     plan = await run.world.call(PLAN_SOURCE, PlanSourceRequest(source=SOURCE, commit=waiting))
     run.notify("previewed", {one.name for one in plan.services if one.action != "unchanged"})
     await _approve(run, waiting)
+
+
+@operation("approve-older", lambda run: run.shape.has_staging and len(run.commits) > 1)
+async def approve_older(run):
+    """Promote the commit before the one that waits."""
+    older = list(run.commits)[-2]
+    has_passed = any((one.commit, one.result) == (older, "converged") for one in await run.history(STAGING))
+    if not has_passed or not await _waiting_commit(run) or any(one.commit == older for one in await run.history(SOURCE)):
+        raise NotApplicable("there is no commit to choose")
+    await _approve(run, older)
 
 
 async def _approve(run, waiting, *options):

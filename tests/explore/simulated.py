@@ -5,6 +5,7 @@ import hashlib
 import math
 from contextlib import ExitStack, aclosing, asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from unittest import mock
 
@@ -15,6 +16,7 @@ from stackd.daemon.roles.sources import SourceController
 from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes import ENTRY_LABEL
+from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.values import ACTIVE, Availability, Principal, PrincipalKind, RevisionState
 from stackd.gitops.reader import StackReader
 from stackd.gitops.snapshot import Preview
@@ -23,6 +25,7 @@ from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.ingress.routes import RouteTable
+from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.simulation.cluster import PACE, SimulatedCluster
 from stackd.simulation.host import ImageBehaviour
@@ -79,6 +82,10 @@ class MemoryRepository:
     async def read(self, source, ref, commit=""):
         return Preview(self._snapshot(commit, NamedEnvironment(source.environment, source.suffix)))
 
+    async def graph(self, source):
+        line = list(self._commits)
+        return {commit: line[:index][-1:] for index, commit in enumerate(line)}
+
     def archive(self, digest):
         return None
 
@@ -92,6 +99,8 @@ class SimulatedWorld:
         self.cluster = SimulatedCluster(seed, pace=replace(PACE, snapshot_entries=10**6))
         self.listener = None
         self.definitions = {}
+        self.published_at = {}
+        """The time at which the registry gets the images of a late build, by the build's number."""
         self._shape = shape
         self._git = MemoryRepository()
         self._processes = {}
@@ -116,6 +125,7 @@ class SimulatedWorld:
             # A watch pauses in proportion to the time that it took, which is none in virtual time.
             "stackd.manager.control.services.watch_pause_seconds": lambda _: 1.0,
             "stackd.agent.node_describer.HEALTHY_PROBE_SECONDS": 60.0,  # no engine fails here, and idle time should be cheap
+            "stackd.daemon.roles.sources.SourceDeployer": partial(SourceDeployer, off_loop=_call_directly),
             "asyncio.to_thread": _call_directly,
         }
         with ExitStack() as patches:
@@ -134,7 +144,7 @@ class SimulatedWorld:
     # The manager
 
     def _wire_manager(self, writer, clock):
-        key, node, tags = self.cluster.key, self.cluster.nodes[0].id, TagResolver(lambda: writer.view)
+        key, node, tags = self.cluster.key, self.cluster.nodes[0].id, TagResolver(lambda: writer.view, self._look_up)
         sources = SourceController(UpOptions(data_dir=Path("unused")), node, key, clock)
         sources.attach(writer, tags=tags)
         self._handlers = Control(
@@ -241,9 +251,15 @@ class SimulatedWorld:
         has_check = role in ("web", "worker", "db")
         return {"image": f"{role}:{build}"} | ({"healthcheck": {"test": ["CMD", "true"]}} if has_check else {})
 
+    def _is_late(self, image):
+        return self.now() < self.published_at.get(_parse_image(image)[1].number, 0)
+
+    async def _look_up(self, image):
+        return TagLookup(image=image, code="image.registry.missing" if self.published_at and self._is_late(image) else "")
+
     def _behaviour_of(self, image):
         role, build = _parse_image(image)
-        if build.kind == "unpullable":
+        if build.kind == "unpullable" or self._is_late(image):
             return ImageBehaviour(missing=True)
         if role == "migrate":
             return ImageBehaviour(exits_after=MIGRATION_SECONDS, exit_code=int(build.kind == "bad-migration"))

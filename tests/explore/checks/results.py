@@ -1,5 +1,6 @@
 """Guarantee 1: every deployment ends, and every output reports the same result."""
 
+from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
 from stackd.api.control.sources import SOURCES
 from stackd.api.rpc.method import Empty
 from tests.explore.checks.check import Check
@@ -37,3 +38,14 @@ class Results(Check):
             if one.result == "converged" and one.source == SOURCE and not one.left:
                 release = run.commits[one.commit]
                 self.require(release.is_good and release.build in served, "a release converged without working", release)
+        await self._check_commits(served)
+
+    async def _check_commits(self, served):
+        """Check what `sync --commit` would report for each commit."""
+        run = self.run
+        for commit, release in run.commits.items():
+            result = await self.world.call(COMMIT_RESULT, CommitResultRequest(source=SOURCE, commit=commit))
+            if result.state == "converged":
+                deployed = run.commits[result.included_in or commit]
+                self.require(deployed.is_good and deployed.build in served, "a commit succeeds without working", release)
+            self.require(run.is_paused or result.state != "rolling", "a commit never gets a result", release)

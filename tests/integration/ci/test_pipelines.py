@@ -143,7 +143,8 @@ class Runner:
 
 
 @pytest.fixture
-def runner() -> Iterator[Runner]:
+def runner(monkeypatch: pytest.MonkeyPatch) -> Iterator[Runner]:
+    monkeypatch.delenv("STACKD_RESOLVE_IMAGE")
     with ExitStack() as stack:
         cluster = stack.enter_context(cluster_of(1))
         node = cluster[0]
