@@ -42,19 +42,6 @@ jobs:
       - run: docker build --tag "$IMAGE:$TAG" .
       - run: docker push "$IMAGE:$TAG"
 
-  plan:
-    needs: build
-    if: github.event_name == 'pull_request'
-    runs-on: ubuntu-latest
-    enable-openid-connect: true
-    env:
-      STACKD_CONTEXT: ci/plan.json
-    steps:
-      - uses: actions/checkout@v4
-      - run: pipx install "$STACKD_PACKAGE"
-      - run: stackd image set -f shop "$IMAGE:$TAG"
-      - run: stackd plan -f shop --environment production
-
   preview:
     needs: build
     if: github.event_name == 'pull_request'

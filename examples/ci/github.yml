@@ -42,19 +42,6 @@ jobs:
       - run: docker build --tag "$IMAGE:$TAG" .
       - run: docker push "$IMAGE:$TAG"
 
-  plan:
-    needs: build
-    if: github.event_name == 'pull_request'
-    runs-on: ubuntu-latest
-    permissions: {contents: read, id-token: write}
-    env:
-      STACKD_CONTEXT: ci/plan.json
-    steps:
-      - uses: actions/checkout@v4
-      - run: pipx install "$STACKD_PACKAGE"
-      - run: stackd image set -f shop "$IMAGE:$TAG"
-      - run: stackd plan -f shop --environment production -o markdown >> "$GITHUB_STEP_SUMMARY"
-
   preview:
     needs: build
     if: github.event_name == 'pull_request'

@@ -39,20 +39,6 @@ build:
     - docker build --tag "$IMAGE:$TAG" .
     - docker push "$IMAGE:$TAG"
 
-plan:
-  extends: .login
-  rules:
-    - if: $CI_PIPELINE_SOURCE == "merge_request_event"
-  variables:
-    STACKD_CONTEXT: ci/plan.json
-  script:
-    - stackd image set -f shop "$IMAGE:$TAG"
-    - stackd plan -f shop --environment production -o markdown > plan.md
-  artifacts:
-    when: always
-    expose_as: plan
-    paths: [plan.md]
-
 preview:
   extends: .login
   rules:

@@ -1,5 +1,6 @@
 on_failure: revert
 commit_status: {} # on your own server, name the forge: {forge: forgejo}
+pull_requests: {plan: comment}
 environments:
   preview: {}
   staging: {}

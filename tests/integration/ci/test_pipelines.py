@@ -108,7 +108,7 @@ class Runner:
         found = read_job(forge, job, event, self._issuer, settings)
         clone = f"chmod 755 .; git init -q; git remote add origin {self._url}; git fetch -q --depth 1 origin {event.commit}"
         steps = [line for line in found.script.splitlines() if not (skip and skip in line)]
-        script = "\n".join((clone, "git checkout -q FETCH_HEAD; touch summary.md plan.md", *steps, "cat summary.md plan.md"))
+        script = "\n".join((clone, "git checkout -q FETCH_HEAD; touch summary.md", *steps, "cat summary.md"))
         return self._shell(script, found.variables, self._programs, Path(tempfile.mkdtemp(dir=self.node.home)))
 
     def run(self, forge: str, job: str, event: Event, image: str = IMAGE) -> str:
@@ -174,7 +174,6 @@ def test_pipeline_takes_a_pull_request_through_a_preview_to_production(runner: R
     pull_request, merge = Event(commit, number=7), Event(commit)
     for job in ("validate", "build"):
         runner.run(forge, job, pull_request)
-    assert "update shop_web" in runner.run(forge, "plan", pull_request)
     assert "pr-7.preview.example.com" in runner.run(forge, "preview", pull_request)
     assert runner.images()["shop-pr-7_web"] == f"{IMAGE}:{commit}"
     assert re.search(f"applied by CI from {commit} in {ADDRESS}/[^ ]*/12", runner.admin("stackd history -o json"))
@@ -192,7 +191,7 @@ def test_pipeline_takes_a_pull_request_through_a_preview_to_production(runner: R
     logins = {(event.kind, event.subject) for event in runner.node.events() if event.kind.startswith("user.")}
     assert logins == {
         ("user.login_refused", "shop-deploy"),
-        *(("user.login", f"shop-{one}") for one in ("plan", "preview", "deploy")),
+        *(("user.login", f"shop-{one}") for one in ("preview", "deploy")),
     }
 
 
@@ -215,8 +214,7 @@ def test_two_pipelines_release_at_once_and_a_bad_release_is_reverted(runner: Run
         runner.run("forgejo", "build", change, image)
     with ThreadPoolExecutor() as pool:
         outputs = list(pool.map(lambda image: runner.run("forgejo", "deploy", change, image), (IMAGE, api)))
-    print(*outputs)
-    assert all("Converged on staging" in one and "waiting for approval" in one for one in outputs)
+    assert all("Converged on staging" in one and "waiting for approval" in one for one in outputs), outputs
     both = runner.head()
     assert runner.result("production", both) == 3
     runner.admin(f"stackd approve production {both} --yes")
@@ -246,12 +244,18 @@ def test_chosen_commit_and_hotfix_reach_production_without_the_newer_commit_on_s
         return [runner.images()[name].removeprefix(f"{IMAGE}:") for name in ("shop-staging_web", "shop_web")]
 
     runner.set_up("forgejo")
+    runner.admin("git switch -c idea; echo '    hostname: idea' >> shop/stack.yaml; git commit -am idea; git push origin idea")
+    runner.admin("git switch main")
+    assert runner.gitea.api(f"repos/{REPOSITORY}/pulls", {"title": "idea", "head": "idea", "base": "main"})
     commits = {}
     for tag in ("chosen", "newer"):
         commits[tag] = runner.push(release(tag)).commit
         assert runner.result("production", commits[tag]) == 3
     runner.admin(f"stackd approve production {commits['chosen'][:8]} --yes")
     assert tags() == ["newer", "chosen"]
+    runner.node.eventually(
+        lambda: "update shop_web" in str(runner.gitea.api(f"repos/{REPOSITORY}/issues/1/comments")), "a plan"
+    )
 
     manual = (EXAMPLE.parents[1] / "docs" / "guides" / "environments.md").read_text().partition("### Hotfixes")[2]
     begin, end = re.findall(r"```\n(.*?)```", manual, re.DOTALL)[:2]

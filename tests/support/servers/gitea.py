@@ -1,4 +1,4 @@
-"""A real Gitea with HTTPS and the private repository example/shop, on the loopback address of a network namespace."""
+"""A real Gitea on the loopback address, with the user `example` and its private repository `shop`."""
 
 from __future__ import annotations
 
@@ -9,18 +9,21 @@ import subprocess
 import tempfile
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from tests.support.hosts.node import NOBODY, WAIT_SECONDS, poll_until
 
 ADDRESS = "https://127.0.0.1:3000"
 REPOSITORY = "example/shop"
 
-_SETTINGS = f"""
-RUN_USER = nobody
+_SCOPES = "write:user,write:repository,write:issue"
+_SETTINGS = """
 [server]
-PROTOCOL = https
+PROTOCOL = {scheme}
 HTTP_ADDR = 127.0.0.1
-ROOT_URL = {ADDRESS}
+HTTP_PORT = {port}
+ROOT_URL = {scheme}://127.0.0.1:{port}
+OFFLINE_MODE = true
 CERT_FILE = ../cert.pem
 KEY_FILE = ../key.pem
 DISABLE_SSH = true
@@ -36,14 +39,16 @@ ENABLED = false
 
 
 class Gitea:
-    def __init__(self, enter, certificate, token):
-        self._enter, self.certificate, self.token = enter, certificate, token
+    def __init__(self, enter, address, certificate, token):
+        self._enter, self.address, self.certificate, self.token = enter, address, certificate, token
 
     def api(self, path, body=None):
         """Return the response to a GET, or to a POST of `body`, or None if the request fails."""
         options = ["-sf", "--noproxy", "*", "--cacert", self.certificate, "-H", f"Authorization: token {self.token}"]
         options += ["--json", json.dumps(body)] if body else []
-        done = subprocess.run([*self._enter, "curl", *options, f"{ADDRESS}/api/v1/{path}"], capture_output=True, check=False)
+        done = subprocess.run(
+            [*self._enter, "curl", *options, f"{self.address}/api/v1/{path}"], capture_output=True, check=False
+        )
         return json.loads(done.stdout or "null")
 
     def statuses(self, commit, context):
@@ -53,14 +58,14 @@ class Gitea:
 
 
 @contextmanager
-def gitea_server(enter):
-    """Run Gitea as the user nobody, because it refuses to run as root."""
+def gitea_server(enter=(), address=ADDRESS):
+    """Run Gitea in the namespace that the command `enter` selects. It refuses to run as root, which runs it as nobody."""
     with tempfile.TemporaryDirectory(prefix="gitea-") as folder:
         home = Path(folder)
-        (home / "app.ini").write_text(_SETTINGS)
+        (home / "app.ini").write_text(_SETTINGS.format(scheme=urlsplit(address).scheme, port=urlsplit(address).port))
         for path in (home, home / "app.ini"):
-            os.chown(path, NOBODY, NOBODY)
-        user = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
+            os.chown(path, os.geteuid() or NOBODY, -1)
+        user = [] if os.geteuid() else ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
         program = [*enter, *user, shutil.copy(shutil.which("gitea"), home), "--work-path", home, "--config", home / "app.ini"]
         place = {"cwd": home, "env": {"PATH": "/usr/bin:/bin:/usr/sbin", "HOME": folder, "USER": "nobody"}}
 
@@ -70,10 +75,10 @@ def gitea_server(enter):
         run("cert --host 127.0.0.1 --ca --ecdsa-curve P256")
         run("migrate")
         run("admin user create --username example --random-password --email a@example.org --must-change-password=false")
-        token = run("admin user generate-access-token --username example --scopes all --raw").split()[-1]
+        token = run(f"admin user generate-access-token --username example --scopes {_SCOPES} --raw").split()[-1]
         with (home / "output").open("w") as log, subprocess.Popen([*program, "web"], stdout=log, stderr=log, **place) as server:
             try:
-                gitea = Gitea(enter, home / "cert.pem", token)
+                gitea = Gitea(enter, address, home / "cert.pem", token)
                 poll_until(lambda: gitea.api("version"), "Gitea", WAIT_SECONDS, (home / "output").read_text)
                 assert gitea.api("user/repos", {"name": "shop", "private": True, "default_branch": "main"})
                 yield gitea
