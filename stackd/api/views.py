@@ -340,6 +340,7 @@ class IngressSettingsView(View, frozen=True, kw_only=True):
     access_log: bool
     header_limit: int
     middlewares: tuple[str, ...]
+    default_rule: str = ""
 
 
 class ClusterView(View, frozen=True, kw_only=True):

@@ -18,6 +18,19 @@ from stackd.spec.routing.rules import Rules
 CANARY_HEADER = "X-Stackd-Canary"
 """Request header that, with the value 1, selects the canary tasks of a route while it has any."""
 
+EXACT_END = "/?"
+"""Text that the proxy appends to a request's path before it looks for the longest matching prefix."""
+
+
+class RouteCell(Record):
+    """The requests of a route that competes with Traefik routers (`manager.ingress.host_plan`): those whose path has `prefix`.
+    Routes with the same prefix are tried from the highest `step` down to 0, which is the only one without `clients`.
+    """
+
+    prefix: str
+    step: int = 0
+    clients: tuple[str, ...] = ()
+
 
 class RouteBackend(Record):
     """A task to which the ingress proxy forwards HTTP requests, with the task's address on a network that the proxy is also
@@ -61,6 +74,8 @@ class IngressRoute(Record):
     rules: Rules | None = None
     auth: AuthService | None = None
     status: int = 0
+    cell: RouteCell | None = None
+    """Replaces `path` and `match` in lookups. Only nodes with LEVEL_7_SPECS know it."""
 
     @property
     def name(self) -> str:
@@ -69,6 +84,8 @@ class IngressRoute(Record):
 
     @property
     def key(self) -> str:
+        if self.cell is not None:
+            return f"{self.host}{self.cell.prefix}#{self.cell.step}"
         return route_key(self.host, self.path, self.match)
 
     @property
@@ -76,7 +93,7 @@ class IngressRoute(Record):
         """Return True if the ingress proxy must do more for this route than forward requests, such as redirect or authenticate
         them.
         """
-        return self.rules is not None or bool(self.status)
+        return self.rules is not None or bool(self.status or (self.cell and self.cell.clients))
 
 
 def route_key(host: str, path: str, match: PathMatch) -> str:
@@ -84,6 +101,28 @@ def route_key(host: str, path: str, match: PathMatch) -> str:
     keys.
     """
     return f"{host}{path}{'?' if match is PathMatch.EXACT else ''}"
+
+
+def deleted_route(key: str) -> IngressRoute:
+    """Return the record that makes a node delete the route with this key."""
+    name, _, step = key.partition("#")
+    host, slash, path = name.partition("/")
+    if step:
+        return IngressRoute(host=host, path="/", cell=RouteCell(prefix=slash + path, step=int(step)))
+    match = PathMatch.EXACT if path.endswith("?") else PathMatch.SEGMENTS
+    return IngressRoute(host=host, path=slash + path.removesuffix("?"), match=match)
+
+
+def map_paths(path: str, match: PathMatch) -> list[str]:
+    """Return the prefixes under which the proxy finds a route. An exact path also matches with a final slash."""
+    ends = (
+        (EXACT_END, f"/{EXACT_END}")
+        if match is PathMatch.EXACT
+        else ("",)
+        if match is PathMatch.TEXT and path != "/"
+        else ("/",)
+    )
+    return [f"{path.rstrip('/')}{end}" for end in ends]
 
 
 class HostCertificate(Record):

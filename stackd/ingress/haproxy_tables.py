@@ -24,9 +24,8 @@ from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
 from stackd.ingress import haproxy_config as config
-from stackd.ingress.desired_state import AuthService, IngressRoute, NodeIngress
-from stackd.ingress.rule_encoding import encode_rules, encode_status
-from stackd.spec.routing.router import PathMatch
+from stackd.ingress.desired_state import EXACT_END, AuthService, IngressRoute, NodeIngress, map_paths
+from stackd.ingress.rule_encoding import encode_detour, encode_rules, encode_status
 
 MAX_WORD_BYTES = 2_000
 """Maximum length of a key in one of HAProxy's maps."""
@@ -34,6 +33,7 @@ MAX_WORD_BYTES = 2_000
 MAX_RULES_BYTES = 48_000
 """Maximum length of the encoded rules of one route, which must fit HAProxy's buffer."""
 
+_TOO_LONG = f"the rules of one route are limited to {MAX_RULES_BYTES} bytes"
 _NO_ROUTE = "-"
 _USUAL_PATH = re.compile(r"[a-z0-9._~/-]*")
 _SAFE_IN_PATH = "/!$&'()*+,=@"
@@ -89,9 +89,12 @@ def plan_tables(
         else:
             tables.failures["the host or path is too long, or has spaces or control characters"].append(site)
     for host, sites in by_host.items():
-        reachable = sites if any(map(_is_root, sites)) else [*sites, *by_host.get(f"*.{host.partition('.')[2]}", ())]
+        wildcards = by_host.get(f"*.{host.partition('.')[2]}", ()) if not host.startswith("*") else ()
+        if (wildcards or not has_lua) and sum(map(_is_root, sites)) == 1:  # leave the paths that no router matches to them
+            sites = [one for one in sites if not (one.cell and one.status == 404 and _is_root(one))]
+        reachable = sites if any(map(_is_root, sites)) else [*sites, *wildcards]
         is_guarded = any(one.has_rules for one in reachable) and not all(map(_is_root, reachable))
-        is_usual = all(_USUAL_PATH.fullmatch(one.path) for one in reachable)
+        is_usual = all(_USUAL_PATH.fullmatch(_path_of(one)) for one in reachable)
         _add_routes(tables, sites, rule_sets, ("o" if is_usual else "a") if is_guarded else "")
         if is_guarded:  # a path that matches no route as it is written may match one once it is normalized
             tables.maps[config.ROUTE_MAP].setdefault(f"{host}/", f"{_NO_ROUTE}||0||a")
@@ -145,7 +148,7 @@ def _rule_set(tables: Tables, site: IngressRoute, *, has_lua: bool) -> str:
     if lacks_backend:
         failure = f"too many services have HTTP routes (the limit is {config.BACKENDS})"
     elif len(text) > MAX_RULES_BYTES:
-        failure = f"the rules of one route are limited to {MAX_RULES_BYTES} bytes"
+        failure = _TOO_LONG
     else:
         failure = "route rules need an HAProxy that was built with Lua" if text and not has_lua else ""
     if _destination(site).compress and _backend(tables, site).startswith("b"):
@@ -154,22 +157,41 @@ def _rule_set(tables: Tables, site: IngressRoute, *, has_lua: bool) -> str:
         tables.failures[failure].append(site)
     if failure or site.status:
         text = encode_status(site.status or 503)
+    return _add_rules(tables, text)
+
+
+def _add_rules(tables: Tables, text: str) -> str:
     if not text:
         return ""
     tables.maps[config.RULE_MAP][_digest(text)] = text
     return _digest(text)
 
 
-def _add_routes(tables: Tables, sites: Iterable[IngressRoute], rule_sets: Mapping[str, str], guard: str) -> None:
-    for site in sorted(sites, key=lambda site: site.has_rules):  # if two paths differ only in case, the one with rules guards
-        route_id, rule_set = _digest(site.name), rule_sets[site.key]
+def _add_routes(tables: Tables, sites: Sequence[IngressRoute], rule_sets: Mapping[str, str], guard: str) -> None:
+    def entry_of(site: IngressRoute, rule_set: str) -> str:
+        tables.route_names[route_id := _digest(site.name)] = site.name
         mode = f"{guard}{'r' if rule_set else ''}" or "-"
-        entry = f"{_backend(tables, site) or _NO_ROUTE}|{route_id}|{len(site.path)}|{rule_set}|{mode}"
-        tables.route_names[route_id] = site.name
-        tables.maps[config.ROUTE_MAP] |= dict.fromkeys(_keys(site.host, site.path, site.match), entry)
+        return f"{_backend(tables, site) or _NO_ROUTE}|{route_id}|{len(_path_of(site))}|{rule_set}|{mode}"
+
+    detours: defaultdict[str, list[str]] = defaultdict(list)
+    for site in sorted(sites, key=lambda site: -site.cell.step if site.cell else 0):
+        if site.cell is not None and site.cell.step:
+            detours[map_key(site)].append(encode_detour(entry_of(site, rule_sets[site.key]), site.cell.clients))
+    last = (site for site in sites if site.cell is None or not site.cell.step)
+    # If two paths differ only in case, the one with rules guards.
+    for site in sorted(last, key=lambda site: site.has_rules or map_key(site) in detours):
+        rule_set = rule_sets[site.key]
+        if own := detours.get(map_key(site)):
+            text = ",".join(filter(None, (*own, tables.maps[config.RULE_MAP].get(rule_set))))
+            if len(text) > MAX_RULES_BYTES:
+                tables.failures[_TOO_LONG].append(site)
+                text = encode_status(503)
+            rule_set = _add_rules(tables, text)
+        entry = entry_of(site, rule_set)
+        tables.maps[config.ROUTE_MAP] |= dict.fromkeys(_keys(site, _path_of(site)), entry)
         if guard or site.has_rules or site.host.startswith("*"):
-            path = quote(unquote_to_bytes(re.sub(";[^/]*", "", site.path)), safe=_SAFE_IN_PATH).lower()
-            tables.maps[config.GUARD_MAP] |= dict.fromkeys(_keys(site.host, path, site.match), entry)
+            path = quote(unquote_to_bytes(re.sub(";[^/]*", "", _path_of(site))), safe=_SAFE_IN_PATH).lower()
+            tables.maps[config.GUARD_MAP] |= dict.fromkeys(_keys(site, path), entry)
 
 
 def _backend(tables: Tables, target: IngressRoute | AuthService) -> str:
@@ -193,16 +215,22 @@ def servers_of(target: IngressRoute | AuthService, *, only_canaries: bool = Fals
 
 def map_key(site: IngressRoute) -> str:
     """Return the key of a route in HAProxy's route map, in which a request is looked up as `HOST/PATH/?` by longest prefix."""
-    return _keys(site.host, site.path, site.match)[0]
+    return _keys(site, _path_of(site))[0]
 
 
-def _keys(host: str, path: str, match: PathMatch) -> list[str]:
-    ends = ("/?", "//?") if match is PathMatch.EXACT else ("",) if match is PathMatch.TEXT and path != "/" else ("/",)
-    return [f"{host}{path.rstrip('/')}{end}" for end in ends]
+def _path_of(site: IngressRoute) -> str:
+    return site.path if site.cell is None else site.cell.prefix.removesuffix(EXACT_END)
+
+
+def _keys(site: IngressRoute, path: str) -> list[str]:
+    """Return the keys of a route in a map, for one spelling of its path."""
+    if site.cell is not None:
+        return [site.host + path + EXACT_END * site.cell.prefix.endswith(EXACT_END)]
+    return [site.host + prefix for prefix in map_paths(path, site.match)]
 
 
 def _is_root(site: IngressRoute) -> bool:
-    return site.path == "/" and site.match is not PathMatch.EXACT
+    return map_key(site) == f"{site.host}/"
 
 
 def entry_has_rules(entry: str) -> bool:

@@ -20,6 +20,11 @@ def encode_status(status: int) -> str:
     return f"status:{status}"
 
 
+def encode_detour(entry: str, clients: tuple[str, ...]) -> str:
+    """Encode the rule that gives the requests from some networks to the route with the map entry `entry`."""
+    return ":".join(quote(part, safe="/") for part in ("detour", entry, *clients))
+
+
 def encode_rules(rules: Rules, auth_backend: str) -> str:
     """Encode an HTTP route's rules as text for HAProxy's Lua script. `auth_backend` is the HAProxy backend of the route's
     authentication service.

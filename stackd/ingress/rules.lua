@@ -84,7 +84,8 @@ local function rules_by_id(id)
     local parts = split(text, ":")
     local kind = table.remove(parts, 1)
     for index, part in ipairs(parts) do
-      parts[index] = kind == "allow" and assert(core.parse_addr(decode(part))) or decode(part)
+      local is_network = kind == "allow" or (kind == "detour" and index > 1)
+      parts[index] = is_network and assert(core.parse_addr(decode(part))) or decode(part)
     end
     rules[kind] = rules[kind] or {}
     table.insert(rules[kind], parts)
@@ -160,6 +161,23 @@ local function entry_fields(entry)
   return tonumber(length) or -1, id ~= "" and id or nil
 end
 
+local function client_address(txn)
+  local text = txn:get_var("txn.client") or txn.f:src()
+  return text ~= "unknown" and core.parse_addr(text)
+end
+
+-- Return the ID of the rule set that applies to this client, and the entry of the route if it is another one.
+local function follow_detours(txn, id)
+  local detours = id and rules_by_id(id).detour
+  local client = detours and client_address(txn)
+  for _, detour in ipairs(client and detours or NONE) do
+    for index = 2, #detour do
+      if core.match_addr(client, detour[index]) then return select(2, entry_fields(detour[1])), detour[1] end
+    end
+  end
+  return id
+end
+
 -- Choose the route by the normalized path, and list the rule sets of all routes that the path might belong to.
 core.register_action("normalize", { "http-req" }, function(txn)
   local host, path, url = txn:get_var("txn.host"), txn:get_var("txn.path") or "/", txn.f:url()
@@ -169,8 +187,9 @@ core.register_action("normalize", { "http-req" }, function(txn)
   if not is_regular or (has_dots and has_unclear_segments(path)) then return txn:set_var("txn.normalized", "invalid") end
 
   local ids, raw = {}, look_up(routes, host, path)
+  local slash = path:find("/$") and "/" or ""
   local function consider(entry)
-    local _, id = entry_fields(entry)
+    local id = follow_detours(txn, select(2, entry_fields(entry)))
     ids[id or ""] = id
   end
   consider(raw)
@@ -180,7 +199,7 @@ core.register_action("normalize", { "http-req" }, function(txn)
       local following = segments[index + 1] and prefix .. "/" .. segments[index + 1]
       local is_last = not following or #prefix > MAX_ROUTE_PATH
       if is_last or (path .. "/"):sub(1, #following + 1) ~= following .. "/" then
-        local below = following and "/%" or ""
+        local below = following and "/%" or index == 0 and "/" or slash
         consider(look_up(routes, host, prefix .. below))
         consider(look_up(guards, host, prefix:lower() .. below))
       end
@@ -188,7 +207,7 @@ core.register_action("normalize", { "http-req" }, function(txn)
       prefix = following
     end
   end
-  local normal = look_up(routes, host, #resolved > 0 and "/" .. table.concat(resolved, "/") or "")
+  local normal = look_up(routes, host, #resolved > 0 and "/" .. table.concat(resolved, "/") .. slash or "/")
   local prefers_normal = has_dots or entry_fields(normal) > entry_fields(raw)
   txn:set_var("txn.route", prefers_normal and normal or raw)
   txn:set_priv({ candidates = ids })
@@ -202,12 +221,12 @@ local function reply(status, body, name, value)
 end
 
 local function check_address(txn, rules)
-  if not rules.allow then return end
-  local text = txn:get_var("txn.client") or txn.f:src()
-  local client = text ~= "unknown" and core.parse_addr(text)
-  for _, networks in ipairs(rules.allow) do
+  if not (rules.allow or rules.detour) then return end
+  local client = client_address(txn)
+  if not client then return reply(403, "Forbidden") end
+  for _, networks in ipairs(rules.allow or NONE) do
     local is_allowed = false
-    for _, network in ipairs(client and networks or NONE) do
+    for _, network in ipairs(networks) do
       is_allowed = is_allowed or core.match_addr(client, network)
     end
     if not is_allowed then return reply(403, "Forbidden") end
@@ -451,7 +470,8 @@ local STEPS = {
 }
 
 core.register_action("request", { "http-req" }, function(txn)
-  local _, own = entry_fields(txn:get_var("txn.route"))
+  local own, detour = follow_detours(txn, select(2, entry_fields(txn:get_var("txn.route"))))
+  if detour then txn:set_var("txn.route", detour) end
   local state = txn:get_priv() or {}
   state.rules, state.added = own and rules_by_id(own) or NONE, {}
   for _, step in ipairs(STEPS) do

@@ -211,6 +211,7 @@ class IngressRequest(Message, frozen=True, kw_only=True):
     access_log: bool | None = None
     header_limit: int | None = None
     middlewares: dict[str, str] | None = None
+    default_rule: str | None = None
 
 
 class ClusterRequest(Message, frozen=True, kw_only=True):

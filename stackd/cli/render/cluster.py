@@ -40,6 +40,7 @@ def _ingress(settings: IngressSettingsView | None) -> dict[str, str]:
     return {
         "Trusted proxies": ", ".join(settings.trusted_proxies),
         "Middlewares": ", ".join(settings.middlewares),
+        "Default rule": settings.default_rule,
         "Access log": "on" if settings.access_log else "",
         "Header limit": f"{settings.header_limit // 1024} KiB"
         if settings.header_limit != IngressSettings().header_limit

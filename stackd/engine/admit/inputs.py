@@ -233,6 +233,7 @@ class IngressChanges(Record):
     access_log: bool | None = None
     header_limit: int | None = None
     middlewares: Pairs | None = None
+    default_rule: Annotated[str | None, since(7)] = None
 
 
 class UpdateCluster(Record):

@@ -12,6 +12,7 @@ from stackd.engine.state.model import ENTRY_LABEL, Node, Service
 from stackd.engine.state.view import View
 from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.proxy_labels import LabelRoutes, routes_in
+from stackd.spec.routing.default_rule import with_default_rule
 from stackd.spec.routing.labels import routing_in
 from stackd.spec.routing.router import Middleware, Router, Routing, Unsupported, router_of
 from stackd.spec.stack import Route
@@ -62,8 +63,20 @@ def label_routing(view: View, service: Service) -> Routing:
     service's labels have none.
     """
     row = view.specs.get(service.spec)
-    own, container = _read_all(service.settings.labels), _read_all(row.spec.container.labels if row is not None else ())
+    labels = service.settings.labels, row.spec.container.labels if row is not None else ()
+    own, container = map(_read_all, labels)
+    if service.default_rule:
+        filled = (_read_all(_with_default_rule(one, service.default_rule, service.stack, service.name)) for one in labels)
+        has_routers = bool(own.routers or container.routers)
+        own, container = (
+            new if old.routers or not has_routers else old for old, new in zip((own, container), filled, strict=True)
+        )
     return Routing(own.routers or container.routers, container.middlewares + own.middlewares, own.skipped + container.skipped)
+
+
+@lru_cache(4096)
+def _with_default_rule(labels: Pairs, template: str, stack: str, service: str) -> Pairs:
+    return tuple(with_default_rule(dict(labels), template, stack, service).items())
 
 
 def cluster_middlewares(view: View) -> Mapping[str, Middleware]:

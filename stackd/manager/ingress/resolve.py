@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
@@ -18,14 +18,16 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.ids import ServiceId
 from stackd.engine.state.model import Secret, Service
+from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.ownership import environment_of, is_foreign_secret, is_preview, source_of
-from stackd.engine.state.routes import cluster_middlewares, label_routing, routers_of
+from stackd.engine.state.routes import cluster_middlewares, ingress_ports, label_routing, routers_of, routes_of
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import route_key
 from stackd.spec.routing import values
 from stackd.spec.routing.redirects import redirects_for
 from stackd.spec.routing.router import Middleware, PathMatch, Router, Unsupported, middleware_key
 from stackd.spec.routing.rules import NO_RULES, Rules, combine
+from stackd.spec.routing.traefik_differences import differences, unenforced_rule
 
 MAX_MIDDLEWARES = 100
 """Maximum number of middlewares of one router, including those in chains."""
@@ -44,7 +46,10 @@ class AuthTarget(NamedTuple):
 
 class ResolvedRoute(NamedTuple):
     """An HTTP route of `service` with all of its rules, such as redirects and authentication, resolved. `secret` holds the
-    users for basic authentication. `skipped` lists ignored settings.
+    users for basic authentication. `skipped` lists ignored settings, and `differences` the effects of other routers that
+    Traefik wouldn't have. `unenforced` is a protection that the route is served without, because an earlier release served it.
+
+    A Traefik router is also resolved on its own (`is_ordered`), and then matches only `clients`, if there are any.
     """
 
     service: Service
@@ -56,6 +61,21 @@ class ResolvedRoute(NamedTuple):
     redirects_to_https: bool = False
     problem: Unsupported | None = None
     skipped: tuple[Unsupported, ...] = ()
+    differences: tuple[Unsupported, ...] = ()
+    unenforced: Unsupported | None = None
+    is_ordered: bool = False
+    clients: tuple[str, ...] = ()
+
+    @property
+    def protects(self) -> bool:
+        """Return True if the route may keep a request from the tasks."""
+        return self.rules.restricts_access or self.problem is not None or self.rules.redirects_everything
+
+    def enforces(self, other: ResolvedRoute) -> bool:
+        """Return True if this route refuses all requests that the access rules of `other` refuse."""
+        own, theirs = self.rules, other.rules
+        has_logins = theirs.basic_auth in (None, own.basic_auth) and theirs.forward_auth in (None, own.forward_auth)
+        return self.problem is not None or (other.problem is None and has_logins and set(theirs.allow) <= set(own.allow))
 
     @property
     def name(self) -> str:
@@ -100,6 +120,36 @@ class RouteResolver:
     def __init__(self, view: View) -> None:
         self._view = view
 
+    @cached_property
+    def has_cells(self) -> bool:
+        """Return True if all entry nodes can choose between routers as Traefik does."""
+        statuses = (self._view.node_statuses.get(node.id) for node in self._view.ingress_nodes() if ingress_ports(node))
+        return all(status is None or LEVEL_7_SPECS in status.description.features for status in statuses)
+
+    def claims(self, service: Service) -> list[ResolvedRoute]:
+        """Return all that `host_plan.plan_host` needs to know about a service."""
+        return [*self.routes(service), *self.routers(service)]
+
+    def routers(self, service: Service) -> Iterator[ResolvedRoute]:
+        """Yield each Traefik router for each served host name that it may match. Those that only redirect to HTTPS are left
+        out, and so are the unusable ones that protect nothing.
+        """
+        view = self._view
+        routers = [one for one in label_routing(view, service).routers if one.label] if not service.settings.routes else []
+        own = {route.host for route in routes_of(view, service)} if routers else set()
+        siblings = view.services_of_stack(service.stack) if service.stack and any(one.unusable for one in routers) else ()
+        in_stack = own | {route.host for other in siblings for route in routes_of(view, other)}
+        secure_hosts = {router.route.host for router in routers if router.terminates_tls}
+        for router in routers:
+            hosts = in_stack if router.unusable and not router.has_host_pattern else own
+            for host in sorted(hosts & {router.route.host} if router.route.host else hosts):
+                route = msgspec.structs.replace(router.route, host=host, port=80) if router.unusable else router.route
+                one = self._resolve(service, router._replace(route=route, inline=router.inline._replace(rules=NO_RULES)))
+                redirects = _only_redirects(router) if one.problem else one.redirects_to_https and not router.terminates_tls
+                is_needless = redirects and (host in secure_hosts or router.unusable)
+                if one.rules.restricts_access or not (is_needless or (router.unusable and not one.problem)):
+                    yield one._replace(router=router._replace(route=route), is_ordered=True, clients=router.clients)
+
     def routes(self, service: Service) -> list[ResolvedRoute]:
         """Return the routes of a service, one for each host name and path."""
         routers = routers_of(self._view, service)
@@ -133,15 +183,30 @@ class RouteResolver:
                 yield guard._replace(problem=router.unusable)
 
     def _resolve(self, service: Service, router: Router) -> ResolvedRoute:
+        """Resolve a router. Until the service is changed, what earlier releases overlooked only adds access rules."""
+        found = self._resolve_with(service, router, router.inline, router.of_service)
+        if service.orders_routers:
+            return found._replace(problem=found.problem or found.unenforced, unenforced=None)
+        if not router.of_service.chain or (found.problem is None and found.rules.restricts_access):
+            return found
+        return self._resolve_with(service, router, router.inline)._replace(unenforced=found.problem or found.unenforced)
+
+    def _resolve_with(self, service: Service, router: Router, *chains: Middleware) -> ResolvedRoute:
         found = ResolvedRoute(service, router, router.route.port or self._default_port(service))
         try:
-            middlewares = self._expand(service, router.inline)
+            middlewares = [one for chain in chains for one in self._expand(service, chain)]
             rules = _combined_rules(middlewares, router)
             found = found._replace(
                 rules=rules,
                 redirects_to_https=any(one.redirects_to_https for one in middlewares),
                 skipped=tuple(note for one in middlewares for note in one.skipped),
             )
+            if router.label:
+                is_proxied = self._view.cluster is not None and bool(self._view.cluster.ingress.trusted_proxies)
+                found = found._replace(
+                    skipped=(*found.skipped, *differences(router, middlewares)),
+                    unenforced=unenforced_rule(router, middlewares, has_trusted_proxies=is_proxied),
+                )
             if rules.basic_auth is not None and rules.basic_auth.secret:
                 found = found._replace(secret=self._secret(service, rules.basic_auth.secret))
             if rules.forward_auth is not None:
@@ -244,8 +309,10 @@ class RouteResolver:
         A service of the same stack is preferred, then one of the same source. One of another source must share a network.
         """
         view, source, networks = self._view, source_of(self._view, service.stack), self._networks(service)
-        named = self._auth_targets.get(url.host.removeprefix("tasks."), [])
+        named = self._auth_targets.get(host := url.host.removeprefix("tasks."), [])
         named = [one for one in named if self._may_provide(one.service.stack, service)]
+        if owners := {one.service.id for one in named if one.service.name == host and one.service.stack not in ("", host)}:
+            named = [one for one in named if one.service.id in owners or one.service.stack == service.stack]  # a full name
         providers = self._providers(
             service, {one.service.stack for one in named if source_of(view, one.service.stack) == source}
         )
@@ -322,6 +389,12 @@ def _combined_rules(middlewares: Sequence[Middleware], router: Router) -> Rules:
     return rules
 
 
+def _only_redirects(router: Router) -> bool:
+    """Guess from the names of a plain HTTP router's middlewares, which may be undefined, that it only redirects to HTTPS."""
+    names = router.inline.chain
+    return bool(router.entry_points and names) and not router.terminates_tls and all(map(_REDIRECT_NAME.match, names))
+
+
 def _outranks(one: Router, other: Router) -> bool:
     """Return True if a priority label makes Traefik try the router `one` before `other`."""
     share_entry_point = not one.entry_points or not other.entry_points or bool(one.entry_points & other.entry_points)
@@ -350,8 +423,7 @@ def _replaces(one: ResolvedRoute, other: ResolvedRoute) -> bool:
 
     def rank(route: ResolvedRoute) -> tuple[bool, ...]:
         is_blocked, is_secure = route.problem is not None, route.router.terminates_tls
-        names = route.router.inline.chain
-        only_redirects = bool(route.router.entry_points and names) and not is_secure and all(map(_REDIRECT_NAME.match, names))
+        only_redirects = _only_redirects(route.router)
         return is_blocked and not only_redirects, route.rules.restricts_access, is_secure, is_blocked, route.rules != NO_RULES
 
     return rank(one) > rank(other)
@@ -375,16 +447,3 @@ def choose_routes(routes: Sequence[ResolvedRoute]) -> dict[tuple[ServiceId, str]
         else:
             first.setdefault(one.key, one)
     return {(one.service.id, one.key): outranked.get((one.service.id, one.key)) or first[one.key] for one in ordered}
-
-
-def resolve_all(view: View, services: Iterable[Service] | None = None) -> list[tuple[ResolvedRoute, ResolvedRoute]]:
-    """Return every HTTP route in the cluster, sorted by name. Each is paired with the route that actually receives its
-    requests, which differs if another route takes precedence. If given, `services` includes all that have routes.
-    """
-    resolver, by_host = RouteResolver(view), defaultdict(list)
-    for service in view.services.values() if services is None else services:
-        for route in resolver.routes(service) if not service.removing else ():
-            by_host[route.host].append(route)
-    chosen = {key: winner for routes in by_host.values() for key, winner in choose_routes(routes).items()}
-    routes = sorted((one for routes in by_host.values() for one in routes), key=lambda one: (one.name, one.service.created_at))
-    return [(one, chosen[one.service.id, one.key]) for one in routes]

@@ -18,25 +18,34 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, Node, Secret, Service, Stack, Task
-from stackd.engine.state.routes import ingress_ports, routes_of
+from stackd.engine.state.routes import ingress_ports, label_routing, routes_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import IngressSettings
 from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import TLS_ALPN_01
-from stackd.ingress.desired_state import ChallengeResponse, HostCertificate, IngressRoute, NodeIngress, RouteBackend
+from stackd.ingress.desired_state import (
+    ChallengeResponse,
+    HostCertificate,
+    IngressRoute,
+    NodeIngress,
+    RouteBackend,
+    RouteCell,
+    deleted_route,
+)
 from stackd.ingress.traffic import TrafficReport
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.ingress.custom_certificates import custom_certificate
+from stackd.manager.ingress.host_plan import HostPlan, plan_host
 from stackd.manager.ingress.key_labels import sealing_label
 from stackd.manager.ingress.node_routes import excluded_routes, fixed_response, ingress_route
-from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver, choose_routes
+from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver
 from stackd.manager.networks.endpoints import host_of, is_down
 from stackd.manager.networks.proxy_endpoints import ProxyEndpoints
-from stackd.spec.routing.router import PathMatch, Router, Unsupported
+from stackd.spec.routing.router import Router, Unsupported
 
 log = logging.getLogger(__name__)
 
@@ -85,6 +94,7 @@ class RouteTable:
         self._proxy_endpoints = ProxyEndpoints(view)
         self._nodes = {status.id: _reachability(status) for status in view.node_statuses.values()}
         self._settings = _settings(view.cluster)
+        self._has_cells = RouteResolver(view).has_cells
         self._resolved: dict[ServiceId, list[ResolvedRoute]] = {}
         self._claims: dict[str, dict[ServiceId, list[ResolvedRoute]]] = {}
         """The routes of each host name, by service."""
@@ -148,6 +158,12 @@ class RouteTable:
             elif table in ("certificates", "name_orders"):
                 changed.add(key)
             references_changed |= table == "secrets"
+        has_nodes = any(isinstance(row, Node | NodeStatus) for row in changes.puts) or any(
+            t == "nodes" for t, _ in changes.deletes
+        )
+        if has_nodes and self._has_cells != RouteResolver(self._view).has_cells:
+            self._has_cells = not self._has_cells
+            changed.add(ALL)
         if self._proxy_endpoints.notice(changes) or ALL in changed:
             services |= self._resolved.keys()
             self._backends.clear()
@@ -232,10 +248,7 @@ class RouteTable:
         """Return an HTTP route with the backend tasks that an ingress node can reach, or an instruction to delete the route."""
         entry = self._entries.get(_host_of(key), {}).get(key)
         if entry is None:
-            host, slash, path = key.removesuffix("?").partition("/")
-            return IngressRoute(
-                host=host, path=slash + path, match=PathMatch.EXACT if key.endswith("?") else PathMatch.SEGMENTS
-            )
+            return deleted_route(key)
         site, source = entry
         auth = site.auth
         if auth is not None and source.auth is not None:
@@ -270,6 +283,10 @@ class RouteTable:
                 hosts.add(host)
             self._dependent.discard(id)
             service = self._view.services.get(id)
+            if service is not None and any(
+                one.unusable or one.of_service.chain for one in label_routing(self._view, service).routers
+            ):
+                self._dependent.add(id)  # such a router may protect a host name that its stack serves later
             for one in self._resolve(resolver, service) if service is not None and not service.is_shutting_down else ():
                 self._resolved.setdefault(id, []).append(one)
                 self._claims.setdefault(one.host, {}).setdefault(id, []).append(one)
@@ -290,7 +307,7 @@ class RouteTable:
             return [ResolvedRoute(service, Router(route), problem=problem) for route in routes_of(self._view, service)]
 
         work = Work("dispatcher", f"resolve the routes of {service.name}", service.name, (Service, service.id))
-        return self._faults.attempt(work, lambda: resolver.routes(service), blocked)
+        return self._faults.attempt(work, lambda: resolver.claims(service), blocked)
 
     def _update_host(self, host: str) -> set[str]:
         """Recompute which HTTP routes are served for a host name. If any has changed, return the keys of all its previous and
@@ -305,10 +322,7 @@ class RouteTable:
                 self._keys_of[id].discard(key)
                 if not self._keys_of[id]:
                     del self._keys_of[id]
-        chosen = choose_routes(claims)
-        winners = [one for one in claims if chosen[one.service.id, one.key] is one]
-        entries = {site.key: _Entry(site, one) for one in winners for site in excluded_routes(one, winners)}
-        entries |= {one.key: _Entry(self._site(one), one) for one in winners}
+        entries = {one.site.key: one for one in self._entries_of(plan_host(claims, has_cells=self._has_cells))}
         for key, (site, source) in entries.items():
             self._names.add(site.name)
             for id in _services_behind(source):
@@ -320,6 +334,20 @@ class RouteTable:
         if not claims:
             del self._claims[host]
         return set() if _summary(before) == _summary(entries) else before.keys() | entries.keys()
+
+    def _entries_of(self, plan: HostPlan) -> Iterator[_Entry]:
+        winners = [one for one, winner in plan.routes if one is winner]
+        if not plan.cells:
+            yield from (_Entry(site, one) for one in winners for site in excluded_routes(one, winners))
+            yield from (_Entry(self._site(one), one) for one in winners)
+        for prefix, chain in plan.cells.items() if winners else ():
+            steps = [(self._site(one), one, one.clients) for one in chain]
+            if not chain or chain[-1].clients:
+                nearest = chain[-1] if chain else winners[0]
+                path = nearest.router.route.path if chain else prefix  # requests are counted by this name
+                steps.append((msgspec.structs.replace(fixed_response(nearest, 404), path=path), nearest, ()))
+            for step, (site, source, clients) in enumerate(reversed(steps)):
+                yield _Entry(msgspec.structs.replace(site, cell=RouteCell(prefix=prefix, step=step, clients=clients)), source)
 
     def _site(self, route: ResolvedRoute) -> IngressRoute:
         """Return an HTTP route in the form that is sent to ingress nodes, without its backend tasks."""

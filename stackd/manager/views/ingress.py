@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Set
+from functools import partial
 
 from stackd.api.agent.messages import INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.api.views import IngressSettingsView, NameView, ProblemView, WarningView, rfc3339
@@ -20,7 +21,8 @@ from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import challenge_for
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.lookup import node_name
-from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver, resolve_all
+from stackd.manager.ingress.host_plan import resolve_all
+from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver
 from stackd.manager.views.traffic import server_error_problems, traffic_view
 from stackd.manager.views.wildcard_rules import bypassed_rules
 from stackd.security.internal_ca import is_private_name
@@ -37,6 +39,7 @@ def ingress_settings_view(view: View) -> IngressSettingsView:
         trusted_proxies=settings.trusted_proxies,
         access_log=settings.access_log,
         header_limit=settings.header_limit,
+        default_rule=settings.default_rule,
         middlewares=tuple(sorted(cluster_middlewares(view))),
     )
 
@@ -131,11 +134,20 @@ def route_warnings(view: View, stack: str, resolver: RouteResolver | None = None
 
 
 def wildcard_warnings(view: View, stacks: Set[str]) -> list[WarningView]:
-    """Return a warning for each host name whose own route bypasses the access rules of a matching wildcard route, if either
-    route belongs to `stacks`.
+    """Return the warnings for `stacks` that depend on several routes: a host name whose own route bypasses the access rules of
+    a wildcard route, and routers that are ordered differently than in Traefik.
     """
-    served = (route for route, winner in _shown_routes(view, IngressActivity()) if route is winner)
-    return [one.warning for one in bypassed_rules(served) if one.stacks & stacks]
+    routes = list(_shown_routes(view, IngressActivity()))
+    bypassed = bypassed_rules(route for route, winner in routes if route is winner)
+    own = (route for route, _ in routes if route.service.stack in stacks)
+    return [
+        *(one.warning for one in bypassed if one.stacks & stacks),
+        *(
+            WarningView(message=f"{route.service.name}: {one.message}", hint=one.hint)
+            for route in own
+            for one in route.differences
+        ),
+    ]
 
 
 def _service_warnings(view: View, resolver: RouteResolver, service: Service) -> Iterator[Unsupported]:
@@ -151,7 +163,10 @@ def _service_warnings(view: View, resolver: RouteResolver, service: Service) -> 
     for router in labels.routers:
         if router.unusable is not None:
             yield router.unusable._replace(message=f"a router is not served: {router.unusable.message}")
-    for route in resolver.routes(service):
+    routes = resolver.routes(service)
+    if service.orders_routers and resolver.has_cells:
+        routes = [*(one for one in routes if not one.router.label), *resolver.routers(service)]
+    for route in routes:
         yield from route.skipped
         if route.problem is not None:
             yield route.problem._replace(message=f"{route.name} is not served: {route.problem.message}")
@@ -220,6 +235,7 @@ def name_problems(
             yield from _outdated_node(node_name(view, node.id), [route for route, _ in routes])
     yield from _port_conflicts(view)
     if has_ingress_node(view):
+        yield from _different_routes(route for route, _ in routes)
         yield from _blocked_routes(route for route, winner in routes if route is winner)
         for one in bypassed_rules(route for route, winner in routes if route is winner):
             what, then = one.warning.message, one.warning.hint
@@ -252,6 +268,20 @@ def _outdated_node(name: str, routes: Iterable[ResolvedRoute]) -> Iterator[Probl
             why="it runs an older stackd, which cannot enforce the rules of routes",
             next=f"upgrade stackd on {name}",
         )
+
+
+def _different_routes(routes: Iterable[ResolvedRoute]) -> Iterator[ProblemView]:
+    for route in routes:
+        problem = partial(ProblemView, kind="name", subject=route.name, stack=route.service.stack)
+        yield from (problem(level="know", what=one.message, next=one.hint) for one in route.differences)
+        if route.unenforced is not None and route.problem is None:
+            yield problem(
+                level="act",
+                what=f"{route.name} of {route.service.name} serves requests that Traefik would refuse",
+                why=route.unenforced.message,
+                next=route.unenforced.hint,
+                effect="the route stays online until the service is next changed, and then answers 503",
+            )
 
 
 def _blocked_routes(routes: Iterable[ResolvedRoute]) -> Iterator[ProblemView]:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import enum
+import re
+import sys
 from typing import NamedTuple
 
 from stackd.spec.routing.redirects import RegexRedirect
 from stackd.spec.routing.rules import NO_RULES, Rules, rules_of
 from stackd.spec.stack import Route
+
+_PUBLIC_ENTRY_POINT = re.compile(r"(web|https?)([-_]?(secured?|https?|ssl|tls))?|.*(public|external).*")
 
 
 class PathMatch(enum.StrEnum):
@@ -18,6 +22,20 @@ class PathMatch(enum.StrEnum):
     SEGMENTS = "segments"
     TEXT = "text"
     EXACT = "exact"
+
+
+class PathTest(NamedTuple):
+    """A path matcher in a Traefik rule, exactly as it is written."""
+
+    text: str
+    match: PathMatch
+    is_negated: bool = False
+
+    def accepts(self, path: str, *, is_exact: bool) -> bool:
+        """Evaluate the matcher for `path` or, without `is_exact`, for a longer path that no matcher names."""
+        is_equal = is_exact and path == self.text
+        prefix = f"{self.text.rstrip('/')}/" if self.match is PathMatch.SEGMENTS else self.text
+        return (is_equal or (self.match is not PathMatch.EXACT and path.startswith(prefix))) != self.is_negated
 
 
 class Unsupported(NamedTuple):
@@ -31,7 +49,8 @@ class Middleware(NamedTuple):
     """A named, reusable set of rules for HTTP routes, like a Traefik middleware. `chain` names further middlewares.
 
     A route that uses a middleware with a `problem` is not served. `skipped` lists settings that stackd ignores, none of which
-    restricts access.
+    restricts access. `unenforced` is a problem that earlier releases overlooked, so it blocks only the routes of changed
+    services. So do `allowed_hosts` and `reads_forwarded_for`, depending on the route (`traefik_differences`).
     """
 
     rules: Rules = NO_RULES
@@ -41,6 +60,9 @@ class Middleware(NamedTuple):
     sign_in: str = ""
     problem: Unsupported | None = None
     skipped: tuple[Unsupported, ...] = ()
+    unenforced: Unsupported | None = None
+    allowed_hosts: tuple[str, ...] = ()
+    reads_forwarded_for: bool = False
 
 
 class Router(NamedTuple):
@@ -52,6 +74,9 @@ class Router(NamedTuple):
     - `backend_host`: the DNS name to which the labels send requests, if they give one. It must name the service itself.
     - `unusable`: set if stackd cannot tell which requests the router matches, or where it sends them. `route` then covers all
       requests that it may match, and its host is "" if that could be any.
+
+    A Traefik router also has its `label`, the conditions of its rule (`paths`, `clients`, `has_host_pattern`), and the
+    middlewares of its Traefik service (`of_service`).
     """
 
     route: Route
@@ -65,6 +90,17 @@ class Router(NamedTuple):
     terminates_tls: bool = False
     backend_host: str = ""
     unusable: Unsupported | None = None
+    label: str = ""
+    paths: tuple[PathTest, ...] = ()
+    clients: tuple[str, ...] = ()
+    has_host_pattern: bool = False
+    of_service: Middleware = Middleware()
+    has_backend: bool = True
+
+    @property
+    def rank(self) -> int:
+        """Return the priority by which Traefik orders routers. A router whose rule is missing may have any."""
+        return self.priority or self.rule_length or sys.maxsize
 
 
 class Routing(NamedTuple):
@@ -85,6 +121,16 @@ class Routing(NamedTuple):
 def router_of(route: Route) -> Router:
     """Return the router for a route in a stack file."""
     return Router(route, Middleware(rules_of(route), chain=route.middlewares))
+
+
+def is_public_entry_point(name: str) -> bool:
+    """Return True for the names that Traefik's entry points for the public ports 80 and 443 usually have."""
+    return _PUBLIC_ENTRY_POINT.fullmatch(name) is not None
+
+
+def is_secure_entry_point(name: str) -> bool:
+    """Return True if the name of a Traefik entry point suggests HTTPS."""
+    return "https" in name or "secure" in name
 
 
 def middleware_key(name: str) -> str:

@@ -47,7 +47,7 @@ _PREFLIGHT_HEADERS = {
     "accesscontrolallowheaders": "Access-Control-Allow-Headers",
     "accesscontrolmaxage": "Access-Control-Max-Age",
 }
-_AUTOMATIC_HEADER_OPTIONS = ("ssl", "forcestsheader", "hostsproxyheaders", "allowedhosts", "addvaryheader", "isdevelopment")
+_AUTOMATIC_HEADER_OPTIONS = ("ssl", "forcestsheader", "hostsproxyheaders", "addvaryheader", "isdevelopment")
 
 _OPTIONAL_TYPES = {
     "buffering": "limit the size of requests in the service",
@@ -67,6 +67,9 @@ _INSTEAD = {
     "stripprefixregex": "use a stripprefix middleware, or x-stackd.route with `strip_path: true`",
 }
 """The hints for unsupported types and options."""
+
+_HARMLESS_OPTIONS = ("accesscontrolalloworigin", "publickey", "sourcecriterion.", "redis.", "extractorfunc", "rateset.")
+"""Options that Traefik knows and stackd ignores. Traefik serves nothing of a service that has an unknown one."""
 
 _OTHERWISE = "remove the middleware from the router, or replace it with a forwardauth middleware"
 
@@ -104,6 +107,12 @@ class _Options:
         found = ((key[len(name) + 1 :], value) for key, value in self._written.items() if key.lower().startswith(f"{name}."))
         kept = ((key, value) for key, value in found if key.lower() not in ("connection", "upgrade"))
         return tuple((values.header_name(key), values.header_value(value)) for key, value in kept)
+
+    def skip(self, prefix: str, hint: str) -> tuple[Unsupported, ...]:
+        """Ignore the options with a prefix, and return a warning if there are any."""
+        self.ignore(prefix)
+        is_set = any(name.startswith(prefix) for name in self._values)
+        return (Unsupported(f"the middleware option {prefix} is ignored", hint),) if is_set else ()
 
     def ignore(self, *prefixes: str) -> None:
         self.unread = {name for name in self.unread if not name.startswith(prefixes)}
@@ -160,7 +169,8 @@ def _middleware(name: str, kinds: Mapping[str, Mapping[str, str]]) -> Middleware
     hint = next((_INSTEAD[option] for option in sorted(options.unread) if option in _INSTEAD), "remove these options")
     if found.rules.restricts_access:
         return Middleware(problem=Unsupported(message, hint))
-    return found._replace(skipped=(Unsupported(message, hint),))
+    note, is_harmless = Unsupported(message, hint), all(name.startswith(_HARMLESS_OPTIONS) for name in options.unread)
+    return found._replace(skipped=(*found.skipped, note), unenforced=None if is_harmless else note)
 
 
 def _invalid(message: str, hint: str) -> StackdError:
@@ -168,11 +178,13 @@ def _invalid(message: str, hint: str) -> StackdError:
 
 
 def _allow_list(options: _Options) -> Middleware:
-    options.ignore("ipstrategy", "rejectstatuscode")  # the cluster's trusted proxies determine the client's address
+    skipped = options.skip("ipstrategy", "remove it: the cluster's trusted proxies determine the client's address")
+    skipped += options.skip("rejectstatuscode", "remove it: other clients get 403")
+    is_proxied = options.text("ipstrategy.depth") not in ("", "0") or bool(options.text("ipstrategy.excludedips"))
     networks = tuple(map(values.network, options.items("sourcerange")))
     if not networks:
         raise _invalid("sourcerange is empty", "list the allowed networks")
-    return Middleware(Rules(allow=(networks,)))
+    return Middleware(Rules(allow=(networks,)), skipped=skipped, reads_forwarded_for=is_proxied)
 
 
 def _basic_auth(options: _Options) -> Middleware:
@@ -194,7 +206,7 @@ def _basic_auth(options: _Options) -> Middleware:
 
 
 def _forward_auth(options: _Options) -> Middleware:
-    options.ignore("trustforwardheader", "authrequestheaders", "addauthcookies", "tls.insecure", "maxresponse", "preserveloc")
+    options.ignore("trustforwardheader", "addauthcookies", "tls.insecure", "maxresponse", "preserveloc")
     address, sign_in = options.text("address"), options.text("authsigninurl")
     values.url(address)
     headers = [values.header_name(name) for name in options.items("authresponseheaders")]
@@ -205,7 +217,10 @@ def _forward_auth(options: _Options) -> Middleware:
             )
         headers += (f"{values.header_name(prefix)}*" for prefix in (prefixes[1] or prefixes[2]).split("|"))
     auth = ForwardAuth(url=address, headers=tuple(headers), sign_in=values.location(sign_in) if sign_in else "")
-    return Middleware(Rules(forward_auth=auth))
+    return Middleware(
+        Rules(forward_auth=auth),
+        skipped=options.skip("authrequestheaders", "remove it: the authentication service gets all headers"),
+    )
 
 
 def _sign_in(options: _Options) -> Middleware:
@@ -226,7 +241,8 @@ def _headers(options: _Options) -> Middleware:
         headers=(*headers.items(), *options.headers("customresponseheaders")),
         request_headers=options.headers("customrequestheaders"),
     )
-    return Middleware(rules)
+    hosts = tuple(host.lower().partition(":")[0] for host in options.items("allowedhosts"))
+    return Middleware(rules, allowed_hosts=() if options.flag("isdevelopment") else hosts)
 
 
 def _header_values(options: _Options, names: Mapping[str, str]) -> dict[str, str]:
@@ -279,7 +295,8 @@ def _replace_path_regex(options: _Options) -> Middleware:
             "replacepathregex cannot both remove and add a path prefix", "use a stripprefix and an addprefix middleware"
         )
     stripped = (values.path_prefix(old[1]),) if old[1] else ()
-    return Middleware(Rules(strip_prefixes=stripped, add_prefix=values.path_prefix(new[1]) if new[1] else ""))
+    note = Unsupported("replacepathregex is applied as stripprefix or addprefix, with their headers", "use that middleware")
+    return Middleware(Rules(strip_prefixes=stripped, add_prefix=values.path_prefix(new[1]) if new[1] else ""), skipped=(note,))
 
 
 def _compress(options: _Options) -> Middleware:

@@ -6,6 +6,7 @@ import re
 from typing import NamedTuple
 
 from stackd.base.errors import StackdError
+from stackd.spec.routing.router import PathMatch, PathTest
 from stackd.spec.routing.values import host_name, network, path_prefix
 
 _TOKEN = re.compile(r"""\s*+(?:(&&|\|\||[!()])|(\w++)\s*+\(((?:\s*+(?:`[^`]*+`|"[^"]*+")\s*+,?)*+)\s*+\))""")
@@ -19,6 +20,9 @@ _LISTED_PATHS = re.compile(
 
 MAX_ALTERNATIVES = 1_000
 _MAX_DEPTH = 20
+
+_SEGMENTS = "PathRegexp (whole segments)"
+_PATH_MATCHERS = {"path": PathMatch.EXACT, "pathprefix": PathMatch.TEXT, _SEGMENTS.lower(): PathMatch.SEGMENTS}
 
 
 class Condition(NamedTuple):
@@ -41,6 +45,7 @@ class Alternative(NamedTuple):
     excluded: tuple[str, ...] = ()
     clients: tuple[str, ...] = ()
     unsupported: tuple[str, ...] = ()
+    paths: tuple[PathTest, ...] = ()
 
 
 Conjunctions = list[tuple[Condition, ...]]
@@ -59,13 +64,16 @@ def _alternative(conditions: tuple[Condition, ...]) -> Alternative:
     found = Alternative()
     for matcher, argument, is_negated in conditions:
         try:
-            match matcher.lower(), is_negated:
+            if (how := _PATH_MATCHERS.get(matcher.lower())) is not None:
+                stripped = path_prefix(argument)
+                test = PathTest(stripped if how is PathMatch.SEGMENTS else argument, how, is_negated)
+                found = found._replace(paths=(*found.paths, test))
+            match "path" if how is not None else matcher.lower(), is_negated:
                 case "host" | "hostheader", False if not found.host:
                     found = found._replace(host=host_name(argument.strip()))
-                case "pathprefix" | "path" as kind, False if found.path == "/" and not found.is_exact:
-                    path_prefix(argument)
-                    found = found._replace(path=argument, is_exact=kind == "path")
-                case "pathprefix" | "path", True:
+                case "path", False if found.path == "/" and not found.is_exact:
+                    found = found._replace(path=argument, is_exact=how is PathMatch.EXACT)
+                case "path", True:
                     found = found._replace(excluded=(*found.excluded, path_prefix(argument)))
                 case "clientip", False if not found.clients:
                     found = found._replace(clients=(network(argument),))
@@ -135,7 +143,7 @@ def _simplified(matcher: str, argument: str) -> list[tuple[str, str]]:
     if listed is None:
         return [(matcher, argument)]
     head, choices, tail, end = (part.replace("\\", "") for part in listed.groups(""))
-    kind, slash = "Path" if end == "$" else "PathPrefix", "/" if end.startswith("(") else ""
+    kind, slash = (_SEGMENTS, "/") if end.startswith("(") else ("Path" if end == "$" else "PathPrefix", "")
     return [(kind, f"{head}{choice}{tail}{slash}") for choice in choices.split("|")]
 
 

@@ -9,9 +9,9 @@ import msgspec
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE, OVERLAY_FEATURE, ROUTE_RULES_FEATURE
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import encode, pairs
-from stackd.engine.admit.inputs import RegisterNode, UpdateNode
+from stackd.engine.admit.inputs import IngressChanges, RegisterNode, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL, Blob, Row, Secret
-from stackd.engine.state.node_features import LEVEL_6_SPECS
+from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.store import Transaction
 from stackd.ingress.desired_state import NO_INGRESS, IngressRoute, merge_ingress_update
 from stackd.manager.core.faults import FaultLog
@@ -41,7 +41,7 @@ def routed(*routes: Route) -> ServiceSettings:
 class RoutedCluster:
     """A cluster whose only node runs the ingress proxy, and the routes that this node has received."""
 
-    def __init__(self, *, has_rules: bool = True) -> None:
+    def __init__(self, *, has_rules: bool = True, has_cells: bool = True) -> None:
         self.cluster, self._has_rules = ToyCluster(1), has_rules
         self.view, described = self.cluster.view, a_description(1)
         features = (
@@ -49,6 +49,7 @@ class RoutedCluster:
             OVERLAY_FEATURE,
             INGRESS_FEATURE,
             *[ROUTE_RULES_FEATURE, LEVEL_6_SPECS] * has_rules,
+            *[LEVEL_7_SPECS] * (has_rules and has_cells),
         )
         described = msgspec.structs.replace(described, features=(*described.features, *features))
         self.cluster.submit(RegisterNode(id=NODE, description=described, address="192.0.2.1"))
@@ -64,6 +65,9 @@ class RoutedCluster:
         self.cluster.deploy(*wanted, objects={"networks": (FRONT,)})
         self.cluster.settle()
         return self.routes()
+
+    def set_default_rule(self, rule: str):
+        return self.cluster.submit(UpdateCluster(principal=TEST_USER, ingress=IngressChanges(default_rule=rule)))
 
     def put(self, *rows: Row) -> None:
         """Write rows directly to the store, and record the change for the route table."""
@@ -83,7 +87,7 @@ class RoutedCluster:
         for message in RouteTable(self.view, unseal, FaultLog()).messages(NODE, has_rules=self._has_rules):
             complete = merge_ingress_update(complete, message)
         assert self._known.sites == complete.sites
-        return {site.name: site for site in complete.sites}
+        return {site.name: site for site in complete.sites if (site.status, site.path) != (404, "/")}
 
     def warnings(self) -> str:
         return "\n".join(f"{one.message} ({one.hint})" for one in route_warnings(self.view, "shop"))

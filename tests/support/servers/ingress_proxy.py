@@ -54,7 +54,7 @@ class EchoHandler(BaseHTTPRequestHandler):
         time.sleep(float(target.partition("/sleep/")[2] or 0))
         cookies = [("Set-Cookie", f"part{number}={'x' * 3900}") for number in range(8 if target == "/cookies" else 0)]
         seen = {name.lower(): ", ".join(self.headers.get_all(name) or ()) for name in self.headers}
-        body = json.dumps({"path": target, "headers": seen})
+        body = json.dumps({"path": target, "headers": seen, "port": self.server.server_port})
         self.answer(int(target.partition("/status/")[2] or 200), body, ("X-Frame-Options", "DENY"), *cookies)
 
     do_POST = do_PUT = do_GET

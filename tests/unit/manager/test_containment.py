@@ -39,7 +39,7 @@ from stackd.manager.core.faults import EXPIRY_NS, FaultLog, Work
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.dispatcher import Dispatcher
 from stackd.manager.dispatcher.feeds import IngressFeed
-from stackd.manager.ingress.resolve import resolve_all
+from stackd.manager.ingress.host_plan import resolve_all
 from stackd.manager.leader import LeaderRole
 from stackd.simulation.loop import run
 from stackd.simulation.stacks import a_service, a_stack

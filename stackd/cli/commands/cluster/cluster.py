@@ -233,6 +233,7 @@ def update(
         _check_applied("--pushed-image-retention", pushed_image_retention, settings.pushed_image_retention_seconds)
         _check_applied("the log options", (log_retention, log_max_size) != (None, None), settings.log_max_bytes)
         _check_applied("the ingress options", ingress, settings.ingress)
+        _check_applied("--default-rule", ingress and ingress.default_rule, settings.ingress and settings.ingress.default_rule)
         if cert_expiry is not None:
             daemon.call(CHANGE_CERTIFICATES, ChangeCertificatesRequest(life_seconds=cert_expiry // SECOND))
         key = _set_autolock(daemon, autolock)

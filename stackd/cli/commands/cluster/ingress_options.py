@@ -36,6 +36,11 @@ _OPTIONS = (
         ),
     ),
     click.option(
+        "--default-rule",
+        metavar="RULE",
+        help="Traefik's defaultRule, for routers without a rule. It applies from each service's next change ('' removes it).",
+    ),
+    click.option(
         "--access-log/--no-access-log", default=None, help="Log each HTTP request to access.log on the entry (ingress) nodes."
     ),
     click.option("--header-limit", metavar="SIZE", help="Largest size of a request's or response's headers (default: 56k)."),
@@ -54,6 +59,7 @@ def ingress_options(command: Callable[..., None]) -> Callable[..., None]:
             access_log=options.pop("access_log"),
             header_limit=None if limit is None else shorthand.byte_size(limit),
             middlewares=_read_middlewares(files) if files else None,
+            default_rule=options.pop("default_rule"),
         )
         command(*arguments, **options, ingress=request if request != IngressRequest() else None)
 

@@ -10,6 +10,7 @@ from stackd.engine.admit.inputs import IngressChanges
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Cluster
+from stackd.spec.routing.default_rule import check_default_rule
 from stackd.spec.routing.traefik_middlewares import PREFIX
 from stackd.spec.routing.values import network
 
@@ -29,6 +30,7 @@ def with_ingress_settings(draft: Draft, cluster: Cluster, changes: IngressChange
         access_log=before.access_log if changes.access_log is None else changes.access_log,
         header_limit=before.header_limit if changes.header_limit is None else changes.header_limit,
         middlewares=before.middlewares if changes.middlewares is None else _middlewares(changes.middlewares),
+        default_rule=before.default_rule if changes.default_rule is None else _default_rule(changes.default_rule),
     )
     if not MIN_HEADER_LIMIT <= after.header_limit <= MAX_HEADER_LIMIT:
         raise Refusal("cluster.setting", f"the header limit must be between {MIN_HEADER_LIMIT // 1024} KiB and 1 MiB")
@@ -50,6 +52,16 @@ def _trusted_proxies(present: tuple[str, ...], changes: IngressChanges) -> tuple
     if len(networks) > MAX_TRUSTED_PROXIES:
         raise Refusal("cluster.setting", f"a cluster can have at most {MAX_TRUSTED_PROXIES} trusted proxy networks")
     return tuple(sorted(networks))
+
+
+def _default_rule(template: str) -> str:
+    try:
+        if template:
+            check_default_rule(template)
+    except StackdError as error:
+        hint = "use a rule such as 'Host(`{{ normalize .Name }}.example.com`)'"
+        raise Refusal("cluster.setting", f"invalid default rule: {error.message}", hint) from None
+    return template
 
 
 def _middlewares(labels: Pairs) -> Pairs:

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 
 import msgspec
 
+from stackd.base.levels import downgrade
 from stackd.engine.admit.inputs import CreateService, DeployRevision, RollbackService, SetSpec, Violation
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.refusal import Refusal
@@ -93,8 +94,13 @@ def _enable_label_rules(draft: Draft, before: Mapping[str, Service], after: Mapp
 
     for name, row in after.items() if draft.level >= ROUTE_RULES_LEVEL else ():
         is_changed = name not in before or (row is not before[name] and definition(row) != definition(before[name]))
-        if is_changed and not row.reads_label_rules and label_routing(draft, row.submitted).routers:
-            draft.put(msgspec.structs.replace(row, reads_label_rules=True))
+        if is_changed:
+            rule = draft.cluster.ingress.default_rule if draft.cluster is not None else ""
+            current = msgspec.structs.replace(row, reads_label_rules=True, orders_routers=True, default_rule=rule)
+            if (current := downgrade(current, draft.level)) != row and (
+                row.default_rule or label_routing(draft, current.submitted).routers
+            ):
+                draft.put(current)
 
 
 def _was_in_labels(view: View, claim: RouteClaim, before: Mapping[str, Service]) -> bool:
@@ -106,13 +112,13 @@ def _was_in_labels(view: View, claim: RouteClaim, before: Mapping[str, Service])
 
 def _may_repeat(view: View, claim: RouteClaim, *, is_served: bool) -> bool:
     """Return True if an HTTP route from proxy labels may duplicate the host name and path of another route. It may if it has a
-    priority, or if it uses more than the basic labels and is served by a proxy other than stackd's.
+    priority or matches only some clients, or if it uses more than the basic labels and is served by another proxy.
     """
     service = view.service_named(claim.service)
     if service is None:
         return False
     routers = label_routing(view, service.submitted).routers
-    has_priority = any(one.priority and one.route == claim.route for one in routers)
+    has_priority = any((one.priority or one.clients) and one.route == claim.route for one in routers)
     return has_priority or not (is_served or claim.route in routes_from_labels(view, service.submitted).routes)
 
 

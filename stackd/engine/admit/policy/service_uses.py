@@ -119,6 +119,7 @@ def _routing_uses(view: View, service: Service) -> Iterator[Use]:
         if route.tls not in (TLS_AUTO, TLS_OFF):
             yield Use(UseKind.SECRET, route.tls, key)
         yield from middleware_uses(router.inline, key)
+        yield from middleware_uses(router.of_service, key)
     for _, middleware in labelled.middlewares:
         yield from middleware_uses(middleware, "deploy.labels")
 

@@ -167,16 +167,16 @@ def test_unrestricted_router_does_not_replace_a_plain_http_router_that_may_requi
     assert routes_from(labels)["a.test"].status == status
 
 
-def test_routers_with_different_access_rules_for_one_path_are_reported() -> None:
-    shop = RoutedCluster()
+def test_routers_with_different_access_rules_for_one_path_are_reported_while_an_entry_node_is_older() -> None:
+    shop = RoutedCluster(has_cells=False)
     labels = with_middleware(f"basicauth.users=ann:{APR1}") + "\n~routers.lan.rule=Host(`a.test`) && ClientIP(`10.0.0.0/8`)"
     assert shop.deploy(web=labelled(labels))["a.test"].rules.restricts_access
     assert "only one applies" in shop.warnings()
 
 
-def test_traefik_rule_may_exclude_paths_and_match_client_addresses_and_exact_paths() -> None:
+def test_older_entry_node_gets_excluded_paths_client_addresses_and_exact_paths_as_plain_routes() -> None:
     rule = 'Host("a.test", `b.test`) && !PathPrefix(`/admin`) || Host(`c.test`) && Path(`/x`) && ClientIP(`10.0.0.0/8`)'
-    found = routes_from(f"{WEB}~routers.web.rule={rule}")
+    found = RoutedCluster(has_cells=False).deploy(web=labelled(f"{WEB}~routers.web.rule={rule}"))
     assert [name for name, route in found.items() if route.status == 404] == ["a.test/admin", "b.test/admin"]
     assert (found["c.test/x"].match, found["c.test/x"].rules) == (PathMatch.EXACT, ALLOW)
 

@@ -1,0 +1,189 @@
+"""Decides which routes get the requests for one host name. Pure.
+
+Without Traefik routers, the longest path wins. With them, the paths are divided into cells, in each of which the same rules
+match, and each cell gets a chain of routers. The proxy then needs one lookup, and compares only the client's address.
+
+A service that an earlier release deployed keeps its requests until it is changed, except where Traefik would protect them.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple, TypeVar
+
+from stackd.base.ids import ServiceId
+from stackd.engine.state.model import Service
+from stackd.engine.state.view import View
+from stackd.ingress.desired_state import EXACT_END, map_paths
+from stackd.manager.ingress.node_routes import excluded_routes
+from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver, choose_routes
+from stackd.manager.ingress.router_order import Chain, chain_of
+from stackd.spec.routing.router import PathMatch, Unsupported
+
+T = TypeVar("T")
+
+MAX_COMPARISONS = 50_000
+"""Limit on the work for one host name, which grows with the square of the routers that overlap."""
+
+_TOO_MANY = Unsupported("the host name has too many overlapping routers", "use fewer routers, or more host names")
+_OLDER_NODE = Unsupported("an entry node runs an older stackd, which can't tell the routers apart", "upgrade the entry nodes")
+
+
+class HostPlan(NamedTuple):
+    """Each route of a host name with the route that gets its requests. If there are `cells`, they decide instead of the routes'
+    own paths. A cell is a path prefix, or a path followed by EXACT_END. The longest one that matches applies.
+    """
+
+    routes: Sequence[tuple[ResolvedRoute, ResolvedRoute]]
+    cells: Mapping[str, Chain] = {}
+
+
+def resolve_all(view: View, services: Iterable[Service] | None = None) -> list[tuple[ResolvedRoute, ResolvedRoute]]:
+    """Return every HTTP route in the cluster, sorted by name. Each is paired with the route that actually receives its
+    requests, which differs if another route takes precedence. If given, `services` includes all that have routes.
+    """
+    resolver, by_host = RouteResolver(view), defaultdict(list)
+    for service in view.services.values() if services is None else services:
+        for route in resolver.claims(service) if not service.removing else ():
+            by_host[route.host].append(route)
+    pairs = (pair for claims in by_host.values() for pair in plan_host(claims, has_cells=resolver.has_cells).routes)
+    return sorted(pairs, key=lambda pair: (pair[0].name, pair[0].service.created_at))
+
+
+def plan_host(claims: Sequence[ResolvedRoute], *, has_cells: bool) -> HostPlan:
+    """Plan a host name from the results of `RouteResolver.claims`. `has_cells` means that all entry nodes support cells."""
+    routes, routers = [one for one in claims if not one.is_ordered], [one for one in claims if one.is_ordered]
+    chosen = choose_routes(routes)
+    by_path = HostPlan([(one, chosen[one.service.id, one.key]) for one in routes])
+    is_trivial = (
+        len(routes) == len(routers) == 1 and routers[0]._replace(is_ordered=False) == routes[0] and not routes[0].router.paths
+    )
+    if not routes or is_trivial or not any(one.protects or one.unenforced or one.service.orders_routers for one in routers):
+        return by_path
+    return _Planner(by_path, routers).plan(has_cells=has_cells)
+
+
+class _Planner:
+    """Compares the choice by longest path with Traefik's, cell by cell."""
+
+    def __init__(self, by_path: HostPlan, routers: Sequence[ResolvedRoute]) -> None:
+        self._pairs = by_path.routes
+        self._winners = winners = [one for one, winner in by_path.routes if one is winner]
+        self._by_path = _path_table(winners)
+        labelled = {one.service.id for one in routers if not one.service.reads_label_rules}
+        self._others = _path_table([one for one in winners if not one.router.label and one.service.id not in labelled])
+        self._routers: defaultdict[str, list[ResolvedRoute]] = defaultdict(list)
+        for one in routers:
+            self._routers[one.router.route.path].append(one)
+        self._work = 0
+        self._warnings: defaultdict[tuple[ServiceId, str], dict[Unsupported, None]] = defaultdict(dict)
+        self._exposed: dict[tuple[ServiceId, str], Unsupported] = {}
+
+    def plan(self, *, has_cells: bool) -> HostPlan:
+        cells: dict[str, Chain] = {}
+        is_needed = False
+        for cell in self._cells():
+            old, chain = _look_up(self._by_path, cell), self._chain(cell)
+            if self._work > MAX_COMPARISONS:
+                self._exposed = {(one.service.id, one.key): _TOO_MANY for one in self._winners if one.router.label}
+                return self._by_longest_path()
+            lacking = _lacking(old, chain)
+            obstacle = (
+                next(filter(None, (one.problem or one.unenforced for one in lacking)), None) if has_cells else _OLDER_NODE
+            )
+            deciding = (old,) if old is not None and lacking else (old, *chain)
+            is_current = has_cells and any(one.service.orders_routers for one in deciding if one is not None)
+            if is_current or (lacking and obstacle is None):
+                is_needed = True
+            else:
+                chain = () if old is None else (old,)
+                if old is not None and lacking and obstacle is not None:
+                    self._exposed[old.service.id, old.key] = obstacle
+            if _look_up(cells, cell) != chain:
+                cells[cell] = chain
+        return self._by_cells(cells) if is_needed else self._by_longest_path()
+
+    def _cells(self) -> list[str]:
+        """Return all cells, each after those that contain it."""
+        tests = {test for routers in self._routers.values() for one in routers for test in one.router.paths}
+        cells = {"/", *self._by_path, *self._others}
+        cells.update(cell for test in tests for cell in map_paths(test.text, test.match))
+        cells.update(test.text for test in tests if test.match is PathMatch.TEXT)
+        cells.update([cell[:-1] + EXACT_END for cell in cells if cell.endswith("/")])  # the proxy looks /a up as /a/?
+        return sorted(cells - {EXACT_END})
+
+    def _matching(self, path: str, *, is_exact: bool) -> list[ResolvedRoute]:
+        near = [one for end in range(1, len(path) + 1) for one in self._routers.get(path[:end], ())]
+        self._work += (len(near) - 1) ** 2 + sum(len(one.router.paths) for one in near)
+        near = near if self._work <= MAX_COMPARISONS else []
+        return [one for one in near if all(test.accepts(path, is_exact=is_exact) for test in one.router.paths)]
+
+    def _chain(self, cell: str) -> Chain:
+        path, is_exact = cell.removesuffix(EXACT_END), cell.endswith(EXACT_END)
+        matching, other = self._matching(path, is_exact=is_exact), _look_up(self._others, cell)
+        if other is not None:  # routes from stack files and Caddy labels have no priority
+            matching = [one for one in matching if _precedence(one) > _precedence(other)]
+        serving = [one for one in (*matching, other) if one is not None and not one.router.unusable]
+        matching = [one for one in matching if not (one.router.unusable and all(each.enforces(one) for each in serving))]
+        chain = chain_of(matching, self._warn)
+        if other is not None and (not chain or chain[-1].clients):
+            chain = (*chain, other)
+        if is_exact and path != "/" and chain and not any(one.protects for one in chain):
+            twin = chain_of(self._matching(path[:-1] if path.endswith("/") else f"{path}/", is_exact=True), self._warn)
+            if twin and twin[-1].protects and len(twin[-1].router.route.path) > len(chain[-1].router.route.path):
+                message = f"{twin[-1].router.label} also protects {path}, because many servers ignore a final slash"
+                self._warn(twin[-1], Unsupported(message, f"add Path(`{path}`) to the rule of the router that should get it"))
+                return (*twin, *chain) if twin[-1].clients else twin
+        return chain
+
+    def _warn(self, route: ResolvedRoute, warning: Unsupported) -> None:
+        if route.service.orders_routers:
+            self._warnings[route.service.id, route.key][warning] = None
+
+    def _by_longest_path(self) -> HostPlan:
+        self._warnings.clear()
+        routes = {id(one): self._annotated(one) for one, _ in self._pairs}
+        return HostPlan([(routes[id(one)], routes[id(winner)]) for one, winner in self._pairs])
+
+    def _by_cells(self, cells: Mapping[str, Chain]) -> HostPlan:
+        chained = sorted(
+            (one for chain in cells.values() for one in chain), key=lambda one: bool(one.problem or one.unenforced)
+        )
+        used = {(one.service.id, one.key): self._annotated(one) for one in chained}
+        pairs = [(one, one) for one in used.values()]
+        for one, _ in self._pairs:
+            chain = _look_up(cells, map_paths(one.router.route.path, one.router.match)[0])
+            if (one.service.id, one.key) not in used and chain:
+                pairs.append((self._annotated(one), chain[-1]))
+        return HostPlan(pairs, cells)
+
+    def _annotated(self, route: ResolvedRoute) -> ResolvedRoute:
+        """Add the warnings to a route. If it lacks a protection, block it, unless an earlier release served it."""
+        key = route.service.id, route.key
+        route = route._replace(differences=tuple(self._warnings.get(key, ())))
+        if (reason := self._exposed.get(key)) is None:
+            return route
+        return route._replace(problem=reason) if route.service.orders_routers else route._replace(unenforced=reason)
+
+
+def _lacking(served: ResolvedRoute | None, chain: Chain) -> Chain:
+    """Return the routers of a chain whose protection the route with the longest path doesn't have."""
+    if served is None or served.problem is not None:
+        return ()
+    own = next((position for position, one in enumerate(chain) if one.router == served.router), len(chain))
+    return tuple(one for one in chain[:own] if one.unenforced or not served.enforces(one))
+
+
+def _precedence(route: ResolvedRoute) -> tuple[int, bool, int]:
+    return len(route.router.route.path), route.router.match is PathMatch.EXACT, -route.service.created_at
+
+
+def _path_table(routes: Sequence[ResolvedRoute]) -> dict[str, ResolvedRoute | None]:
+    """Return the routes by cell if the longest path wins. None stands for a path that a route excludes."""
+    table: dict[str, ResolvedRoute | None] = {site.path: None for one in routes for site in excluded_routes(one, routes)}
+    return table | {cell: one for one in routes for cell in map_paths(one.router.route.path, one.router.match)}
+
+
+def _look_up(table: Mapping[str, T], cell: str) -> T | None:
+    return next((table[cell[:end]] for end in range(len(cell), 0, -1) if cell[:end] in table), None)

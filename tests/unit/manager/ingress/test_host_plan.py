@@ -1,0 +1,95 @@
+"""Traefik's order of routers in upgrades, beside other routes, and with a default rule."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.engine.admit.inputs import Rejected
+from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.spec.stack import Route
+from tests.support.builders.routes import NODE, RoutedCluster, labelled, routed
+from tests.unit.manager.ingress.test_labels import ALLOW, OFFICE, WEB
+
+LAN = "~routers.lan.rule=Host(`a.test`) && ClientIP(`10.0.0.0/8`)\n"
+OUTRANKED = f"""{WEB}{OFFICE}~routers.web.rule=Host(`a.test`) || Host(`www.a.test`) || Host(`old.a.test`)
+    ~routers.api.rule=Host(`a.test`) && PathPrefix(`/api`)\n"""
+
+
+def upgraded(labels: str, *, reads_label_rules: bool = True) -> RoutedCluster:
+    shop = RoutedCluster()
+    shop.deploy(web=labelled(labels))
+    shop.put(replace(shop.view.service_named("shop_web"), orders_routers=False, reads_label_rules=reads_label_rules))
+    return shop
+
+
+def cells(shop: RoutedCluster):
+    shop.routes()
+    sites = (site for message in shop.table.messages(NODE) for site in message.sites)
+    return {(site.cell.prefix, *site.cell.clients): site.status or site.service for site in sites if site.cell}
+
+
+@pytest.mark.parametrize("reads_label_rules", [True, False])
+def test_upgrade_enforces_the_access_rule_of_a_traefik_service(reads_label_rules: bool) -> None:
+    shop = upgraded(f"{WEB}{OFFICE}~services.web.middlewares=office", reads_label_rules=reads_label_rules)
+    assert (shop.routes()["a.test"].rules, shop.problems()) == (ALLOW, [])
+
+
+@pytest.mark.parametrize("reads_label_rules", [True, False])
+@pytest.mark.parametrize("label", ["~services.web.middlewares=sso@file", "~router.web.middlewares=office", "traefik.enable=0"])
+def test_rule_that_cannot_be_enforced_is_a_problem_after_an_upgrade_and_blocks_at_the_next_change(
+    label, reads_label_rules
+) -> None:
+    shop = upgraded(WEB + label, reads_label_rules=reads_label_rules)
+    assert len(shop.routes()["a.test"].servers) == 1
+    assert "serves requests that Traefik would refuse" in shop.problems()[0]
+    assert shop.deploy(web=labelled(f"{WEB}{label}\nteam=a"))["a.test"].status == 503
+
+
+def test_upgrade_protects_a_path_whose_open_router_traefik_never_reaches() -> None:
+    found = upgraded(f"{OUTRANKED}~routers.web.middlewares=office").routes()
+    assert {route.rules for route in found.values()} == {ALLOW}
+
+
+def test_longer_rule_never_lifts_the_protection_of_a_path() -> None:
+    shop = RoutedCluster()
+    assert shop.deploy(web=labelled(f"{OUTRANKED}~routers.api.middlewares=office"))["a.test/api"].rules == ALLOW
+    assert "whose rule is longer" in shop.problems()[0]
+
+
+def test_clients_fall_through_only_after_a_change_and_while_all_entry_nodes_can() -> None:
+    shop = upgraded(WEB + LAN)
+    assert (cells(shop), shop.routes()["a.test"].rules) == ({}, ALLOW)
+    shop.deploy(web=labelled(f"{WEB}{LAN}team=a"))
+    assert cells(shop) == {("/",): "shop_web", ("/", "10.0.0.0/8"): "shop_web"}
+    status = shop.view.node_statuses[NODE]
+    features = tuple(one for one in status.description.features if one != LEVEL_7_SPECS)
+    shop.put(replace(status, description=replace(status.description, features=features)))
+    assert (cells(shop), shop.routes()["a.test"].rules) == ({}, ALLOW)
+
+
+def test_client_falls_through_to_the_route_of_a_stack_file() -> None:
+    shop, admin = RoutedCluster(), f"{WEB}~routers.web.rule=Host(`a.test`) && PathPrefix(`/a`) && ClientIP(`10.0.0.0/8`)"
+    shop.deploy(web=routed(Route(host="a.test", port=80)), admin=labelled(admin))
+    assert cells(shop) == {("/",): "shop_web", ("/a",): "shop_web", ("/a", "10.0.0.0/8"): "shop_admin"}
+
+
+def test_host_name_with_too_many_overlapping_routers_is_blocked() -> None:
+    shop, labels = RoutedCluster(), "\n".join(f"~routers.r{n}.rule=Host(`a.test`) && !Path(`/{n}`)" for n in range(60))
+    assert shop.deploy(web=labelled(WEB + labels))["a.test"].status == 503
+    assert "too many" in shop.problems()[0]
+
+
+def test_default_rule_applies_from_a_services_next_change_and_only_if_it_asks_for_traefik() -> None:
+    shop, labels = RoutedCluster(), "traefik.enable=true"
+    shop.deploy(web=labelled(labels))
+    assert "--default-rule" in shop.warnings()
+    assert isinstance(shop.set_default_rule("Host(`{{ nothing .Name }}`)"), Rejected)
+    shop.set_default_rule('Host(`{{ index .Labels "com.docker.compose.service" }}.test`)')
+    assert shop.routes() == {}
+    found = shop.deploy(
+        web=labelled(labels, exposed_ports=(80,)),
+        admin=labelled(f"{OFFICE}~routers.x.middlewares=office", exposed_ports=(80,)),
+        db=labelled("team=a", exposed_ports=(5432,)),
+    )
+    assert ({name: one.rules for name, one in found.items()}, shop.warnings()) == ({"web.test": None, "admin.test": ALLOW}, "")
