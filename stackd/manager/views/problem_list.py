@@ -37,6 +37,7 @@ from stackd.manager.views.problems import (
     stack_problems,
 )
 from stackd.manager.views.runs import run_problems
+from stackd.manager.views.users import user_problems
 
 
 class Finder(NamedTuple):
@@ -57,6 +58,7 @@ FINDERS = (
     Finder("data", data_problems),
     Finder("backups", backup_problems),
     Finder("images", lambda view, _now: lookup_problems(view)),
+    Finder("users", lambda view, _now: user_problems(view)),
     Finder("jobs", run_problems),
     Finder("notifications", lambda view, _now: notification_problems(view)),
 )

@@ -94,7 +94,7 @@ def test_non_http_notification_url_is_delivered_through_apprise() -> None:
             deliver(f"json://{place}/hooks/x7", "main", (FAILED,))
     request = listener.requests[0]
     assert (request.path, request.body["title"]) == ("/hooks/x7", title("main", [FAILED]))
-    assert "no such table: carts" in request.body["message"]
+    assert request.body["message"] == body([FAILED])
     assert refused.value.retry is Retry.LATER
     with pytest.raises(StackdError) as unknown:
         deliver("carrier-pigeon://loft", "main", (RECOVERED,))
