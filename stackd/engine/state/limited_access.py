@@ -51,7 +51,11 @@ class LimitedAccess:
         """Return True if the user may use, change and remove a network, config or secret."""
         if row.stack:
             return self.limit.covers(row.stack)
-        return self.owns_name(row.name) and (type(row), row.name) not in self._objects_of_others
+        return self.owns_name(row.name) and not self.is_used_by_others(row)
+
+    def is_used_by_others(self, row: NamedObject) -> bool:
+        """Return True if a service outside the user's stacks uses a network, config or secret."""
+        return (type(row), row.name) in self._objects_of_others
 
     def sees_object(self, row: NamedObject) -> bool:
         """Return True if a network, config or secret belongs to the user, or is used by one of the user's stacks."""

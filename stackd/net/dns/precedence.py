@@ -24,9 +24,11 @@ def claim_to(service: NetworkService, name: str) -> Claim:
     if not (service.limited_users or service.is_preview):
         return SHORT_NAME, ()
     is_own = name == service.name.removeprefix(f"{service.stack}_")
+    if not service.is_preview:
+        return LIMITED_NAME if is_own else LIMITED_ALIAS, service.limited_users
     if "." in name or ("_" in name and not is_own and not name.startswith(f"{service.stack}_")):
         return PRIVATE_NAME, ()  # it may be a public host name, or the full name of a service that is absent
-    return PREVIEW_NAME if service.is_preview else LIMITED_NAME if is_own else LIMITED_ALIAS, service.limited_users
+    return PREVIEW_NAME, service.limited_users
 
 
 def best_claim(claims: Sequence[Claim]) -> Claim | None:

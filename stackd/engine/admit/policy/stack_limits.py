@@ -16,6 +16,7 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import RowChange
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Config, Network, Row, Secret, Service, Stack
+from stackd.engine.state.ownership import is_preview
 from stackd.engine.state.routes import cluster_middlewares, label_routing, routes_of
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind
@@ -109,9 +110,18 @@ class _ServiceCheck:
             for name in sorted(names_of(view, service).difference(*(names_of(view, one) for one in earlier))):
                 if (kind, name) in self._wanted_by_others:
                     yield f'provide the {kind} "{name}", which other stacks refer to', "choose another name", key
-        for name in sorted(_task_names(view, service).difference(*(_task_names(view, one) for one in earlier))):
+        for name, network in sorted(_task_names(view, service).difference(*(_task_names(view, one) for one in earlier))):
+            if not self._is_shared(network):
+                continue
             if name.removeprefix("tasks.").partition(".")[0] in self._full_names_of_others:
                 yield f'answer to "{name}", which is the name of another stack\'s service', "choose another name", "networks"
+            elif "." in name and not (self._access.limit.covers_host(name) or is_preview(view, service.stack)):
+                yield f'answer to the host name "{name}" on the network {network}', _HINTS[UseKind.HOST], "networks"
+
+    def _is_shared(self, network: str) -> bool:
+        """Return True if other users' tasks are on a network, or may join it."""
+        row = self._view.networks.get(network)
+        return row is not None and (not self._access.owns_object(row) or self._access.is_used_by_others(row))
 
     @cached_property
     def _full_names_of_others(self) -> set[str]:
@@ -182,11 +192,12 @@ class _ServiceCheck:
         return {(use.kind, use.name) for use in uses}
 
 
-def _task_names(view: View, service: Service) -> set[str]:
-    """Return the aliases of a service and the host name of its tasks."""
+def _task_names(view: View, service: Service) -> set[tuple[str, str]]:
+    """Return the aliases of a service and the host name of its tasks, each with its network. Templates are not in DNS."""
     if (row := view.specs.get(service.spec)) is None:
         return set()
-    return {name.lower() for one in row.spec.networks for name in (*one.aliases, row.spec.container.hostname)}
+    names = ((name, one.network) for one in row.spec.networks for name in (*one.aliases, row.spec.container.hostname))
+    return {(name.lower(), network) for name, network in names if "{{" not in name}
 
 
 def _paths(view: View, service: Service, host: str) -> set[str]:

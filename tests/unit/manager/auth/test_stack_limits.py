@@ -391,9 +391,17 @@ def test_limited_user_cannot_set_a_backup_command_that_could_run_in_another_stac
     in_scene(scenario)
 
 
-@pytest.mark.parametrize(("alias", "code"), [("blog_web", LIMITED), ("tasks.BLOG_web", LIMITED), ("blog", "")])
-def test_limited_user_cannot_take_the_full_name_of_another_stacks_service_as_an_alias(alias: str, code: str) -> None:
+@pytest.mark.parametrize(
+    ("alias", "code"),
+    [("blog_web", LIMITED), ("tasks.BLOG_web", LIMITED), ("pay.example.com", LIMITED), ("a.pr.test", ""), ("db.internal", "")],
+)
+def test_limited_user_cannot_add_the_names_of_others_as_aliases_on_a_shared_network(alias: str, code: str) -> None:
+    def with_alias(network: str, name: str) -> StackSpec:
+        return a_stack("shop", {"networks": {"shared": {"external": True}}}, networks={network: {"aliases": [name]}})
+
     async def scenario(scene: Scene) -> None:
-        assert await scene.apply(a_stack("shop-pr-1", networks={"default": {"aliases": [alias]}})) == code
+        await scene.live.apply(with_alias("shared", "db.internal"))
+        assert await scene.apply(with_alias("shared", alias)) == code
+        assert await scene.apply(with_alias("default", alias)) == ""
 
     in_scene(scenario)
