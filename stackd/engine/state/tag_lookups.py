@@ -11,7 +11,7 @@ TAG_LOOKUPS_LEVEL = 7
 
 
 class TagLookup(Record):
-    """What is known about the tag `image`: its `digest`, that it was built or loaded on the leader (`is_local`), or the error
+    """The result for the tag `image`: its `digest`, that it was built or loaded on the leader (`is_local`), or the error
     `code` and `message`. None of them is set if lookups are disabled.
     """
 

@@ -75,7 +75,7 @@ class Keys(Protocol):
 
 
 class _Channel:
-    """What the leader remembers about the targets of one git source, or the cluster-wide ones."""
+    """The leader's state for the targets of one git source, or the cluster-wide ones."""
 
     def __init__(self, attempts: Attempts) -> None:
         self.attempts = attempts

@@ -1,4 +1,4 @@
-"""What has become of a commit, read from the stored results. Commit statuses and `sync --commit` both report this.
+"""The state of a commit, read from the stored results. Commit statuses and `sync --commit` both report this.
 
 A message has no countdown, because it is posted to the forge whenever it changes.
 """

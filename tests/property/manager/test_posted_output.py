@@ -141,9 +141,9 @@ def test_chat_messages_and_commit_statuses_have_no_value_that_a_task_was_given(k
         ).reconcile()
 
     play(story, TalkativeNode())
-    assert len(posted) == 2
-    assert "logged (hidden)" in str(posted[0]["news"])
-    assert "logged" not in posted[0]["text"]
+    _, message = posted
+    assert "logged (hidden)" in str(message["news"])
+    assert "logged" not in message["text"]
     assert "login with (hidden)" in str(posted)
     assert not PLANTED.search(str(posted)), posted
 

@@ -12,6 +12,7 @@ import pytest
 
 from stackd.api.control import backups, images, runs, sources, stats
 from stackd.api.control import service as control
+from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
 from stackd.api.control.urls import URLS, UrlsRequest
@@ -363,6 +364,8 @@ def test_restricted_user_may_sync_a_git_source_that_has_only_that_users_stacks()
         requests = [control.SyncRequest(source=name) for name in ("own", "mixed", "")]
         requests.append(control.SyncRequest(source="own", adopt=True))
         assert [await scene.code(control.SYNC, one) == DENIED for one in requests] == [False, True, True, True]
+        asked = [CommitResultRequest(source=name, commit="abcdef0") for name in ("own", "mixed")]
+        assert [await scene.code(COMMIT_RESULT, one) == DENIED for one in asked] == [False, True]
 
     in_scene(scenario)
 
