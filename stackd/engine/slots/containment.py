@@ -10,7 +10,8 @@ from stackd.engine.slots.rollout import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live
 from stackd.engine.slots.task_moves import drains_start_first
-from stackd.engine.slots.versions import earlier_version, has_worked
+from stackd.engine.slots.versions import earlier_version, has_lasted, has_worked
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Task
 from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.status import Rollout
@@ -27,10 +28,22 @@ def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
     own = slots.at_version(version, task.revision)
     if rollout.state in PAUSED:
         return own
-    if rollout.state is not RolloutState.UPDATING or not is_moving or version.is_unproven:
+    if rollout.state is not RolloutState.UPDATING or version.is_unproven:
         return slots
     may_fail = slots.service.settings.update.failure_action is not FailureAction.CONTINUE and _is_untried(rollout)
-    return own if may_fail or drains_start_first(own) else slots
+    if is_moving:
+        return own if may_fail or drains_start_first(own) else slots
+    return own if may_fail and _is_on_trial_elsewhere(slots, task) else slots
+
+
+def _is_on_trial_elsewhere(slots: SlotSet, task: Task) -> bool:
+    """Return True if the update is starting its new version in other slots than that of `task`, and only there."""
+    started = {
+        slot_key(one)
+        for one in slots.draft.transitioning_tasks(slots.service.id)
+        if one.spec == slots.service.spec and one.desired is TaskState.RUNNING
+    }
+    return bool(started) and slot_key(task) not in started
 
 
 def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
@@ -46,7 +59,8 @@ def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
         is_earlier = earlier_version(slots.service, task) is not None
         if is_earlier and status.running_at and not may_restart(view, task):
             return slots
-        if (is_earlier or task.spec == slots.service.spec) and status.running_at and status.state not in SELF_TERMINATED:
+        has_run = status.running_at if is_earlier else task.spec == slots.service.spec and has_lasted(view, slots.service, task)
+        if has_run and status.state not in SELF_TERMINATED:
             return for_successor(slots, task, is_moving=True)
     if rollout.state is not RolloutState.PAUSED:
         return slots
@@ -68,7 +82,8 @@ def _at_working_version(slots: SlotSet, previous: PreviousSpec | None) -> SlotSe
 def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
     """Return True if the newest version has run on the replica's data. Only a rollback may start an older one on it."""
     statuses = (slots.draft.status_of(task.id) for task in slot.tasks if task.spec == slots.service.spec)
-    return any(one.running_at or one.exit_code is not None for one in statuses) and bool(persistent_volumes(slots.wanted.spec))
+    has_started = any(one.running_at or one.exit_code is not None or one.state is TaskState.STARTING for one in statuses)
+    return has_started and bool(persistent_volumes(slots.wanted.spec))
 
 
 def _is_untried(rollout: Rollout) -> bool:

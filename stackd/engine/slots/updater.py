@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
-from itertools import chain
+from itertools import chain, islice
 
 from stackd.base.time import Instant, after
 from stackd.engine.slots.canary_state import describe_verdict
@@ -32,7 +32,6 @@ from stackd.engine.slots.health import explain_rollout_delay
 from stackd.engine.slots.probation import EARLY_FAILURE_WINDOW, probation_end
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout import (
-    active_rollout,
     current_rollout,
     describe_blocking_task,
     open_rollout,
@@ -51,6 +50,7 @@ from stackd.engine.slots.update_slots import (
     upcoming_slots,
     update_slot_of,
 )
+from stackd.engine.slots.versions import has_lasted
 from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
@@ -73,8 +73,8 @@ def update(slots: SlotSet) -> None:
     """Advance the service's rolling update, if it needs one. Jobs are not updated; they start a new iteration instead."""
     if slots.service.iteration:
         return
-    rollout = active_rollout(slots.draft, slots.service)
-    if rollout is not None and rollout.sweep:
+    rollout, former = current_rollout(slots.draft, slots.service), slots.draft.former(Rollout, slots.service.id)
+    if rollout is not None and (rollout.sweep if rollout.state in ACTIVE else former is None or former.state in ACTIVE):
         slots.widen()
     if not _update(slots):
         slots.widen()
@@ -101,7 +101,7 @@ def _update(slots: SlotSet) -> bool:
     rollout = _count_done(slots, rollout, update_slots)
     if rollout.state in PAUSED:
         _remove_new_tasks(slots, update_slots)
-        _restore_unplaced(slots, update_slots)
+        _restore_replicas(slots, rollout, update_slots)
     if rollout.state not in ACTIVE:
         return True
     unseen = iter(()) if slots.scope is None else upcoming_slots(slots, rollout)
@@ -215,13 +215,21 @@ def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> Non
             slots.remove(update_slot.new, "the update is paused")
 
 
-def _restore_unplaced(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> None:
-    """Return the replicas that have no node to their earlier version, so that they don't start a paused release later."""
-    for update_slot in update_slots:
+def _restore_replicas(slots: SlotSet, rollout: Rollout, update_slots: Sequence[UpdateSlot]) -> None:
+    """Return replicas on which a paused release isn't running to their earlier version: those without a node, and after a
+    failure, those on which it never stayed up. A stop-first update keeps one batch, which only a rollback undoes.
+    """
+    draft, config = slots.draft, slots.service.settings.update
+    batch = 0 if config.order is UpdateOrder.START_FIRST else config.parallelism or REPLICAS_MAX
+    kept = set(islice(dict.fromkeys((*rollout.failed_slots, *(one.slot.key for one in update_slots if one.moving))), batch))
+    has_failed = rollout.state is RolloutState.PAUSED and bool(rollout.cause) and batch < REPLICAS_MAX
+    for update_slot in draft.budgeted(slots.service.id, update_slots):
         slot, new = update_slot.slot, update_slot.new
-        if new is None or update_slot.old or not new.replaces or not is_unplaceable(slots.draft, new):
+        if new is None or update_slot.old or _runs(draft, new):
             continue
-        if for_empty_slot(slots, slot) is not slots:
+        has_served = any(task.spec == new.spec and has_lasted(draft, slots.service, task) for task in slot.tasks)
+        is_lost = has_failed and slot.key not in kept and not has_served
+        if (is_lost or (new.replaces and is_unplaceable(draft, new))) and for_empty_slot(slots, slot) is not slots:
             slots.remove(new, "the update is paused")
             fill_slot(slots, slot.key)
 

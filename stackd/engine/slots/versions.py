@@ -32,7 +32,7 @@ def has_worked(view: View, service: Service) -> bool:
             return False
     has_converged = outcome is not None and outcome.has_converged and outcome.spec_version == service.spec_version
     own = [task for task in tasks if wanted.is_up_to_date(task) and not task.is_canary]
-    return bool(own and has_converged and not service.iteration) or any(_has_lasted(view, service, task) for task in own)
+    return bool(own and has_converged and not service.iteration) or any(_shows_success(view, service, task) for task in own)
 
 
 def _has_passed_canary(rollout: Rollout) -> bool:
@@ -41,14 +41,18 @@ def _has_passed_canary(rollout: Rollout) -> bool:
     return has_passed and not (rollout.failed or rollout.cause)
 
 
-def _has_lasted(view: View, service: Service, task: Task) -> bool:
+def _shows_success(view: View, service: Service, task: Task) -> bool:
+    state = view.status_of(task.id).state
+    return (
+        state is TaskState.COMPLETE if service.iteration else state is not TaskState.FAILED and has_lasted(view, service, task)
+    )
+
+
+def has_lasted(view: View, service: Service, task: Task) -> bool:
+    """Return True if a task has run for the service's monitor period, whatever became of it afterwards."""
     status = view.status_of(task.id)
-    if service.iteration:
-        return status.state is TaskState.COMPLETE
-    if not status.running_at or status.state is TaskState.FAILED:
-        return False
     until = status.at if is_terminal(status.state) else view.now
-    return until - status.running_at >= service.settings.update.monitor_ns
+    return bool(status.running_at) and until - status.running_at >= service.settings.update.monitor_ns
 
 
 def present_version(view: View, service: Service) -> PreviousSpec:

@@ -140,6 +140,36 @@ def test_crashed_and_added_replicas_of_a_paused_release_get_the_working_version(
     assert shop.serving() == ["v1"] * 4
 
 
+@pytest.mark.parametrize("fault", ["sick", "hung", "crash"])
+@pytest.mark.parametrize(("order", "left"), [(STOP_FIRST, 2), (START_FIRST, 3)])
+def test_replicas_that_crash_as_a_bad_release_begins_are_not_lost_to_it(fault, order, left):
+    shop = Shop(order=order, progress_deadline_ns=2 * SECOND)
+    shop.release(fault, rounds=0)
+    for task in shop.running()[:2]:
+        shop.report(task, TaskState.FAILED)
+    shop.wait()
+    assert len(shop.serving()) >= left
+
+
+def test_replica_that_crashes_while_a_release_hangs_on_another_keeps_its_version():
+    shop = Shop()
+    shop.release("hung")
+    shop.report(shop.running()[0], TaskState.FAILED)
+    shop.wait()
+    assert shop.serving() == ["v1"] * 2
+
+
+def test_replica_on_which_a_failed_release_has_served_restarts_with_it():
+    shop = Shop(order=START_FIRST)
+    shop.release("v2", rounds=0)
+    shop.until(lambda: shop.serving().count("v2") == 2)
+    first, second = (task for task in shop.running() if task.spec == shop.service().spec)
+    shop.report(second, TaskState.FAILED)
+    shop.report(first, TaskState.FAILED)
+    shop.wait()
+    assert shop.serving() == ["v1", "v1", "v2"]
+
+
 def test_only_a_rollback_starts_the_old_version_on_data_that_the_new_one_has_opened():
     shop = Shop(1, nodes=1, spec=with_container(mounts=(Mount(type=MountType.VOLUME, source="data", target="/data"),)))
     shop.release("crash")

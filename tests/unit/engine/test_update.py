@@ -523,7 +523,7 @@ def test_replica_that_loses_its_old_task_and_its_replacement_stays_part_of_the_u
 
 def test_old_task_stops_when_its_replacement_runs_even_if_other_slots_were_lost() -> None:
     cluster = ToyCluster(nodes=3)
-    cluster.run(a_spec("v1"), settings(6, update=config(parallelism=1, order=UpdateOrder.START_FIRST)))
+    cluster.run(a_spec("v1"), settings(6, update=config(order=UpdateOrder.START_FIRST, failure_action=FailureAction.CONTINUE)))
     cluster.settle()
     update(cluster)
     old, new = (task for task in cluster.live() if task.slot == 1)
