@@ -192,11 +192,13 @@ async def update_is_superseded_while_starting(driver: ScenarioDriver) -> None:
 
 
 async def update_is_reverted_before_first_task_runs(driver: ScenarioDriver) -> None:
-    """Revert a start-first update while both the original task and its replacement are still starting. The original task must
+    """Revert a start-first update while both a moved task and its replacement are still starting. The moved task must
     be kept instead of the replacement.
     """
     first = a_service(image="img:starts-in-60s", order=UpdateOrder.START_FIRST)
-    await driver.start_deploy(first)
+    first = msgspec.structs.replace(first, settings=msgspec.structs.replace(first.settings, drain_stop_first=True))
+    await driver.deploy(first)
+    await driver.set_availability(driver.running[0], Availability.DRAIN)
     await driver.until(lambda: driver.tasks_in(TaskState.STARTING), "the task of the first spec is starting")
     await driver.start_deploy(with_image(first, "img:starts-in-5s"))
     await driver.until(lambda: len(driver.tasks_in(TaskState.STARTING)) > 1, "the tasks of both specs are starting")

@@ -20,6 +20,8 @@ from tests.released.offer_records import RecordCollector
 from tests.released.releases import RECORDED, RELEASES
 
 CORRECTED = {
+    "key services.*.x-stackd.drain, by default": "from a service's next deployment, drains follow its update order",
+    "key x-stackd.drain, by default": "the same, for a whole stack",
     "call /stackd.v1.Control/Logs": "log lines are still streamed singly, unless the client requests batches",
     "error code demo.example.missing": "the demo's example is now shipped in the package",
     "error code net.nftables.missing": "ports can now be published without nftables",

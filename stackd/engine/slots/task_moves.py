@@ -16,7 +16,7 @@ from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
-from stackd.spec.stack import DRAIN_ORDER_LEVEL, MountType, ServiceMode, UpdateOrder
+from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
 
 
 def is_move_replacement(task: Task) -> bool:
@@ -35,7 +35,7 @@ def drains_start_first(slots: SlotSet) -> bool:
         return False
     if settings.drain_start_first:
         return True
-    is_unset = slots.draft.level >= DRAIN_ORDER_LEVEL and not settings.drain_stop_first
+    is_unset = slots.service.knows_drain_order and not settings.drain_stop_first
     writes = any(not mount.read_only and mount.type is not MountType.TMPFS for mount in spec.container.mounts)
     return is_unset and settings.update.order is UpdateOrder.START_FIRST and not writes and not spec.network_of
 

@@ -255,6 +255,9 @@ class Service(Record, tag="service"):
     """True once its Traefik routers are chosen as Traefik does, and fail closed (`manager.ingress.host_plan`)."""
     default_rule: Annotated[str, since(7)] = ""
     """The cluster's default rule for Traefik routers when the service was last changed."""
+    knows_drain_order: Annotated[bool, since(7)] = False
+    """False until its first deployment at feature level 7. Before, `x-stackd.drain: stop-first` was stored like an unset key.
+    """
 
     @property
     def key(self) -> str:

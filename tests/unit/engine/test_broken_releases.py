@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import PauseService, RollbackService, ScaleService
+from stackd.engine.admit.inputs import PauseService, RaiseLevel, RollbackService, ScaleService
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, RolloutState
 from stackd.spec.stack import (
@@ -263,3 +263,10 @@ def test_drain_follows_the_update_order_where_that_is_safe_and_possible(options,
     shop = Shop(1, order=START_FIRST, **options)
     shop.maintain(1)
     assert (shop.lowest, shop.serving()) == (lowest, ["v1"])
+
+
+def test_upgrade_alone_does_not_change_the_order_of_a_drain():
+    shop = Shop(1, order=START_FIRST, level=6)
+    shop.submit(RaiseLevel(level=7))
+    shop.maintain(1)
+    assert shop.lowest == 0

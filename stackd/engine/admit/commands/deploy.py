@@ -472,6 +472,8 @@ class _Deployment:
         The dependencies are checked later, once the whole deployment has been written.
         """
         draft, spec = self._draft, self._keep_force(service, one.spec)
+        if not self._given.back_from:
+            service = msgspec.structs.replace(service, knows_drain_order=True)
         version = NextVersion(
             spec=spec,
             settings=one.settings,
@@ -524,6 +526,7 @@ class _Deployment:
             spec_version=draft.next_version,
             revision=self.revision_id,
             iteration=int(one.settings.mode in JOB_MODES),
+            knows_drain_order=True,
             allowed=allowed,
         )
         draft.put(service, "added to the stack")

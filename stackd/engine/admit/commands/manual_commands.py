@@ -50,6 +50,7 @@ def create_service(draft: Draft, dirty: Dirty, given: CreateService) -> Applied:
         version=draft.next_version,
         spec_version=draft.next_version,
         iteration=int(given.settings.mode in JOB_MODES),
+        knows_drain_order=True,
         allowed=allowed,
     )
     draft.put(service, "created manually")
