@@ -32,14 +32,24 @@ class RouteCell(Record):
     clients: tuple[str, ...] = ()
 
 
+class Listener(Record):
+    """The port and protocol on which a task serves a route."""
+
+    port: int
+    http2: bool = False
+    https: bool = False
+
+
 class RouteBackend(Record):
     """A task to which the ingress proxy forwards HTTP requests, with the task's address on a network that the proxy is also
-    attached to. Only tasks with `is_canary` get the requests that have CANARY_HEADER.
+    attached to. Only tasks with `is_canary` get the requests that have CANARY_HEADER. `listener` is set if the task has another
+    version than the route, and listens differently.
     """
 
     task: TaskId
     address: str
     is_canary: bool = False
+    listener: Listener | None = None
 
 
 class AuthService(Record):

@@ -24,7 +24,7 @@ from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
 from stackd.ingress import haproxy_config as config
-from stackd.ingress.desired_state import EXACT_END, AuthService, IngressRoute, NodeIngress, map_paths
+from stackd.ingress.desired_state import EXACT_END, AuthService, IngressRoute, Listener, NodeIngress, map_paths
 from stackd.ingress.rule_encoding import encode_detour, encode_rules, encode_status
 
 MAX_WORD_BYTES = 2_000
@@ -44,17 +44,19 @@ Maps = dict[str, dict[str, str]]
 
 class Destination(NamedTuple):
     """A service's port and protocol, to which the ingress proxy forwards requests. Each destination has one HAProxy backend.
-    `protocol` is "" for plain HTTP, "h" for HTTP/2 or "s" for TLS.
+    `protocol` is "" for plain HTTP, "h" for HTTP/2 or "s" for TLS. `others` has the ports and protocols of the tasks of other
+    versions.
     """
 
     service: str
     port: int
     protocol: str
     compress: bool = False
+    others: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:
-        return _digest(repr(tuple(self)))
+        return _digest(repr((self.service, self.port, self.protocol, self.compress, *self.others)))
 
 
 @dataclass(slots=True)
@@ -200,17 +202,24 @@ def _backend(tables: Tables, target: IngressRoute | AuthService) -> str:
 
 def _destination(target: IngressRoute | AuthService) -> Destination:
     if isinstance(target, AuthService):
-        return Destination(target.service, target.port, "s" if target.https else "")
-    protocol = "s" if target.https else "h" if target.http2 else ""
-    return Destination(target.service, target.port, protocol, target.rules is not None and target.rules.compress)
+        return Destination(target.service, target.port, _protocol(target))
+    others = sorted({f"{one.listener.port}{_protocol(one.listener)}" for one in target.servers if one.listener})
+    compress = target.rules is not None and target.rules.compress
+    return Destination(target.service, target.port, _protocol(target), compress, tuple(others))
+
+
+def _protocol(target: IngressRoute | AuthService | Listener) -> str:
+    return "s" if target.https else "h" if not isinstance(target, AuthService) and target.http2 else ""
 
 
 def servers_of(target: IngressRoute | AuthService, *, only_canaries: bool = False) -> dict[str, str]:
     """Return the addresses of the tasks behind a route by HAProxy server name: the task ID, the port and the protocol."""
-    suffix = f".{target.port}{_destination(target).protocol}"
-    servers = (one for one in target.servers if one.is_canary or not only_canaries)
-    addresses = ((one.task, f"[{one.address}]" if ":" in one.address else one.address) for one in servers)
-    return {f"{task}{suffix}": f"{address}:{target.port}" for task, address in addresses}
+    servers = {}
+    for one in target.servers:
+        if one.is_canary or not only_canaries:
+            listener, host = one.listener or target, f"[{one.address}]" if ":" in one.address else one.address
+            servers[f"{one.task}.{listener.port}{_protocol(listener)}"] = f"{host}:{listener.port}"
+    return servers
 
 
 def map_key(site: IngressRoute) -> str:

@@ -23,6 +23,7 @@ from stackd.engine.state.ownership import environment_of, is_foreign_secret, is_
 from stackd.engine.state.routes import cluster_middlewares, ingress_ports, label_routing, routers_of, routes_of
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import route_key
+from stackd.manager.ingress.listeners import default_port
 from stackd.spec.routing import values
 from stackd.spec.routing.redirects import redirects_for
 from stackd.spec.routing.router import Middleware, PathMatch, Router, Unsupported, middleware_key
@@ -224,17 +225,12 @@ class RouteResolver:
         return found
 
     def _default_port(self, service: Service) -> int:
-        """Return the backend port for a route whose labels set none: the lowest port in `expose`, else in the image, else in
-        `ports`, or 0.
-        """
-        if service.settings.exposed_ports:
-            return min(service.settings.exposed_ports)
+        """Return the backend port for a route whose labels set none, judging by the image of the newest task."""
         view = self._view
-        statuses = (view.status_of(task.id) for task in view.tasks_of_service(service.id))
-        if newest := max(((status.running_at, status.image_port) for status in statuses if status.image_port), default=None):
-            return newest[1]
-        row = view.specs.get(service.spec)
-        return min((port.target for port in row.spec.ports if port.protocol == "tcp"), default=0) if row is not None else 0
+        tasks = () if service.settings.exposed_ports else view.tasks_of_service(service.id)
+        statuses = (view.status_of(task.id) for task in tasks)
+        _, image_port = max(((one.running_at, one.image_port) for one in statuses if one.image_port), default=(0, 0))
+        return default_port(view, service, image_port)
 
     # Middlewares
 

@@ -41,6 +41,7 @@ from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.ingress.custom_certificates import custom_certificate
 from stackd.manager.ingress.host_plan import HostPlan, plan_host
 from stackd.manager.ingress.key_labels import sealing_label
+from stackd.manager.ingress.listeners import TaskListeners
 from stackd.manager.ingress.node_routes import excluded_routes, fixed_response, ingress_route
 from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver
 from stackd.manager.networks.endpoints import host_of, is_down
@@ -253,7 +254,10 @@ class RouteTable:
         auth = site.auth
         if auth is not None and source.auth is not None:
             auth = msgspec.structs.replace(auth, servers=self._servers(source.auth.service.id, node_id))
-        return msgspec.structs.replace(site, servers=self._servers(source.service.id, node_id) if site.port else (), auth=auth)
+        servers = self._servers(source.service.id, node_id) if site.port else ()
+        if servers and (service := self._view.services.get(source.service.id)) is not None:
+            servers = tuple(map(TaskListeners(self._view, service, source.router, site.port).complete, servers))
+        return msgspec.structs.replace(site, servers=servers, auth=auth)
 
     def _route_for_older_node(self, key: str, node_id: NodeId) -> IngressRoute:
         host, slash, path = key.partition("/")

@@ -1,0 +1,73 @@
+"""Tests that a route reaches each task on the port and with the protocol of the task's own version."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.engine.admit.inputs import RollbackService
+from stackd.ingress.desired_state import NodeIngress
+from stackd.ingress.haproxy_tables import plan_tables, servers_of
+from stackd.spec.stack import Route
+from tests.support.builders.engine import TEST_USER, settings
+from tests.support.builders.network import FRONT, a_spec_on
+from tests.support.builders.routes import RoutedCluster
+
+OLD = Route(host="shop.test", port=8000)
+
+
+def release(shop, image, *routes):
+    spec = a_spec_on("shop_front")
+    spec = replace(spec, container=replace(spec.container, image=image))
+    shop.cluster.deploy(("web", spec, settings(3, routes=routes)), objects={"networks": (FRONT,)})
+
+
+def a_shop(*routes):
+    shop = RoutedCluster()
+    release(shop, "v1", *routes)
+    shop.cluster.settle()
+    return shop
+
+
+def reached_during(shop, rounds):
+    """Return the pairs of a task's image and its port with protocol that the proxy has had."""
+    found = set()
+    for _ in range(rounds):
+        for task, port in (name.split(".") for site in shop.routes().values() for name in servers_of(site)):
+            found.add((shop.view.specs.get(shop.view.tasks.get(task).spec).spec.container.image, port))
+        shop.cluster.round()
+    return found
+
+
+@pytest.mark.parametrize(
+    ("change", "new"), [({"port": 8080}, "8080"), ({"http2": True}, "8000h"), ({"host": "new.test", "port": 8080}, "8080")]
+)
+def test_each_task_keeps_its_listener_through_an_update_and_a_rollback(change, new):
+    shop = a_shop(OLD)
+    release(shop, "v2", replace(OLD, **change))
+    assert reached_during(shop, 20) == {("v1", "8000"), ("v2", new)}
+    shop.cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
+    assert reached_during(shop, 20) == {("v1", "8000"), ("v2", new)}
+
+
+def test_three_versions_are_each_reached_on_their_own_port():
+    shop = a_shop(OLD)
+    release(shop, "v2", replace(OLD, port=8002))
+    shop.cluster.until(lambda: "v2" in shop.cluster.images())
+    release(shop, "v3", replace(OLD, port=8003))
+    assert reached_during(shop, 30) == {("v1", "8000"), ("v2", "8002"), ("v3", "8003")}
+
+
+def test_correcting_only_the_port_applies_to_the_running_tasks():
+    shop = a_shop(OLD)
+    release(shop, "v1", replace(OLD, port=8080))
+    assert reached_during(shop, 3) == {("v1", "8080")}
+
+
+def test_routes_that_move_to_one_port_do_not_share_the_old_tasks_ports():
+    admin = Route(host="admin.test", port=9000)
+    shop = a_shop(OLD, admin)
+    release(shop, "v2", replace(OLD, port=80), replace(admin, port=80))
+    tables = plan_tables(NodeIngress(ports=(80, 443), sites=tuple(shop.routes().values())), {}, (), (), has_lua=True)
+    ports = [{address.rpartition(":")[2] for address in servers.values()} for servers in tables.servers.values()]
+    assert sorted(map(sorted, ports)) == [["8000"], ["9000"]]
