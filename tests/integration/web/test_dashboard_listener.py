@@ -22,6 +22,7 @@ from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.keys import Purpose
 from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.live_manager import ANN, NODE, LiveManager
+from tests.support.clients.browser import Browser
 from tests.support.hosts.node import free_port
 
 SECONDS = 20
@@ -149,5 +150,21 @@ def test_dashboard_invite_fails_for_an_unknown_user_or_without_ui_addr() -> None
             await invited(page, "eve")
         with pytest.raises(Refused, match="does not serve the dashboard"):
             await invited(NoDashboard(), "ann")
+
+    run_scenario(f"{HERE}:{free_port()}", scenario)
+
+
+@pytest.mark.needs("chromium")
+def test_link_from_another_site_opens_the_history_in_a_signed_in_browser(tmp_path) -> None:
+    def follow(invitation: str) -> None:
+        with Browser(tmp_path) as browser:
+            browser.open(invitation, "shop")
+            browser.open(f"data:text/html,<a href='{invitation.partition('#')[0]}%23/history'>Details</a>", "Details")
+            browser.run("document.querySelector('a').click()")
+            browser.wait_for("applied by hand")
+            assert browser.run("location.pathname + location.hash") == "/page/#/history"
+
+    async def scenario(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
+        await asyncio.to_thread(follow, (await invited(page, "ann")).url)
 
     run_scenario(f"{HERE}:{free_port()}", scenario)

@@ -8,7 +8,9 @@ import contextlib
 import pytest
 
 from stackd.api.control.commits import CommitResultRequest
+from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.base.errors import NotFound, StackdError
+from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.sources.commit_results import CommitHandlers
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, play
@@ -81,3 +83,23 @@ def test_production_waits_through_the_promotion_and_stops_at_an_approval_or_a_fa
         assert [(await result(pipeline.production, one)).state for one in (good, bad)] == ["blocked", "failed"]
 
     play(story, FaultyNode())
+
+
+def test_waiting_canary_is_named_and_aborting_it_rolls_the_commit_back():
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        await source.push({"shop.yaml": app()})
+        ours = await commit(source, app("app:2", "x-stackd: {update: {canary: {time: 5s, then: wait}}}"))
+        await source.sync()
+        judging = asyncio.create_task(CanaryJudge(manager.writer).controller.reconcile())
+        await asyncio.sleep(60)
+        judging.cancel()
+        found = await result(source, ours)
+        assert (found.state, found.message) == (
+            "rolling",
+            "0 of 1 services converged; canary of shop_web is waiting for a decision",
+        )
+        await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(source="main"), ANN)
+        assert (await result(source, ours)).state == "rolled_back"
+
+    play(story)
