@@ -11,6 +11,7 @@ import posixpath
 import re
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from stackd.base.errors import Position, Problem, StackdError
@@ -26,6 +27,7 @@ from stackd.gitops.reader import StackReader
 from stackd.gitops.remote import validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import UNSIGNED
 from stackd.gitops.snapshot import Preview, ReadResult, SourceSnapshot
+from stackd.spec.load import LoadedStack
 from stackd.spec.mounts import contents_of
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 
@@ -35,6 +37,9 @@ corrupted the mirror.
 """
 
 MAX_SUBMODULES_LISTED = 3
+
+MAX_OTHER_READERS = 8
+"""Number of other environments and suffixes whose parsed stacks are kept."""
 
 _COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
@@ -81,7 +86,9 @@ class GitSource:
         self._interval_seconds = location.interval_ns / SECOND
         self._root_name = posixpath.basename(self._path) or remote.name
         self._git = MergingMirror(home, remote, credentials)
-        self._reader = StackReader(environment, new_names=new_names, named_environment=named_environment)
+        self._new_reader = partial(StackReader, environment, new_names=new_names)
+        self._reader = self._new_reader(named_environment=named_environment)
+        self._other_readers: dict[NamedEnvironment, tuple[StackReader, MountPacker | None]] = {}
         self._mount_store = mount_store
         self._packing = MountPacker(mount_store) if mount_store is not None else None
         self._allowed_variables = allowed_variables
@@ -184,7 +191,19 @@ class GitSource:
 
     def _snapshot_from(self, reading: ReadResult, entries: Mapping[str, TreeEntry], commit: Commit) -> SourceSnapshot:
         warnings = (*reading.warnings, *_submodules(entries, self._path, reading), *self._variable_warnings(reading))
-        return self._with_commit(replace(reading.snapshot(commit.id), warnings=warnings), commit)
+        return self._with_commit(
+            replace(reading.snapshot(commit.id), warnings=warnings, stacks_of=partial(self._stacks_of, entries)), commit
+        )
+
+    def _stacks_of(self, entries: Mapping[str, TreeEntry], environment: NamedEnvironment) -> tuple[LoadedStack, ...]:
+        """Read a tree for another environment. Its reader is taken out meanwhile, because it is not thread-safe."""
+        store, known = self._mount_store, self._other_readers.pop(environment, None)
+        reader, packer = known or (self._new_reader(named_environment=environment), MountPacker(store) if store else None)
+        with self._git.blobs() as blobs:
+            stacks = reader.read(GitTree(entries, blobs, self._path, packer), self._root_name).stacks
+        if len(self._other_readers) < MAX_OTHER_READERS:
+            self._other_readers[environment] = reader, packer
+        return stacks
 
     def _variable_warnings(self, reading: ReadResult) -> list[Problem]:
         """Return a warning for each `${VAR}` that a stack file takes from the daemon's environment although the cluster's

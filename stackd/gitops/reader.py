@@ -200,7 +200,9 @@ class StackReader:
             problem = Mask.of_variables(environment.used.items()).problem(problem)
             return _Parsed(file, None, (problem,), recorder.seen, packed=recorder.packed, kinds=recorder.kinds, text=text)
         # `stackd validate` shows the other warnings
-        unset = tuple(one for one in stack.warnings if one.code in ("spec.variable.unset", "spec.include.path"))
+        unset = tuple(
+            one for one in stack.warnings if one.code in ("spec.variable.unset", "spec.include.path", "environment.shared")
+        )
         return _Parsed(file, stack, unset, recorder.seen, frozenset(environment.used), recorder.packed, recorder.kinds)
 
     def _digest(self) -> str:

@@ -6,7 +6,7 @@ By default, one error in one file makes a snapshot unusable, and nothing is depl
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Set
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Protocol
@@ -17,6 +17,10 @@ from stackd.gitops.discovery import StackFile
 from stackd.gitops.settings import NO_SETTINGS, SourceSettings
 from stackd.spec.files import Files, Packed, PathKind
 from stackd.spec.load import LoadedStack
+from stackd.spec.named_environment import NamedEnvironment
+
+StacksOf = Callable[[NamedEnvironment], Sequence[LoadedStack]]
+"""Loads the same files for an environment, and leaves out the stacks with errors. Blocks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +48,7 @@ class SourceSnapshot:
     - `broken`: with `on_error: skip-stack`, the stacks that have errors. They are in neither `stacks` nor `problems`.
     - `paths`: all YAML files.
     - `variables`: the variables that the stacks took from the reader's environment.
+    - `stacks_of`: reads a commit for other environments.
     - `without_grace`: set if files are missing that may still return. It counts them as deleted, and returns that snapshot.
     """
 
@@ -60,6 +65,7 @@ class SourceSnapshot:
     broken: tuple[BrokenStack, ...] = ()
     paths: frozenset[str] = frozenset()
     variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    stacks_of: StacksOf | None = field(default=None, compare=False)
     without_grace: Callable[[], SourceSnapshot] | None = None
 
     @cached_property

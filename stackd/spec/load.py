@@ -9,6 +9,7 @@ SpecErrors; only invalid YAML stops loading early. There is no disk access: refe
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -33,7 +34,7 @@ from stackd.spec.assemble import assemble
 from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
 from stackd.spec.document import BuildDocument, StackDocument
-from stackd.spec.dotenv import with_variable_files
+from stackd.spec.dotenv import VARIABLES_FILE, with_variable_files
 from stackd.spec.encrypted import reject_encrypted
 from stackd.spec.load_context import DOCKER_FORMAT, FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
@@ -148,6 +149,7 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
     around = replace(around, env_file_format=assembled.env_file_format)
     active = {*around.profiles, *filter(None, environment.get("COMPOSE_PROFILES", "").split(","))}
     document = with_profiles(assembled.document, active)
+    _warn_of_base_values(document, around, assembled.sources, problems)
     if (suffix := around.named_environment.suffix) and (name := stack_name(document, around, Problems())):
         document = msgspec.structs.replace(document, name=name + suffix)
         try:
@@ -155,6 +157,22 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
         except StackdError as error:
             problems.caught(error, Position(around.file))
     return LoadedDocument(document, around, assembled.sources, problems, looked_for | assembled.side_files, assembled.variables)
+
+
+def _warn_of_base_values(document: StackDocument, around: LoadContext, sources: SourceMap, problems: Problems) -> None:
+    """Warn if a service gets `.env` as its `env_file` but not `.env.NAME`, which by itself only supplies `${VARIABLES}`."""
+    environment = around.named_environment.name
+    own = f"{VARIABLES_FILE}.{environment}"
+    for name, service in document.services.items() if environment else ():
+        paths = {posixpath.normpath(one.path) for one in service.env_file}
+        if VARIABLES_FILE in paths and own not in paths:
+            try:
+                around.files.read(own)
+            except StackdError:
+                return
+            message = f"service {name} gets the values of {VARIABLES_FILE} in {environment}, and not those of {own}"
+            hint = f"add `env_file: {own}` to the service in the overlay of {environment}"
+            problems.warning("environment.shared", message, sources.position(f"services.{name}.env_file"), hint)
 
 
 def parse(text: bytes, file: str, problems: Problems) -> Node:

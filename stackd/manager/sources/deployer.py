@@ -14,7 +14,7 @@ from stackd.base.errors import Problem, SpecErrors
 from stackd.base.time import Instant
 from stackd.engine.admit.commands.promotion import is_tracked
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
-from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource
+from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource, Violation
 from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult, violation_problem
@@ -38,6 +38,7 @@ from stackd.manager.sources.approvals import DeployablePart, as_running, deploya
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.manager.sources.image_waits import image_waits
 from stackd.manager.sources.promotion import promoted_digests
+from stackd.manager.sources.reserved_claims import reserved_claims
 from stackd.manager.sources.stack_drafts import StackDrafts
 from stackd.spec.key_positions import KeyPosition, key_positions
 from stackd.spec.load import LoadedStack
@@ -160,7 +161,7 @@ class SourceDeployer:
         specs = self._files.decrypt(stack.spec for stack in snapshot.stacks)
         fixed = promoted_digests(self._writer, source, snapshot.label)
         drafts = self._draft_stacks(source, snapshot.stacks, specs, keeps_images=fixed is no_fixed_digest)
-        if (refusal := refusal_of(drafts.violations)) is not None:
+        if (refusal := refusal_of(await self._violations(source, snapshot, drafts))) is not None:
             return DeployResult(refusal)
         changed = await (self._tags.pin_all if new_images else self._tags.pin_deployed)(drafts.changed, fixed)
         view, prepared = self._writer.view, drafts.completed_with(changed)
@@ -200,6 +201,10 @@ class SourceDeployer:
         )
         return Deployment(prepared, command, waits, tuple(one for one in changed.manifests if one.name not in waiting))
 
+    async def _violations(self, source: str, snapshot: SourceSnapshot, drafts: StackDrafts) -> list[Violation]:
+        changed = {one.name for one in drafts.changed.manifests}
+        return drafts.violations + await reserved_claims(self._writer.view, source, snapshot, changed, self._off_loop)
+
     def _draft_stacks(
         self, source: str, stacks: Sequence[LoadedStack], decrypted: Sequence[StackSpec], *, keeps_images: bool = True
     ) -> StackDrafts:
@@ -222,7 +227,7 @@ class SourceDeployer:
             except SpecErrors as error:
                 problems[stack.spec.name] = error.problems[0]
         drafts = self._draft_stacks(source, [stack for stack in snapshot.stacks if stack.spec.name not in problems], specs)
-        for violation in reversed(drafts.violations):
+        for violation in reversed(await self._violations(source, snapshot, drafts)):
             problems[violation.stack] = violation_problem(violation, snapshot)
         prepared = drafts.completed_with(self._tags.pin_known(drafts.changed))
         command = DeployRevision(

@@ -10,6 +10,7 @@ import asyncio
 import threading
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace as replace_fields
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.promotion import promotable_commits, promotion_of
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
 from stackd.gitops.ancestry import CommitGraph
+from stackd.gitops.environment_claims import overlaps
 from stackd.gitops.runner import DeployResult, select_stacks
 from stackd.gitops.settings import NO_SETTINGS, read_settings
 from stackd.gitops.snapshot import BrokenStack, Preview, SourceSnapshot
@@ -108,6 +110,9 @@ class SourcePlanner:
         async with self._lock:
             decision, snapshot = await select_stacks(source.name, snapshot, self._deployer, approve_prune=request.approve_prune)
             plan = await self._plan(source, snapshot, decision, values=values, is_trusted=values or request.checkout is None)
+            if snapshot.stacks_of is not None and source.environment:
+                shared = overlaps(snapshot.settings.environments, snapshot.stacks_of, source.environment)
+                snapshot = replace_fields(snapshot, warnings=(*snapshot.warnings, *await self._off_loop(list, shared)))
         commit = PlannedCommitView(
             source=source.name, id=snapshot.label, author=snapshot.author, subject=snapshot.subject, merged_into=preview.base
         )

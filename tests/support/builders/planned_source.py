@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
+from dataclasses import replace
 
 from msgspec import structs
 
@@ -101,10 +102,13 @@ class PlannedSource:
     def _snapshot_of(self, files):
         source = self.manager.view.sources.get(self.name)
         environment = NamedEnvironment(source.environment, source.suffix)
-        reading = StackReader(self.variables, named_environment=environment).read(text_tree(files, MountPacker(self)), "ops")
+
+        def read(selected):
+            return StackReader(self.variables, named_environment=selected).read(text_tree(files, MountPacker(self)), "ops")
+
         label = hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()
         self.commits[label] = files
-        return reading.snapshot(label)
+        return replace(read(environment).snapshot(label), stacks_of=lambda other: read(other).stacks)
 
     async def _replicate(self, contents) -> None:
         """Replicate mounted files, which takes nothing with one manager."""

@@ -15,7 +15,7 @@ from stackd.api.control.service import STACKS, PlanRequest
 from stackd.api.control.sources import SOURCES
 from stackd.api.node import ContainerView
 from stackd.api.rpc.method import Empty
-from stackd.api.views import PlanView
+from stackd.api.views import PlanView, WarningView
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import Duration
 from stackd.cli.commands.stacks.git_preview import as_committed, has_bind_mounts
@@ -26,6 +26,7 @@ from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.errors import EXIT_CHANGES
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, host_option, in_place_option, output_option
+from stackd.cli.environment_overlaps import local_overlaps
 from stackd.cli.render.formats import document
 from stackd.cli.render.node_loss import node_loss_text
 from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, public_plan, refusal_error
@@ -124,6 +125,10 @@ def plan(
             found = (public_plan if is_posted else annotate_plan)(request_plan(daemon, request), files)
             if in_place and not found.refused:
                 containers = (*containers_in_place(daemon, files, found), *SwarmMigration(daemon, files).containers)
+    if (files or checkout) and not preview:
+        shared = local_overlaps(selection, invocation.environment, as_new_source=not files, hide_values=is_posted)
+        warnings = (WarningView(message=f"{one.position}: {one.message}", hint=one.hint or "") for one in shared)
+        found = msgspec.structs.replace(found, warnings=(*found.warnings, *warnings))
     _print(invocation, found, containers if in_place else None)
     if (refused := refusal_error(found, files, "plan.refused")) is not None:
         raise refused

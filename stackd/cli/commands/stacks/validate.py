@@ -11,6 +11,7 @@ from stackd.base.errors import Position, Problem
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
+from stackd.cli.environment_overlaps import local_overlaps
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
@@ -49,6 +50,8 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
     findings = _combined(
         {name: _check(invocation, replace(selection, environment=name), roots, from_git) for name in _environments(selection)}
     )
+    shared = local_overlaps(selection, invocation.environment, as_new_source=from_git)
+    findings = replace(findings, problems=(*findings.problems, *shared))
     match invocation.output:
         case "json":
             click.echo(document("ValidationReport", _report(findings, invocation.now())))

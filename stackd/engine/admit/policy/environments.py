@@ -6,7 +6,6 @@ Unlike `isolation`, this guards against accidents, so it applies to admins too. 
 
 from __future__ import annotations
 
-import posixpath
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
@@ -16,9 +15,9 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Stack
-from stackd.engine.state.ownership import expand_volume_name
+from stackd.engine.state.mounted_data import MountedData, data_of
 from stackd.engine.state.view import View
-from stackd.spec.stack import Mount, MountType
+from stackd.spec.stack import Mount
 
 
 class ServiceMount(NamedTuple):
@@ -33,19 +32,6 @@ class ServiceMount(NamedTuple):
     def violation(self, code: str, what: str, hint: str) -> Violation:
         key = f"services.{self.service}.volumes.{self.mount.target}"
         return Violation(code=code, message=f"{self.stack}_{self.service} {what}", hint=hint, stack=self.stack, key=key)
-
-
-class _Data(NamedTuple):
-    """The data behind a mount: a volume or a directory of the host."""
-
-    is_volume: bool
-    name: str
-    is_written: bool
-
-    @property
-    def group(self) -> str:
-        """Return the key that groups mounts which may overlap: the name for a volume, and "/" for every host directory."""
-        return self.name if self.is_volume else "/"
 
 
 def check_environment(view: View, given: DeployRevision) -> None:
@@ -69,7 +55,7 @@ def check_environment(view: View, given: DeployRevision) -> None:
         for one in mounts_of(view, stack):
             if one.mount.source in environment.external_volumes:
                 continue
-            for data in set(_data_of(one.mount, f"{stack.name}_{one.service}")) - known:
+            for data in set(data_of(one.mount, f"{stack.name}_{one.service}")) - known:
                 rivals = (row for row, other in used[data.group] if _is_shared(data, other, stack, any(own), row))
                 if (rival := next(rivals, None)) is not None:
                     violations.append(_violation(one, data, rival))
@@ -108,26 +94,13 @@ def _check_not_taken(view: View, given: DeployRevision, stack: StackManifest, en
         raise Refusal("environment.conflict", message, f"{fix}, or take it over with {how}")
 
 
-def _data_in_use(view: View, stack: str) -> Iterator[_Data]:
+def _data_in_use(view: View, stack: str) -> Iterator[MountedData]:
     for service in view.services_of_stack(stack):
         rows = filter(None, map(view.specs.get, () if service.removing else {service.spec, service.submitted.spec}))
-        yield from (data for row in rows for mount in row.spec.container.mounts for data in _data_of(mount, service.name))
+        yield from (data for row in rows for mount in row.spec.container.mounts for data in data_of(mount, service.name))
 
 
-def _data_of(mount: Mount, service: str) -> Iterator[_Data]:
-    """Yield the volume or host directory that a mount gives access to. A volume with the option `device` is a directory of the
-    host or of a file server.
-    """
-    if mount.type in (MountType.VOLUME, MountType.CLUSTER) and mount.source and ".Task.ID" not in mount.source:
-        yield _Data(True, expand_volume_name(mount.source, service), not mount.read_only)
-    options = dict(mount.driver_options)
-    path = mount.source if mount.type is MountType.BIND and not mount.content else options.get("device", "")
-    if "/" in path and not path.endswith(".sock") and not is_within(path, "/dev"):
-        server = next((one for one in options.get("o", "").split(",") if one.startswith("addr=")), "")
-        yield _Data(False, server.removeprefix("addr=") + posixpath.normpath(path), not mount.read_only)
-
-
-def _is_shared(data: _Data, other: _Data, stack: StackManifest, has_environment: bool, rival: Stack) -> bool:
+def _is_shared(data: MountedData, other: MountedData, stack: StackManifest, has_environment: bool, rival: Stack) -> bool:
     """Return True if `stack` would share the volume or host directory `data` with a stack of another environment, which mounts
     `other`.
 
@@ -146,7 +119,7 @@ def _is_shared(data: _Data, other: _Data, stack: StackManifest, has_environment:
     )
 
 
-def _violation(one: ServiceMount, data: _Data, rival: Stack) -> Violation:
+def _violation(one: ServiceMount, data: MountedData, rival: Stack) -> Violation:
     owner = f"stack {rival.name}" + (f" of the environment {rival.environment}" if rival.environment else "")
     if data.is_volume:
         hint = "remove the volume's `name:` or put ${STACKD_ENVIRONMENT} in it; to share the volume, mark it `external`"

@@ -1,0 +1,34 @@
+"""Compares the environments of local stack files, for `stackd validate` and `stackd plan`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from stackd.base.errors import Problem
+from stackd.base.masking import Mask
+from stackd.cli.core.options import StackSelection
+from stackd.cli.stack_files import check_stacks
+from stackd.cli.stack_search import listed_environments
+from stackd.spec.load import LoadedStack
+from stackd.spec.named_environment import NamedEnvironment
+
+
+def local_overlaps(
+    selection: StackSelection, variables: Mapping[str, str], *, as_new_source: bool = False, hide_values: bool = False
+) -> tuple[Problem, ...]:
+    """Return a warning for all that the selected environment, or else any listed one, would share with another."""
+    if len(listed := listed_environments(selection.paths)) < 2:
+        return ()
+    from stackd.gitops.environment_claims import overlaps  # lazy import: it loads the engine's records
+
+    used: set[tuple[str, str]] = set()
+
+    def stacks_of(environment: NamedEnvironment) -> list[LoadedStack]:
+        selected = replace(selection, environment=environment.name, suffix=environment.suffix)
+        stacks = [one.loaded for one in check_stacks(selected, variables, as_new_source=as_new_source).stacks]
+        used.update(*(one.variables for one in stacks))
+        return stacks
+
+    found = tuple(overlaps(listed, stacks_of, selection.environment))
+    return tuple(map(Mask.of_variables(used).problem, found)) if hide_values else found
