@@ -10,6 +10,7 @@ from stackd.api.control.backups import BACKUP_METHODS
 from stackd.api.control.commits import COMMIT_METHODS
 from stackd.api.control.dashboard import DASHBOARD_METHODS
 from stackd.api.control.docker_api import DOCKER_METHODS
+from stackd.api.control.environment_keys import ENVIRONMENT_KEY_METHODS
 from stackd.api.control.exec import EXEC_METHODS
 from stackd.api.control.images import PUSHED_IMAGE_METHODS
 from stackd.api.control.ingress import INGRESS_METHODS
@@ -514,6 +515,7 @@ METHODS = (
     *SOURCE_METHODS,
     *REVISION_METHODS,
     *PLAN_METHODS,
+    *ENVIRONMENT_KEY_METHODS,
     *COMMIT_METHODS,
     *REGISTRY_METHODS,
     *INGRESS_METHODS,

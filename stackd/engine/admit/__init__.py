@@ -28,6 +28,7 @@ from stackd.engine.admit.commands.content_updates import update_file
 from stackd.engine.admit.commands.data_reports import admit_data_report
 from stackd.engine.admit.commands.deploy import deploy_revision, stage_content
 from stackd.engine.admit.commands.docker_spelling import record_spelling
+from stackd.engine.admit.commands.environment_keys import change_environment_key
 from stackd.engine.admit.commands.manual_commands import create_service, record_task_action
 from stackd.engine.admit.commands.membership import admit_node, leave_cluster, report_managers, update_node
 from stackd.engine.admit.commands.network_keys import renew_network_keys
@@ -124,6 +125,7 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
     Wake,
 )
+from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.policy.effects import with_checked_effects
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.validation import validate
@@ -273,6 +275,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return rotate_root(draft, given)
         case FinishRootRotation():
             return finish_root_rotation(draft, given)
+        case ChangeEnvironmentKey():
+            return change_environment_key(draft, given)
         case AddFileKey():
             return add_file_key(draft, given)
         case SetLogin():

@@ -21,6 +21,7 @@ from stackd.engine.admit.data_inputs import (
     ReportFork,
     ReportSurvey,
 )
+from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.promotion_inputs import ReportCandidate
 from stackd.engine.admit.run_inputs import ReleaseOneOff, ScheduledTime, StartOneOff, StartRun, StopRun
 from stackd.engine.state.environments import DeployEnvironment
@@ -753,6 +754,7 @@ Input = (
     | RotateRoot
     | FinishRootRotation
     | AddFileKey
+    | ChangeEnvironmentKey
     | SetLogin
     | SetImages
     | RecordSpelling

@@ -23,8 +23,13 @@ def check_targets(access: LimitedAccess, user: str, targets: Targets) -> None:
     """Raise Refused("api.access.denied") unless everything that a request names belongs to the stacks that the user is
     restricted to.
     """
-    if targets.decrypts and not access.limit.decrypts:
-        hint = "ask a cluster admin to add `--decrypt` to the user, which lets it read the encrypted files of all stacks"
+    keys = access.view.cluster.environment_keys if access.view.cluster is not None else ()
+    if targets.decrypts and not (
+        access.limit.decrypts or any(user in one.users for one in keys)
+    ):  # decryption checks which key
+        hint = (
+            f"ask an admin to run `stackd secret bind ENVIRONMENT --user {user}`, or to add `--decrypt` for the cluster's key"
+        )
         raise outside_limit(user, access.limit, "use files that are encrypted for the cluster", hint)
     for action in _refused_actions(access, targets):
         raise outside_limit(user, access.limit, action)

@@ -28,7 +28,7 @@ from stackd.manager.deploy import plan
 from stackd.manager.deploy.compose_keys import KeyDecision, apply_compose_keys
 from stackd.manager.deploy.environments import as_preview, deploy_environment, preview_warnings, takeover_warnings
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.deploy.sops import SopsDecryptor, encrypted_env_warnings
+from stackd.manager.deploy.sops import KeyUser, SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
 from stackd.manager.views.image_lookups import lookup_warnings
 from stackd.manager.volumes.surveys import TargetSurveyor
@@ -70,7 +70,7 @@ class DeployHandlers:
             raise Refused("deploy.mount.content", message, hint="run `stackd source add` to deploy from the repository")
         owners = [Owner(file=file) for file in request.files]
         environment = self._environment(request)
-        prepared, ignored_keys, refusal = self._prepare(request.stacks, owners, environment)
+        prepared, ignored_keys, refusal = self._prepare(request.stacks, owners, environment, caller)
         if refusal is not None:
             accepted(refusal)
         prepared = self._tags.pin_known(prepared) if request.as_written else await self._tags.pin_all(prepared)
@@ -113,13 +113,13 @@ class DeployHandlers:
         return deploy_environment(self._view, request.stacks, named, request.preview_ns, self._writer.now)
 
     def _prepare(
-        self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner], environment: DeployEnvironment | None
+        self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner], environment: DeployEnvironment | None, caller: Caller
     ) -> KeyDecision:
         check_time_zones(stacks)
         if environment is not None and environment.preview_id:
             stacks = tuple(as_preview(stack, preview_id_of(self._view, stack.name, environment)) for stack in stacks)
         return apply_compose_keys(
-            self._view, stacks, prepare(zip(self._files.decrypt(stacks), owners, strict=True), self._sealer)
+            self._view, stacks, prepare(zip(self._files.decrypt(stacks, KeyUser.of(caller)), owners, strict=True), self._sealer)
         )
 
     def _deployment(self, prepared: PreparedStacks, caller: Caller, *, adopt: bool) -> DeployRevision:
@@ -142,7 +142,7 @@ class DeployHandlers:
         owners = [self._planned_owner(stack, file) for stack, file in zip(request.stacks, request.files, strict=True)]
         is_plain_commit = any(owner.source for owner in owners) and not (request.environment or request.preview_ns)
         environment = None if is_plain_commit else self._environment(request)
-        prepared, ignored_keys, refusal = self._prepare(request.stacks, owners, environment)
+        prepared, ignored_keys, refusal = self._prepare(request.stacks, owners, environment, caller)
         if refusal is not None:
             return plan.refused_plan(self._view, refusal)
         pin = self._tags.pin_all if caller.sees_values and not request.brief else self._tags.pin_deployed
@@ -161,7 +161,7 @@ class DeployHandlers:
                 )
             finally:
                 abandoned.set()
-        warnings = encrypted_env_warnings(request.stacks, self._files.decrypt(request.stacks))
+        warnings = encrypted_env_warnings(request.stacks, self._files.decrypt(request.stacks, KeyUser.of(caller)))
         previews = preview_warnings(copy.view, request.stacks) if request.preview_ns and not made.refused else ()
         taken = () if made.refused else takeover_warnings(before, request.stacks, request.environment)
         return msgspec.structs.replace(

@@ -9,14 +9,17 @@ import hashlib
 import posixpath
 import re
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
+from typing import NamedTuple
 
 import msgspec
 
+from stackd.api.rpc.method import Caller
 from stackd.api.views import WarningView
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.ids import BlobDigest
-from stackd.engine.state.values import FileKey
+from stackd.engine.state.environment_keys import EnvironmentKey
+from stackd.engine.state.values import FileKey, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.security.keys import Purpose
@@ -36,47 +39,72 @@ CACHE_SIZE = 4096
 _VARIABLE_TEMPLATE = re.compile(r'\{\{ variable "([^"]+)" ')
 
 
+class KeyUser(NamedTuple):
+    """The source or user on whose behalf files are decrypted. Only this selects the keys, and never a request's environment."""
+
+    source: str = ""
+    user: str = ""
+    is_admin: bool = False
+    has_cluster_key: bool = True
+
+    @classmethod
+    def of(cls, caller: Caller) -> KeyUser:
+        return cls(
+            user=caller.principal.name if caller.principal.kind is PrincipalKind.CERTIFICATE else "",
+            is_admin=caller.role is UserRole.ADMIN,
+            has_cluster_key=caller.limit is None or caller.limit.decrypts,
+        )
+
+    def keys_in(self, view: View) -> tuple[FileKey, ...]:
+        bound = (one for one in environment_keys(view) if self.is_admin or self.source in one.sources or self.user in one.users)
+        return (*(key for one in bound for key in one.keys), *(file_keys(view) if self.has_cluster_key else ()))
+
+
 class SopsDecryptor:
-    """Decrypts the SOPS secrets of stacks with the cluster's current age keys."""
+    """Decrypts the SOPS secrets of stacks with the age keys that their source or user may use."""
 
     def __init__(self, view: Callable[[], View], keeper: BlobSealer) -> None:
         self._view = view
         self._sealer = keeper
         self._cache: OrderedDict[bytes, tuple[BlobDigest, bytes]] = OrderedDict()
 
-    def decrypt(self, stacks: Iterable[StackSpec]) -> tuple[StackSpec, ...]:
+    def decrypt(self, stacks: Iterable[StackSpec], who: KeyUser) -> tuple[StackSpec, ...]:
         """Return the stacks with all secrets decrypted. Raises SpecErrors that lists every failure."""
         problems: list[Problem] = []
-        found = tuple(self._stack(stack, problems) for stack in stacks)
+        found = tuple(self._stack(stack, who, problems) for stack in stacks)
         if problems:
             raise SpecErrors(dict.fromkeys(problems))
         return found
 
-    def _stack(self, stack: StackSpec, problems: list[Problem]) -> StackSpec:
+    def _stack(self, stack: StackSpec, who: KeyUser, problems: list[Problem]) -> StackSpec:
         if not any(secret.encrypted for secret in stack.secrets):
             return stack
         secrets = []
         for secret in stack.secrets:
             try:
-                data = self._decrypt_cached(secret) if secret.encrypted else secret.data
+                data = self._decrypt_cached(secret, who) if secret.encrypted else secret.data
                 secrets.append(msgspec.structs.replace(secret, data=data, encrypted=""))
             except StackdError as error:
                 position = error.position or Position(split_key(secret.encrypted)[0])
                 problems.append(Problem(error.code, error.message, position, error.hint))
         return msgspec.structs.replace(stack, secrets=tuple(secrets))
 
-    def _decrypt_cached(self, secret: SecretSpec) -> bytes:
-        """Return the plaintext of a SOPS-encrypted secret, from the cache if neither the encrypted file nor the cluster's age
+    def _decrypt_cached(self, secret: SecretSpec, who: KeyUser) -> bytes:
+        """Return the plaintext of a SOPS-encrypted secret, from the cache if neither the encrypted file nor the usable age
         keys have changed.
         """
-        keys = file_keys(self._view())
+        keys = who.keys_in(self._view())
         key_parts = (secret.encrypted, *(key.recipient for key in keys))
         name = hashlib.sha256("\0".join(key_parts).encode(errors="surrogateescape") + b"\0" + secret.data).digest()
         if name in self._cache:
             self._cache.move_to_end(name)
             digest, sealed = self._cache[name]
             return self._sealer.open_blob(sealed, digest)
-        data = _content(secret, identities(keys, self._sealer))
+        path, value = split_key(secret.encrypted)
+        file = EncryptedFile(secret.data, path)
+        if (data_key := file.data_key(identities(keys, self._sealer))) is None:
+            raise _no_key(self._view(), file, who)
+        data = _content(file, data_key, value)
         digest = self._sealer.secret_digest(data)
         self._cache[name] = digest, self._sealer.seal_blob(data, digest)
         if len(self._cache) > CACHE_SIZE:
@@ -115,18 +143,17 @@ def file_keys(view: View) -> tuple[FileKey, ...]:
     return view.cluster.file_keys if view.cluster is not None else ()
 
 
+def environment_keys(view: View) -> tuple[EnvironmentKey, ...]:
+    return view.cluster.environment_keys if view.cluster is not None else ()
+
+
 def identities(keys: Iterable[FileKey], keeper: BlobSealer) -> tuple[str, ...]:
     """Return the age private keys, current key first. Raises StackdError("security.seal.broken")."""
     sealer = keeper.sealer(Purpose.FILE_KEY)
     return tuple(reversed([sealer.open(key.sealed, key.recipient.encode()).decode() for key in keys]))
 
 
-def _content(secret: SecretSpec, identities: Sequence[str]) -> bytes:
-    path, value = split_key(secret.encrypted)
-    file = EncryptedFile(secret.data, path)
-    key = file.data_key(identities)
-    if key is None:
-        raise _no_key(file, has_keys=bool(identities))
+def _content(file: EncryptedFile, key: bytes, value: str) -> bytes:
     opened = file.open(key)
     data = opened.values.get(value) if value else opened.content
     if data is None:
@@ -140,7 +167,18 @@ def _content(secret: SecretSpec, identities: Sequence[str]) -> bytes:
     return data
 
 
-def _no_key(file: EncryptedFile, *, has_keys: bool) -> StackdError:
+def _no_key(view: View, file: EncryptedFile, who: KeyUser) -> StackdError:
+    withheld = set(file.metadata.recipients) - {key.recipient for key in who.keys_in(view)}
+    name = f"source {who.source}" if who.source else f"user {who.user}"
+    for one in environment_keys(view):
+        if any(key.recipient in withheld for key in one.keys):
+            message = f"cannot decrypt a file of the environment {one.name}: {name} is not bound to its key"
+            hint = f"use another file, or ask an admin to run `stackd secret bind {one.name} --{name}`"
+            return StackdError("secret.file.no_key", message, hint=hint)
+    if any(key.recipient in withheld for key in file_keys(view)):
+        message = f"cannot decrypt a file that is encrypted for the whole cluster: {name} lacks --decrypt"
+        return StackdError("secret.file.no_key", message, hint="run `stackd secret encrypt FILE --environment NAME`")
+    has_keys = bool(file_keys(view) or environment_keys(view))
     names = ", ".join(file.metadata.recipients[:3])
     reason = "the cluster has a different key" if has_keys else "the cluster has no decryption key yet"
     hint = (

@@ -1,4 +1,4 @@
-"""Handlers for the cluster's age keys, which decrypt the SOPS-encrypted secrets in git repositories.
+"""Handlers for the age keys of the cluster and of its environments, which decrypt SOPS-encrypted secrets.
 
 Private keys stay encrypted in the replicated state. A user who edits a SOPS file receives only that file's data key.
 """
@@ -9,17 +9,28 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from stackd.api.control import service
+from stackd.api.control.environment_keys import (
+    ADD_ENVIRONMENT_KEY,
+    BIND_KEY,
+    ENVIRONMENT_KEYS,
+    AddEnvironmentKeyRequest,
+    BindKeyRequest,
+    EnvironmentKeys,
+    EnvironmentKeyView,
+)
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import FileKeyView, rfc3339
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import AddFileKey
+from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.state.values import FileKey
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
-from stackd.manager.deploy.sops import file_keys, identities
+from stackd.manager.deploy.sops import KeyUser, environment_keys, file_keys, identities
 from stackd.security import age
 from stackd.security.keys import Purpose
+from stackd.spec.named_environment import NamedEnvironment
 
 log = logging.getLogger(__name__)
 
@@ -29,33 +40,79 @@ class SopsKeyHandlers:
     rejected.
     """
 
-    def __init__(self, view: Callable[[], View], command: Callable[[AddFileKey], Awaitable[None]], sealer: BlobSealer) -> None:
+    def __init__(
+        self,
+        view: Callable[[], View],
+        command: Callable[[AddFileKey | ChangeEnvironmentKey], Awaitable[None]],
+        sealer: BlobSealer,
+    ) -> None:
         self._view = view
         self._command = command
         self._sealer = sealer
 
     @handles(service.FILE_KEYS)
     async def file_keys(self, request: Empty, caller: Caller) -> service.FileKeys:
-        keys = reversed(file_keys(self._view()))
-        return service.FileKeys(
-            items=tuple(FileKeyView(recipient=key.recipient, created_at=rfc3339(key.created_at)) for key in keys)
-        )
+        return service.FileKeys(items=_views(file_keys(self._view())))
 
     @handles(service.ADD_FILE_KEY)
     async def add_file_key(self, request: service.AddFileKeyRequest, caller: Caller) -> service.FileKeys:
         """Generate or import an age key. Raises StackdError("security.age.key") for an invalid identity."""
-        identity = request.identity or age.new_identity()
-        recipient = age.recipient_of(identity)
-        sealed = self._sealer.sealer(Purpose.FILE_KEY).seal(identity.encode(), recipient.encode())
-        key = FileKey(recipient=recipient, sealed=sealed, created_at=self._view().now)
+        key = self._new_key(request.identity)
         await self._command(AddFileKey(key=key, principal=caller.principal, only_first=request.only_first))
         return await self.file_keys(Empty(), caller)
 
     @handles(service.OPEN_FILE_KEY)
     async def open_file_key(self, request: service.OpenFileKeyRequest, caller: Caller) -> service.OpenedFileKey:
-        key = age.decrypt(request.messages, identities(file_keys(self._view()), self._sealer))
+        key = age.decrypt(request.messages, identities(KeyUser.of(caller).keys_in(self._view()), self._sealer))
         if key is None:
             hint = "run `stackd secret keygen --show` to print the cluster's keys"
             raise Refused("secret.file.no_key", "cannot decrypt the file: the cluster has none of its keys", hint=hint)
         log.info("decrypted the data key of a SOPS file: who=%s", caller.principal)
         return service.OpenedFileKey(key=key)
+
+    @handles(ENVIRONMENT_KEYS)
+    async def environment_keys(self, request: Empty, caller: Caller) -> EnvironmentKeys:
+        items = (
+            EnvironmentKeyView(
+                name=one.name,
+                keys=_views(one.keys),
+                sources=one.sources if caller.limit is None else (),
+                users=tuple(name for name in one.users if caller.limit is None or name == caller.principal.name),
+            )
+            for one in environment_keys(self._view())
+        )
+        return EnvironmentKeys(items=tuple(items))
+
+    @handles(ADD_ENVIRONMENT_KEY)
+    async def add_environment_key(self, request: AddEnvironmentKeyRequest, caller: Caller) -> EnvironmentKeys:
+        if not request.name:
+            raise Refused("environment.name.bad", "cannot add a key: the environment has no name")
+        NamedEnvironment(request.name).check()
+        key = self._new_key(request.identity)
+        await self._command(
+            ChangeEnvironmentKey(name=request.name, principal=caller.principal, key=key, only_first=request.only_first)
+        )
+        return await self.environment_keys(Empty(), caller)
+
+    @handles(BIND_KEY)
+    async def bind_key(self, request: BindKeyRequest, caller: Caller) -> EnvironmentKeys:
+        await self._command(
+            ChangeEnvironmentKey(
+                name=request.name,
+                principal=caller.principal,
+                sources=request.sources,
+                users=request.users,
+                unbind=request.unbind,
+            )
+        )
+        return await self.environment_keys(Empty(), caller)
+
+    def _new_key(self, imported: str) -> FileKey:
+        identity = imported or age.new_identity()
+        recipient = age.recipient_of(identity)
+        sealed = self._sealer.sealer(Purpose.FILE_KEY).seal(identity.encode(), recipient.encode())
+        return FileKey(recipient=recipient, sealed=sealed, created_at=self._view().now)
+
+
+def _views(keys: tuple[FileKey, ...]) -> tuple[FileKeyView, ...]:
+    return tuple(FileKeyView(recipient=key.recipient, created_at=rfc3339(key.created_at)) for key in reversed(keys))

@@ -32,7 +32,7 @@ from stackd.manager.deploy.orphaned_volumes import (
     orphaned_volumes,
     skipped_stack_refusal,
 )
-from stackd.manager.deploy.sops import SopsDecryptor
+from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
 from stackd.manager.sources.approvals import DeployablePart, as_running, deployable_part, deployed_manifests
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
@@ -158,7 +158,7 @@ class SourceDeployer:
         """Build the command that deploys a commit, or return the reason why nothing can be deployed. Nothing is changed.
         Without `new_images`, only tags that are deployed already are looked up.
         """
-        specs = self._files.decrypt(stack.spec for stack in snapshot.stacks)
+        specs = self._files.decrypt((stack.spec for stack in snapshot.stacks), KeyUser(source))
         fixed = promoted_digests(self._writer, source, snapshot.label)
         drafts = self._draft_stacks(source, snapshot.stacks, specs, keeps_images=fixed is no_fixed_digest)
         if (refusal := refusal_of(await self._violations(source, snapshot, drafts))) is not None:
@@ -223,7 +223,7 @@ class SourceDeployer:
         specs: list[StackSpec] = []
         for stack in snapshot.stacks:
             try:
-                specs += self._files.decrypt((stack.spec,))
+                specs += self._files.decrypt((stack.spec,), KeyUser(source))
             except SpecErrors as error:
                 problems[stack.spec.name] = error.problems[0]
         drafts = self._draft_stacks(source, [stack for stack in snapshot.stacks if stack.spec.name not in problems], specs)

@@ -42,6 +42,7 @@ def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
     yield inputs.RotateToken, {"role": Role.WORKER, "sealed_secrets": b"t", "version": cluster.view.authority.version}
     yield inputs.RotateRoot, {"rotation": ROTATION, "version": cluster.view.authority.version}
     yield inputs.RenewNetworkKeys, {}
+    yield inputs.ChangeEnvironmentKey, {"name": "staging", "key": FileKey(recipient="age2", sealed=b"k", created_at=START)}
     yield inputs.AddFileKey, {"key": FileKey(recipient="age1", sealed=b"k", created_at=START)}
     yield inputs.SetLogin, {"registry": "r.test", "login": SealedLogin(registry="r.test", sealed=b"l", created_at=START)}
     yield inputs.SetImages, {"images": (PushedImage(name="own:1", content="c", size_bytes=1, pushed_at=START),)}

@@ -14,6 +14,7 @@ from stackd.cli.commands.objects.arguments import (
     remove_command,
     update_command,
 )
+from stackd.cli.commands.objects.environment_keys import bind, keys, unbind
 from stackd.cli.commands.objects.sops import edit, encrypt, keygen
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
@@ -32,7 +33,16 @@ def secret() -> None:
     """Manage secrets and encrypt files for git."""
 
 
-for _command in (remove_command(ExternalKind.SECRET), update_command(ExternalKind.SECRET), keygen, encrypt, edit):
+for _command in (
+    remove_command(ExternalKind.SECRET),
+    update_command(ExternalKind.SECRET),
+    keygen,
+    encrypt,
+    edit,
+    keys,
+    bind,
+    unbind,
+):
     secret.add_command(_command)
 
 

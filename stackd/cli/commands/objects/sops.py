@@ -6,11 +6,16 @@ from pathlib import Path
 
 import click
 
-from stackd.api.control.service import ADD_FILE_KEY, FILE_KEYS, AddFileKeyRequest
-from stackd.api.rpc.method import Empty
-from stackd.base.errors import Refused, StackdError
+from stackd.api.control.environment_keys import (
+    ADD_ENVIRONMENT_KEY,
+    AddEnvironmentKeyRequest,
+)
+from stackd.api.control.service import ADD_FILE_KEY, AddFileKeyRequest
+from stackd.api.views import FileKeyView
+from stackd.base.errors import StackdError
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
-from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.commands.objects.environment_keys import current_key, environment_option, public_keys
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import list_document
 
@@ -20,6 +25,7 @@ _SECOND_KEY = "Add an age key that you keep elsewhere: `stackd secret encrypt {}
 @click.command(
     epilog=example(
         "stackd secret keygen",
+        "stackd secret keygen --environment staging",
         "sops encrypt --in-place --age $(stackd secret keygen --show) db.yaml",
         "stackd secret keygen --import ~/.config/sops/age/keys.txt",
     )
@@ -27,43 +33,42 @@ _SECOND_KEY = "Add an age key that you keep elsewhere: `stackd secret encrypt {}
 @click.option("--show", is_flag=True, help="Print the existing public key; don't create one.")
 @click.option("--new", is_flag=True, help="Create a new key. Files encrypted for older keys can still be decrypted.")
 @click.option("--import", "path", metavar="FILE", help="Import private keys from an `age-keygen` file (- for stdin).")
+@environment_option
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def keygen(invocation: Invocation, show: bool, new: bool, path: str | None) -> None:
+def keygen(invocation: Invocation, show: bool, new: bool, path: str | None, environment: str) -> None:
     """Print the cluster's public key for encrypting files.
 
     The first call creates an age key pair. The private key is stored encrypted in the cluster, where every manager can use it.
+    Only admins can use an environment's key, until `stackd secret bind` adds sources or users.
     """
     if show + new + (path is not None) > 1:
         raise click.UsageError("--show, --new and --import are mutually exclusive")
     with invocation.daemon() as daemon:
         if show:
-            found = daemon.call(FILE_KEYS, Empty())
+            found = public_keys(daemon).get(environment, ())
         elif path is None:
-            found = daemon.call(ADD_FILE_KEY, AddFileKeyRequest(only_first=not new))
+            found = _add_key(daemon, environment, only_first=not new)
         else:
             from stackd.security.age import parse_identities
 
             for identity in parse_identities(read_file_or_stdin(path).decode(errors="replace")):
-                found = daemon.call(ADD_FILE_KEY, AddFileKeyRequest(identity=identity))
-    if invocation.as_json:
-        click.echo(list_document("FileKeyList", found.items))
-    elif found.items:
-        click.echo(found.items[0].recipient)
-        if not show and path is None:
-            click.echo(f"The private key exists only in this cluster and its backups. {_SECOND_KEY.format('FILE')}", err=True)
-    else:
-        raise Refused(
-            "secret.file.no_key",
-            "the cluster has no file encryption key",
-            hint="run `stackd secret keygen` to create an encryption key",
-        )
+                found = _add_key(daemon, environment, identity)
+    click.echo(list_document("FileKeyList", found) if invocation.as_json else current_key(found, environment))
+
+
+def _add_key(daemon: Daemon, environment: str, identity: str = "", *, only_first: bool = False) -> tuple[FileKeyView, ...]:
+    if not environment:
+        return daemon.call(ADD_FILE_KEY, AddFileKeyRequest(identity=identity, only_first=only_first)).items
+    request = AddEnvironmentKeyRequest(name=environment, identity=identity, only_first=only_first)
+    return next(one.keys for one in daemon.call(ADD_ENVIRONMENT_KEY, request).items if one.name == environment)
 
 
 @click.command(
     epilog=example(
         "stackd secret encrypt db.yaml",
+        "stackd secret encrypt staging.secrets.yaml --environment staging",
         "openssl rand -hex 32 | stackd secret encrypt - --to session_key.enc",
         "stackd secret encrypt db.yaml --for age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p",
     )
@@ -71,9 +76,10 @@ def keygen(invocation: Invocation, show: bool, new: bool, path: str | None) -> N
 @click.argument("path", metavar="FILE")
 @click.option("--to", metavar="FILE", help="Write to this file instead of encrypting in place.")
 @click.option("--for", "others", multiple=True, metavar="KEY", help="Additional age public key to encrypt for (repeatable).")
+@environment_option
 @host_option
 @pass_invocation
-def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str, ...]) -> None:
+def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str, ...], environment: str) -> None:
     """Encrypt a file in place so that it can be committed to git.
 
     The file is encrypted for the cluster, in SOPS format. In .yaml, .json, .env and .ini files, keys stay readable and each
@@ -92,7 +98,7 @@ def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str
         raise click.UsageError("--to is required when reading from stdin")
     target = Path(to or path)
     content = read_file_or_stdin(path)
-    data, recipients = encrypt_for_recipients(invocation, content, target, others)
+    data, recipients = encrypt_for_recipients(invocation, content, target, others, environment)
     if data != content or to is not None:
         replace_file(target, data)
     print_env_warnings(content, target)
@@ -103,9 +109,10 @@ def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str
 
 @click.command(epilog=example("EDITOR='code --wait' stackd secret edit db.yaml", "stackd secret edit db.yaml"))
 @click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
+@environment_option
 @host_option
 @pass_invocation
-def edit(invocation: Invocation, path: Path) -> None:
+def edit(invocation: Invocation, path: Path, environment: str) -> None:
     """Edit or create an encrypted file in your editor.
 
     The plaintext is kept on an in-memory file system while you edit. Unchanged values keep their exact ciphertext. The file is
@@ -123,6 +130,8 @@ def edit(invocation: Invocation, path: Path) -> None:
     from stackd.security.sops import file as sops
 
     if path.exists():
+        if environment:
+            raise click.UsageError("--environment is for new files; to change a file's key, use `stackd secret encrypt`")
         file = sops.EncryptedFile(read_file_or_stdin(str(path)), str(path))
         key = data_key(invocation, file)
         before = file.open(key).content
@@ -130,7 +139,7 @@ def edit(invocation: Invocation, path: Path) -> None:
         def encrypt_text(text: bytes) -> bytes:
             return file.with_content(key, text, sops_timestamp(invocation))
     else:
-        policy, before = encryption_policy(invocation, path), b""
+        policy, before = encryption_policy(invocation, path, environment), b""
 
         def encrypt_text(text: bytes) -> bytes:
             return sops.encrypt(text, str(path), policy.recipients, sops_timestamp(invocation), policy.rules)

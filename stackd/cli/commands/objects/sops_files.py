@@ -20,9 +20,9 @@ from types import FrameType
 
 import click
 
-from stackd.api.control.service import FILE_KEYS, OPEN_FILE_KEY, OpenFileKeyRequest
-from stackd.api.rpc.method import Empty
+from stackd.api.control.service import OPEN_FILE_KEY, OpenFileKeyRequest
 from stackd.base.errors import Refused, StackdError
+from stackd.cli.commands.objects.environment_keys import current_key, public_keys
 from stackd.cli.core.input_files import read_path
 from stackd.cli.core.invocation import Invocation
 from stackd.security import age
@@ -41,39 +41,51 @@ def sops_timestamp(invocation: Invocation) -> str:
     return datetime.fromtimestamp(invocation.now() // 10**9, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def encryption_policy(invocation: Invocation, path: Path) -> CreationRule:
-    """Return the age public keys to encrypt the file `path` for, and the rules for which of its values to encrypt, from the
-    nearest `.sops.yaml`. If no rule there matches, all values are encrypted for the cluster's own key.
+def encryption_policy(invocation: Invocation, path: Path, environment: str = "", existing: Sequence[str] = ()) -> CreationRule:
+    """Return the age public keys to encrypt the file `path` for, and the rules for which of its values to encrypt.
+
+    The nearest `.sops.yaml` decides. Without a rule there, a file keeps its `existing` recipients and gets their newest keys,
+    or else the cluster's. `environment` replaces all keys that the cluster holds with its own.
     """
+    rule = _creation_rule(path)
+    if rule is not None and not environment:
+        return rule
+    with invocation.daemon() as daemon:
+        held = public_keys(daemon)
+    owners = {key.recipient: name for name, found in held.items() for key in found}
+    names = [environment] if environment else [owners[one] for one in existing if one in owners] or [""]
+    current = [current_key(held.get(name, ()), name) for name in names]
+    if rule is not None and {owners[one] for one in rule.recipients if one in owners} != {environment}:
+        message = f"cannot encrypt {path} only for {environment}: its rule in {FILE} names other keys"
+        raise Refused("secret.file.no_key", message, hint=f"add a rule for the file with the key {current[0]}")
+    kept = (one for one in existing if not (environment and one in owners))
+    return rule or CreationRule(tuple(dict.fromkeys((*kept, *current))), EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX))
+
+
+def _creation_rule(path: Path) -> CreationRule | None:
     full = Path(os.path.abspath(path))
     for folder in full.parents:
         config = folder / FILE
         if config.is_file():
-            found = find_creation_rule(
+            return find_creation_rule(
                 read_path(config), os.path.relpath(config), posixpath.join(*full.relative_to(folder).parts)
             )
-            if found is not None:
-                return found
-            break
-    return CreationRule((cluster_key(invocation),), EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX), is_policy=False)
+    return None
 
 
 def encrypt_for_recipients(
-    invocation: Invocation, content: bytes, path: Path, others: Sequence[str]
+    invocation: Invocation, content: bytes, path: Path, others: Sequence[str], environment: str = ""
 ) -> tuple[bytes, tuple[str, ...]]:
     """Encrypt `content` in SOPS format, and return the result and its recipients (age public keys): those configured for
     `path`, plus `others`.
 
-    Content that is already encrypted is re-encrypted if the recipients have changed. Without a `.sops.yaml`, its existing
-    recipients are kept.
+    Content that is already encrypted is re-encrypted if the recipients have changed.
     """
-    policy = encryption_policy(invocation, path)
-    if not is_encrypted(content):
-        recipients = tuple(dict.fromkeys((*policy.recipients, *others)))
+    file = EncryptedFile(content, str(path)) if is_encrypted(content) else None
+    policy = encryption_policy(invocation, path, environment, file.metadata.recipients if file else ())
+    recipients = tuple(dict.fromkeys((*policy.recipients, *others)))
+    if file is None:
         return encrypt(content, str(path), recipients, sops_timestamp(invocation), policy.rules), recipients
-    file = EncryptedFile(content, str(path))
-    existing = () if policy.is_policy else file.metadata.recipients
-    recipients = tuple(dict.fromkeys((*existing, *policy.recipients, *others)))
     if set(recipients) == set(file.metadata.recipients):
         return content, recipients
     return file.reencrypt_for(data_key(invocation, file), recipients, sops_timestamp(invocation)), recipients
@@ -86,19 +98,6 @@ def print_env_warnings(plaintext: bytes, path: Path) -> None:
             click.echo(f"{one.position}: warning[{one.code}]: {one.message}", err=True)
             if one.hint:
                 click.echo(f"  hint: {one.hint} (`stackd secret edit {shlex.quote(str(path))}`)", err=True)
-
-
-def cluster_key(invocation: Invocation) -> str:
-    """Return the cluster's age public key. Raises Refused("secret.file.no_key") if it has none."""
-    with invocation.daemon() as daemon:
-        keys = daemon.call(FILE_KEYS, Empty()).items
-    if not keys:
-        raise Refused(
-            "secret.file.no_key",
-            "the cluster has no file encryption key",
-            hint="run `stackd secret keygen` to create an encryption key",
-        )
-    return keys[0].recipient
 
 
 def data_key(invocation: Invocation, file: EncryptedFile) -> bytes:

@@ -9,6 +9,7 @@ import msgspec
 
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.audit import with_audit_days
+from stackd.engine.admit.commands.environment_keys import check_key_is_unshared
 from stackd.engine.admit.commands.ingress_settings import with_ingress_settings
 from stackd.engine.admit.commands.notifications import with_notification_targets
 from stackd.engine.admit.inputs import AddFileKey, Applied, RaiseLevel, UpdateCluster
@@ -194,6 +195,7 @@ def add_file_key(draft: Draft, given: AddFileKey) -> Applied:
         return Applied(changed=False)
     if present.file_keys and present.file_keys[-1].recipient == given.key.recipient:
         return Applied(changed=False)
+    check_key_is_unshared(present, given.key)
     others = tuple(one for one in present.file_keys if one.recipient != given.key.recipient)
     if len(others) >= FILE_KEYS_MAX:
         raise Refusal("cluster.setting", f"a cluster can have at most {FILE_KEYS_MAX} keys for encrypted files")

@@ -8,6 +8,7 @@ import msgspec
 
 from stackd.base.levels import downgrade
 from stackd.base.time import Instant, after
+from stackd.engine.admit.commands.environment_keys import unbind_removed
 from stackd.engine.admit.commands.promotion import (
     check_may_skip,
     check_not_followed,
@@ -140,6 +141,7 @@ def remove_source(draft: Draft, given: RemoveSource) -> Applied:
         if stack.owner.source == source.name:
             draft.put(msgspec.structs.replace(stack, owner=msgspec.structs.replace(stack.owner, source="")))
     draft.delete(Source, source.name)
+    unbind_removed(draft)
     draft.delete(SourceStatus, source.name)
     draft.event("source.removed", source.name, f"stopped syncing from {source.location}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from stackd.engine.admit.commands.environment_keys import unbind_removed
 from stackd.engine.admit.inputs import Applied, PutUser, RemoveUser
 from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
@@ -62,6 +63,7 @@ def remove_user(draft: Draft, given: RemoveUser) -> Applied:
             "cluster.user.unknown", f'no user named "{given.name}"', "run `stackd cluster ca users` to list the users"
         )
     draft.delete(User, given.name)
+    unbind_removed(draft)
     draft.event("cluster.user", given.name, "removed", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 

@@ -30,6 +30,7 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
     UpdateFile,
 )
+from stackd.engine.admit.key_inputs import ChangeEnvironmentKey
 from stackd.engine.admit.policy.held_access import (
     HOST_INTERFACE_DRIVERS,
     GrantedSpec,
@@ -57,7 +58,7 @@ from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import External, ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
 
 _WITH_EFFECTS = (DeployRevision, SetSpec, CreateService, CreateFile, UpdateFile, CreateNetwork, SetImages)
-_ACCESS_CHANGES = (PutUser, RemoveUser, PutSource, UpdateCluster, RotateRoot)
+_ACCESS_CHANGES = (PutUser, RemoveUser, PutSource, UpdateCluster, RotateRoot, ChangeEnvironmentKey)
 
 
 def with_checked_effects(draft: Draft, given: Input, apply: Callable[[], Applied]) -> Applied:

@@ -92,6 +92,7 @@ def named_by(peer: Peer) -> Caller:
 
 VIEWER = """
     Control: Version Status Plan Events Stacks Services Watch Tasks Inspect Nodes Networks NetworkNodes Volumes Configs Secrets
+    Control: EnvironmentKeys
     Control: InspectConfig Logs SearchLogs Stats StatsHistory History FileKeys Sources Diff Registries PushedImages ReadDocker
     Control: FollowDocker Who Why Urls Picture BackupTargets Snapshots NetworkKeys
     Control: NamesRoot
@@ -108,6 +109,7 @@ DEPLOYER = f"""{VIEWER}
 """
 LIMITED = """
     Control: StartRun StopRun FollowRun
+    Control: EnvironmentKeys
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls Plan Snapshots
     Control: Picture ReadDocker WriteDocker Stats StatsHistory
@@ -118,6 +120,7 @@ LIMITED = """
 """
 """The calls of a deployer who is limited to some stacks. `test_stack_limits` checks that each stays within them."""
 ADMIN = f"""{DEPLOYER}
+    Control: AddEnvironmentKey BindKey
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput RunCommand
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest PlanAvailability
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users

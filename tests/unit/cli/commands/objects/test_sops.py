@@ -9,6 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from stackd.api.control.environment_keys import (
+    ENVIRONMENT_KEYS,
+    EnvironmentKeys,
+    EnvironmentKeyView,
+)
 from stackd.api.control.service import ADD_FILE_KEY, FILE_KEYS, OPEN_FILE_KEY, AddFileKeyRequest, FileKeys, OpenedFileKey
 from stackd.api.views import FileKeyView
 from stackd.base.errors import Unavailable
@@ -26,6 +31,7 @@ def keeper(stackd: CliRunner, tmp_path: Path) -> CliRunner:
     keys = FileKeys(items=(FileKeyView(recipient=age.recipient_of(CLUSTER), created_at="2026-05-01T11:00:00.000Z"),))
     stackd.control.handlers[FILE_KEYS] = stackd.control.handlers[ADD_FILE_KEY] = lambda _: keys
     stackd.control.handlers[OPEN_FILE_KEY] = lambda asked: OpenedFileKey(key=age.decrypt(asked.messages, [CLUSTER]) or b"")
+    stackd.control.handlers[ENVIRONMENT_KEYS] = lambda _: EnvironmentKeys(items=())
     stackd.environment |= {"HOME": str(tmp_path / "home"), "PATH": os.environ["PATH"]}
     return stackd
 
@@ -211,3 +217,13 @@ def test_secret_encrypt_warns_about_likely_mistakes_in_an_env_file(keeper: CliRu
 def test_endless_file_is_refused_with_the_limit(keeper: CliRunner, command: str) -> None:
     ended = keeper(*command.split(), "/dev/zero")
     assert (ended.code, "larger than the limit" in ended.err) == (3, True)
+
+
+def test_file_that_is_moved_to_an_environment_loses_the_clusters_key_for_good(keeper: CliRunner, tmp_path: Path) -> None:
+    key = FileKeyView(recipient=age.recipient_of(MINE), created_at=None)
+    keeper.control.handlers[ENVIRONMENT_KEYS] = lambda _: EnvironmentKeys(items=(EnvironmentKeyView(name="live", keys=(key,)),))
+    (path := tmp_path / "db.yaml").write_text(PLAIN)
+    for options in ((), ("--environment", "live"), ()):
+        assert keeper("secret", "encrypt", str(path), *options).code == 0
+    assert tuple(EncryptedFile(path.read_bytes(), "db.yaml").metadata.recipients) == (key.recipient,)
+    assert "keygen --environment other" in keeper("secret", "encrypt", str(path), "--environment", "other").err

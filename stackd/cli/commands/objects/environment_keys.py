@@ -1,0 +1,87 @@
+"""`stackd secret keys|bind|unbind`: who may use the files that are encrypted for an environment."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+
+from stackd.api.control.environment_keys import BIND_KEY, ENVIRONMENT_KEYS, BindKeyRequest, EnvironmentKeyView
+from stackd.api.control.service import FILE_KEYS
+from stackd.api.rpc.method import Empty
+from stackd.api.views import FileKeyView
+from stackd.base.errors import Refused, StackdError
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.render.formats import list_document, table
+
+environment_option = click.option(
+    "--environment", default="", metavar="NAME", help="Use this environment's key instead of the cluster's."
+)
+
+
+def public_keys(daemon: Daemon) -> dict[str, tuple[FileKeyView, ...]]:
+    """Return the public keys of each environment, newest first. Those of the whole cluster are under ""."""
+    try:
+        environments = daemon.call(ENVIRONMENT_KEYS, Empty()).items
+    except StackdError as error:
+        if error.code != "api.method.unknown":
+            raise
+        environments = ()  # an older manager has none
+    return {"": daemon.call(FILE_KEYS, Empty()).items} | {one.name: one.keys for one in environments}
+
+
+def current_key(found: Sequence[FileKeyView], environment: str) -> str:
+    """Return the key for which new files are encrypted. Raises Refused("secret.file.no_key") if there is none."""
+    if found:
+        return found[0].recipient
+    owner, option = (f"environment {environment}", f" --environment {environment}") if environment else ("cluster", "")
+    hint = f"run `stackd secret keygen{option}` to create an encryption key"
+    raise Refused("secret.file.no_key", f"the {owner} has no file encryption key", hint=hint)
+
+
+@click.command(epilog=example("stackd secret keys"))
+@output_option("table", "json")
+@host_option
+@pass_invocation
+def keys(invocation: Invocation) -> None:
+    """List the keys of environments, and who may use them."""
+    with invocation.daemon() as daemon:
+        _print(invocation, daemon.call(ENVIRONMENT_KEYS, Empty()).items)
+
+
+def _binding_command(name: str, description: str) -> click.Command:
+    @click.command(
+        name,
+        help=description,
+        epilog=example(f"stackd secret {name} staging --source staging", f"stackd secret {name} preview --user shop-preview"),
+    )
+    @click.argument("environment")
+    @click.option("--source", "sources", multiple=True, metavar="NAME", help="A source (repeatable).")
+    @click.option("--user", "users", multiple=True, metavar="NAME", help="A remote user (repeatable).")
+    @output_option("table", "json")
+    @host_option
+    @pass_invocation
+    def command(invocation: Invocation, environment: str, sources: tuple[str, ...], users: tuple[str, ...]) -> None:
+        if not (sources or users):
+            raise click.UsageError("name at least one --source or --user")
+        request = BindKeyRequest(name=environment, sources=sources, users=users, unbind=name == "unbind")
+        with invocation.daemon() as daemon:
+            _print(invocation, daemon.call(BIND_KEY, request).items)
+
+    return command
+
+
+bind = _binding_command("bind", "Let sources or users use an environment's encrypted files.")
+unbind = _binding_command(
+    "unbind", "Take an environment's key from sources or users.\n\nSecrets that are deployed already stay."
+)
+
+
+def _print(invocation: Invocation, items: Sequence[EnvironmentKeyView]) -> None:
+    rows = ((one.name, ", ".join(one.sources) or "-", ", ".join(one.users) or "-", one.keys[0].recipient) for one in items)
+    click.echo(
+        list_document("EnvironmentKeyList", items)
+        if invocation.as_json
+        else table(("ENVIRONMENT", "SOURCES", "USERS", "KEY"), rows)
+    )
