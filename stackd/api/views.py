@@ -174,7 +174,7 @@ class RefusalView(View, frozen=True, kw_only=True):
 
 
 class OutcomeView(View, frozen=True, kw_only=True):
-    """How far a service is with its latest change.
+    """The state of a service's latest change.
 
     - `state`: waiting | rolling | paused | converged | failed.
     - `cause`: for a failure, frozen | update-failed | not-restarted | rejected | deadline | no-node | dependency. `message`

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from stackd.notify.message import Notification
 
 _CHECK_OUTPUT = re.compile(r"(?<=unhealthy container): .*", re.DOTALL)
-"""What a health check has printed. Nodes of all releases append it to the task's error, which other messages quote."""
+"""A health check's output. Nodes of all releases append it to the task's error, which other messages quote."""
 
 
 def code_block(lines: Iterable[str], language: str = "text") -> str:

@@ -1,4 +1,4 @@
-"""What a command waits for, and the progress line of each service. No I/O."""
+"""The expectation of a waiting command, and the progress line of each service. No I/O."""
 
 from __future__ import annotations
 

@@ -138,7 +138,7 @@ from stackd.engine.slots.canary import restart_observations
 from stackd.engine.slots.rollout import reset_progress_deadlines
 from stackd.engine.state.dirty import UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.faults import FAULT, describe_fault
+from stackd.engine.state.faults import describe_fault
 from stackd.engine.state.model import Cluster
 from stackd.engine.state.tag_lookups import ReportTagLookups
 
@@ -166,7 +166,7 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
     except Exception as error:  # a failing input must not block the other inputs
         draft.rollback(savepoint)
         fault = describe_fault(error)
-        return Rejected(code=FAULT, message=f"internal error while processing the request: {fault}", fault=fault)
+        return Rejected(code="engine.fault", message=f"internal error while processing the request: {fault}", fault=fault)
 
 
 def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:

@@ -1,4 +1,4 @@
-"""Whether a failed revision has caused its failure. Otherwise an automatic revert would only undo changes that work.
+"""Decides whether a failed revision has caused its failure. Otherwise an automatic revert would only undo changes that work.
 
 A release is judged as a whole: the service that fails needn't be the one that changed, as with a smoke test.
 """

@@ -27,7 +27,7 @@ from stackd.engine.state.view import View
 
 
 class Precedence(enum.IntEnum):
-    """What a service contributes to a revision's result. The first that occurs decides. A revision's own services are those
+    """A service's contribution to a revision's result. The first that occurs decides. A revision's own services are those
     that it changed, so their failure ends it at once, and that of another counts when nothing is in progress any more.
     """
 

@@ -1,4 +1,4 @@
-"""How much a replica contributes to its service. Updates and scaling down take the replicas that contribute least first."""
+"""A replica's contribution to its service. Updates and scaling down take the replicas that contribute least first."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a task's health check says about it. A node reports a task with a health check as running only once it has passed."""
+"""Queries about a task's health check. A node reports a task with a health check as running only once it has passed."""
 
 from __future__ import annotations
 

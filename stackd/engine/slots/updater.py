@@ -12,7 +12,7 @@ A slot is *in transition* while its new task is released but not yet running, or
 in transition or in their update delay. Broken tasks usually fail immediately, so each slot also waits out the start of its
 monitor period. A broken image thus affects only `parallelism` tasks.
 
-Replicas that don't serve go first, so further broken releases reuse the replicas that the first has cost.
+Replicas that don't serve go first (semantics 8.1), so further broken releases reuse the replicas that the first has cost.
 
 A new spec during an update needs no special handling: tasks that match it count as done.
 """

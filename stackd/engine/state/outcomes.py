@@ -40,7 +40,9 @@ class CauseKind(enum.StrEnum):
 
 
 class Cause(Record):
-    """Why the change of `service` has failed. `detail` is for people, and `slot` names the replica, if one is to blame."""
+    """The reason why the change of `service` has failed. `detail` is for people, and `slot` names the replica, if one is to
+    blame.
+    """
 
     needs_level: ClassVar[int] = OUTCOMES_LEVEL
 
@@ -66,7 +68,7 @@ class Deadline(Record):
 
 
 class ServiceOutcome(Record, tag="service-outcome"):
-    """How far a service is with the version `spec_version`, which was submitted last.
+    """A service's progress towards the version `spec_version`, which was submitted last.
 
     - `since`: the time of that change, or at which the service last ceased to be converged.
     - `has_converged`: this version has converged at some time, so a later failure is a relapse.

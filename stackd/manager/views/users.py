@@ -9,7 +9,7 @@ from stackd.engine.state.view import View
 
 
 def user_problems(view: View) -> Iterator[ProblemView]:
-    """Yield a problem for each user as whom strangers' CI jobs can log in. Earlier releases accepted such users."""
+    """Yield a problem for each user as whom the CI jobs of any repository can log in. Earlier releases accepted such users."""
     for user in view.users.values():
         if user.oidc is not None and (claim := user.oidc.missing_claim):
             yield ProblemView(

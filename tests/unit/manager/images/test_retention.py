@@ -19,7 +19,7 @@ def test_nodes_keep_the_current_and_previous_images_and_those_of_the_rollback_ta
     for image in (BAD, "web:4", "web:5"):  # none of them gets the time to converge
         cluster.run(a_spec(image), source="main")
         cluster.rounds(1)
-    assert retained_images(cluster.view) == ("web:2", "web:4", "web:5")
+    assert retained_images(cluster.view) == ("web:2", "web:5")  # web:4 never worked, so no rollback needs it
 
 
 def test_pushed_images_expire_only_with_a_retention_period_and_only_if_nothing_references_them() -> None:

@@ -47,7 +47,7 @@ def test_per_task_supervising_process_imports_no_memory_heavy_modules() -> None:
     loaded = loaded_with("stackd.agent.executor.monitor.supervisor")
     assert not set(HEAVY) & (set(loaded) - set(loaded_with("ctypes")))  # newer Pythons' ctypes imports threading
     ours = {name for name in loaded if name.startswith("stackd.")}
-    others = {"stackd.agent", "stackd.agent.executor", "stackd.util", "stackd.util.syscalls"}
+    others = {"stackd.agent", "stackd.agent.executor", "stackd.util", "stackd.util.import_guard", "stackd.util.syscalls"}
     assert {name for name in ours if not name.startswith("stackd.agent.executor.monitor")} == others
 
 
