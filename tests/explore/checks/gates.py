@@ -14,6 +14,8 @@ class Gates(Check):
         """The releases that have passed the gate, and those to which a user has rolled back."""
         self._migrations = set()
         """The builds that have passed the gate since their migration last completed."""
+        self._is_held = False
+        """A rollback holds the source until the next commit, also while the window is open."""
 
     @staticmethod
     def applies_to(shape):
@@ -24,7 +26,7 @@ class Gates(Check):
         self._migrations.add(release.build)
 
     def _admit_if_open(self):
-        if is_window_open(self.run):
+        if is_window_open(self.run) and not self._is_held:
             self._admit(self.run.release)
 
     def approved(self, release):
@@ -32,9 +34,11 @@ class Gates(Check):
         self._admit(release)
 
     def committed(self, release):
+        self._is_held = False
         self._admit_if_open()
 
     def rolling_back(self, release):
+        self._is_held = True
         self._admitted.append(release)
 
     def redefined(self, service, before, after):
