@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import ForceUpdate, Input, RemoveService, RemoveStack, RollbackService, ScaleService
+from stackd.engine.slots.job_attempts import running_attempts
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.spec.stack import (
@@ -246,6 +247,9 @@ def test_valid_service_converges_after_random_commands_and_faults_once_faults_st
     patient = TaskSpec(**{name: getattr(spec, name) for name in spec.__struct_fields__ if name != "restart"})
     run.wanted = {"web": ("web", patient, settings(min(replicas, 2), update=stop_first))}
     run.cluster.deploy(*run.wanted.values())
+    for job in [row for row in run.cluster.services() if row.iteration and row.keeps_serving]:
+        for task in list(running_attempts(run.cluster.view, job)):  # a removal waits for them, and these programs never end
+            run.cluster.report(task, TaskState.FAILED)
     run.cluster.settle()
 
 
