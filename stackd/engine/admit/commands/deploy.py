@@ -148,8 +148,9 @@ def _rolled_back_before(view: View, given: DeployRevision) -> Revision | None:
     if given.principal.kind is not PrincipalKind.SOURCE:
         return None
     latest = latest_revision(view, given.source)
-    again = latest is not None and latest.label == given.label and has_rolled_back_service(view, latest)
-    return latest if again else None
+    if latest is None or latest.label != given.label or not set(latest.left) <= set(given.left):
+        return None  # a stack that had to wait is still owed its change
+    return latest if has_rolled_back_service(view, latest) else None
 
 
 def _check_new(view: View, given: DeployRevision) -> None:

@@ -169,6 +169,19 @@ def test_unrelated_commit_does_not_retry_a_rolled_back_release_without_approval(
     play(story, FaultyNode())
 
 
+def test_approved_stack_is_deployed_although_another_stack_of_its_commit_was_rolled_back():
+    async def story(manager):
+        source, safe = await PlannedSource(manager).add(), "deploy: {update_config: {failure_action: rollback}}"
+        await source.push({"shop.yaml": app("v1"), "blog.yaml": app("v1", safe)})
+        await source.push({**SHOP_IS_GATED, "shop.yaml": app("v2"), "blog.yaml": app("bad", safe)})
+        before = manager.service().spec
+        await approve(manager, (await source.snapshot()).label)
+        await source.sync()
+        assert manager.service().spec != before
+
+    play(story, FaultyNode())
+
+
 def test_new_content_from_another_stack_reaches_a_gated_stack_only_after_approval():
     async def story(manager):
         source, user = await PlannedSource(manager).add(), app("v1", "configs: [motd]")
