@@ -52,7 +52,7 @@ from stackd.engine.slots.volumes import reconcile_volumes
 from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty, slot_key
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.faults import FAULT, describe_fault
-from stackd.engine.state.model import Service
+from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.store import Tables, Transaction
 from stackd.engine.state.task_state import TaskState
@@ -122,6 +122,8 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         run_stage("objects", partial(collect_objects, draft))
         run_stage("volumes", partial(delete_discarded_volumes, draft))
         run_stage("content", partial(reaper.collect_content, draft))
+        if any(not row.manifests for row in map(draft.revisions.get, draft.changed(Revision)) if row and not row.finished_at):
+            run_stage("revisions", partial(finish_revisions, draft, dirty))  # losing its definitions may end a revision
         run_stage("history", partial(trim_revisions, draft))
     run_stage("networks", partial(release_unused, draft))
     transaction, rest = draft.transaction(), _deferred_work(draft)
