@@ -1,4 +1,4 @@
-"""The handler for `stackd sync --commit`. It reads git only for a commit that has no result of its own (design/047)."""
+"""The handler for `stackd sync --commit`. It reads git only for a commit that has no result of its own (design/046)."""
 
 from __future__ import annotations
 
