@@ -85,6 +85,4 @@ class Previews(Check):
         changed = {name for name in before | after if name.startswith(f"{STACK}_") and before.get(name) != after.get(name)}
         if self._has_migrated:
             changed.add(MIGRATION)
-        elif MIGRATION not in self._announced:
-            changed.discard(MIGRATION)  # the effect of a job is its run
         self.require(changed == self._announced, "the preview differs from the effect", self._announced, changed)
