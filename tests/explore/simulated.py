@@ -228,9 +228,7 @@ class SimulatedWorld:
         """Return the processes to which the proxies are told to send requests, each with the port, by task."""
         routes = (route for node in self.cluster.nodes for told in self._routes.messages(node.id) for route in told.sites)
         return {
-            one.task: (self._processes[one.task], getattr(one, "port", 0) or route.port)
-            for route in routes
-            for one in route.servers
+            one.task: (self._processes[one.task], (one.listener or route).port) for route in routes for one in route.servers
         }
 
     async def _send_requests(self):
