@@ -225,6 +225,8 @@ def _slot_conditions(view: View, service: Service, scope: Scope) -> list[_LazyCo
     filled = [slot for slot in slots.values() if slot.live or _counts_as_done(view, service, wanted, slot)]
     conditions = [condition for slot in filled if (condition := _slot_condition(view, service, wanted, slot)) is not None]
     missing, surplus = _difference(view, service, wanted, {slot.key for slot in filled}) if scope is None else (0, 0)
+    if scope is not None and service.settings.mode is ServiceMode.GLOBAL:
+        surplus = sum(not _may_hold(view, wanted, slot.key[1]) for slot in filled)
     if missing and (why := startup_wait_reason(view, service)):
         conditions.append(_LazyCondition(PROGRESSING, lambda: why))
     elif missing:
