@@ -19,6 +19,7 @@ from stackd.engine.check.outcomes import check_outcomes
 from stackd.engine.slots.update_slots import END_OF_SLOTS
 from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.model import Event, Row, Service, Task
+from stackd.engine.state.outcomes import ServiceOutcome
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Tables
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
@@ -205,6 +206,9 @@ def find_missed_work(view: Tables) -> list[str]:
     everything = Wake(services=tuple(service.id for service in view.services.values()))
     decision = step(view, (everything,), view.now, random.Random(0))
     rows = [row for row in decision.transaction.puts if _is_substantive_change(view, row)] if decision.transaction else []
+    statuses = (row for row in decision.transaction.puts if isinstance(row, TaskStatus)) if decision.transaction else ()
+    if any(row.reason != view.status_of(row.id).reason for row in statuses):  # outcomes follow a pending task's stored reason
+        rows = [row for row in rows if not isinstance(row, ServiceOutcome)]
     why = "; ".join([*decision.reasons.values()][:3])
     descriptions = [
         f"{type(row).__name__} {row.subject} {row.message}" if isinstance(row, Event) else repr(row)[:150] for row in rows
