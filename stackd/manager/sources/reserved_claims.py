@@ -41,7 +41,8 @@ async def reserved_claims(
         }
         for stack, claim in new:
             if (claim.what, claim.part) in reserved:
-                message = f"stack {stack} would take {claim.what} from the environment {environment.name}"
+                owner = f"the environment {environment.name}" if environment.name else "the source without an environment"
+                message = f"stack {stack} would take {claim.what} from {owner}"
                 violations.append(Violation(code=SHARED, message=message, hint=HINTS[claim.kind], stack=stack, key=claim.key))
     return violations
 

@@ -35,7 +35,7 @@ async def both(manager, files, production="production", suffix="-staging"):
 @pytest.mark.parametrize(
     ("files", "shared"),
     [
-        (shop(volume="{name: orders}"), 'the volume "orders"'),
+        (shop(volume="{name: orders}"), "the volume orders"),
         (shop("/srv/shop:/data"), "the directory /srv/shop"),
         (shop(volume="{driver_opts: {type: none, o: bind, device: /srv/shop}}"), "the directory /srv/shop"),
     ],
@@ -44,7 +44,17 @@ def test_sharing_data_between_environments_is_refused_with_the_stack_file_line(f
     error = play(lambda manager: both(manager, files, production))
     (problem,) = error.problems
     assert (problem.code, problem.position.file, problem.position.line) == ("environment.shared", "shop/stack.yaml", 2)
-    assert f"shop-staging_web would share {shared} with stack shop" in problem.message
+    assert f"stack shop-staging would take {shared} from the" in problem.message
+
+    async def only_in_the_cluster(manager):
+        """Production's files no longer name the data, so only admission can know that it is in use."""
+        await (await PlannedSource(manager, "production").add(environment=production)).push(files)
+        staging = await PlannedSource(manager, "staging").add(environment="staging", suffix="-staging")
+        with pytest.raises(StackdError) as refused:
+            await staging.push(LISTED | {"shop/stack.yaml": app(), "shop/stack.staging.yaml": files["shop/stack.yaml"]})
+        return refused.value.problems[0].message
+
+    assert f"shop-staging_web would share {shared} with stack shop" in play(only_in_the_cluster).replace('"', "")
 
 
 @pytest.mark.parametrize(
