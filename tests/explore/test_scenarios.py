@@ -19,6 +19,7 @@ SCENARIOS = {
     "start-first kill-task +unpullable": "a replica that was restarting doesn't stay on a failed release",
     "stop-first sick +kill-task": "a crash during a bad release costs no second replica",
     "one-per-node sick +drain-each": "a replica whose node returns doesn't stay on a failed release",
+    "pipeline scale-up +late-image": "a sync doesn't report that the next commit waits for its image",
     "pipeline wrong": "a failed smoke test reverts the release",
     "pipeline good 9+rollback": "a user's rollback is not reported as an automatic revert",
     "pipeline crash +bad-service": "a sync reports its own commit, and not the revert of the next",

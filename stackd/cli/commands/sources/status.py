@@ -88,6 +88,7 @@ def sync(
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest()).items if wait else ()
         found = daemon.call(SYNC, request)
+        synced = {one.name: one.seen for one in found.sources}
         if wait:
             wait_for_sources(daemon, invocation, source, earlier, timeout)
             found = daemon.call(STATUS, Empty())
@@ -100,7 +101,8 @@ def sync(
     for one in found.sources:
         if one.error and source in ("", one.name):
             raise StackdError(one.error_code or "source.error", f"source {one.name}: {one.error}")
-        if wait and (one.awaits or one.waits) and source in ("", one.name):
+        is_newer = one.seen != synced.get(one.name)  # the late image of a newer commit is no result of this sync
+        if wait and (one.awaits or any(not (is_newer and waiting.image) for waiting in one.waits)) and source in ("", one.name):
             what = ", ".join(waiting.stack for waiting in one.waits if waiting.stack) or one.awaits[:_REVISION]
             hint = f"run `stackd source inspect {one.name}` for the reason, or `stackd approve {one.name}` to deploy it"
             raise Refused("source.waits", f"source {one.name}: {what} is waiting to be deployed", hint=hint)
