@@ -217,10 +217,11 @@ def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> Non
 
 def _restore_replicas(slots: SlotSet, rollout: Rollout, update_slots: Sequence[UpdateSlot]) -> None:
     """Return replicas on which a paused release isn't running to their earlier version: those without a node, and after a
-    failure, those on which it never stayed up. A stop-first update keeps one batch, which only a rollback undoes.
+    failure, those on which it never stayed up. A stop-first update keeps the one that failed first, or all with `parallelism:
+    0`, which only a rollback undoes.
     """
     draft, config = slots.draft, slots.service.settings.update
-    batch = 0 if config.order is UpdateOrder.START_FIRST else config.parallelism or REPLICAS_MAX
+    batch = 0 if config.order is UpdateOrder.START_FIRST else 1 if config.parallelism else REPLICAS_MAX
     kept = set(islice(dict.fromkeys((*rollout.failed_slots, *(one.slot.key for one in update_slots if one.moving))), batch))
     has_failed = rollout.state is RolloutState.PAUSED and bool(rollout.cause) and batch < REPLICAS_MAX
     for update_slot in draft.budgeted(slots.service.id, update_slots):
