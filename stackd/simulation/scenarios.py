@@ -12,7 +12,15 @@ from collections.abc import Awaitable, Callable
 import msgspec
 
 from stackd.base.time import HOUR
-from stackd.engine.admit.inputs import ForceUpdate, ReleaseVolume, RemoveNode, RemoveStack, ScaleService, StageContent
+from stackd.engine.admit.inputs import (
+    ForceUpdate,
+    PauseService,
+    ReleaseVolume,
+    RemoveNode,
+    RemoveStack,
+    ScaleService,
+    StageContent,
+)
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, Owner, RolloutState
 from stackd.manager.deploy.staging import prepare
@@ -203,6 +211,36 @@ async def update_is_reverted_before_first_task_runs(driver: ScenarioDriver) -> N
     await driver.start_deploy(with_image(first, "img:starts-in-5s"))
     await driver.until(lambda: len(driver.tasks_in(TaskState.STARTING)) > 1, "the tasks of both specs are starting")
     await driver.deploy(first)
+
+
+async def old_task_is_lost_during_probation(driver: ScenarioDriver) -> None:
+    """Lose the node of the old task while its start-first replacement runs elsewhere. The replacement must take over."""
+    first = a_service(order=UpdateOrder.START_FIRST, monitor_seconds=90.0)
+    await driver.deploy(first)
+    (old,) = driver.running
+    await driver.set_availability(old, Availability.PAUSE)
+    await driver.start_deploy(with_image(first, "img:v2"))
+    await driver.until(lambda: driver.running, "the replacement task runs")
+    (new,) = driver.running
+    await driver.cluster.kill_agent(driver.node_of(old))
+    await driver.until_update_is(RolloutState.COMPLETED)
+    if [task.id for task in driver.running] != [new.id]:
+        raise Violation("the running replacement was given up for the lost task's version")
+    driver.cluster.start_agent(driver.node_of(old))
+    await driver.cluster.wait_converged()
+
+
+async def failed_update_is_resumed_without_restarts(driver: ScenarioDriver) -> None:
+    """Resume an update whose failed task may not be restarted. It must retry that replica, and leave the other alone."""
+    first = a_service(replicas=2, restart=RestartCondition.NONE, delay_seconds=5.0)
+    await driver.deploy(first)
+    await driver.start_deploy(with_image(first, "img:exits-1-after-1s"))
+    await driver.until_update_is(RolloutState.PAUSED)
+    await driver.cluster.submit(PauseService(name="shop_web", principal=SYSTEM, resume=True))
+    await driver.until(lambda: len(driver.tasks_in(TaskState.FAILED)) == 2, "the update has failed again")
+    if not driver.tasks_in(TaskState.RUNNING):
+        raise Violation("resuming the update has stopped the last working replica")
+    await driver.deploy(with_image(first, "img:v2"))
 
 
 async def update_order_changes(driver: ScenarioDriver) -> None:
@@ -433,6 +471,8 @@ SCENARIOS: dict[str, Scenario] = {
         update_pauses_with_prepared_tasks,
         update_is_superseded_while_starting,
         update_is_reverted_before_first_task_runs,
+        old_task_is_lost_during_probation,
+        failed_update_is_resumed_without_restarts,
         update_order_changes,
         updated_task_completes,
         node_stops_matching_placement,

@@ -190,8 +190,6 @@ def _replace(slots: SlotSet, slot: Slot, task: Task, reason: str, *, evicted: bo
     others = [other for other in slot.live if other.id != task.id]
     surviving = [other for other in others if not (slot.is_held(other) or is_terminal(draft.status_of(other.id).state))]
     slots.stop(task, reason)
-    if task.iteration != service.iteration:
-        return  # the task belongs to an earlier iteration of the job and is not replaced
     if any(is_move_replacement(other) and other.replaces == task.id for other in others):
         return  # the new task of the move already replaces it
     if surviving and wanted.is_up_to_date(task):

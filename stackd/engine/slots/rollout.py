@@ -16,7 +16,7 @@ from stackd.engine.slots.health import explain_task
 from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slot_set import SlotSet, task_name
-from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of
+from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of, spec_of
 from stackd.engine.slots.versions import present_version, with_history
 from stackd.engine.state.canary import Canary, CanaryPhase
 from stackd.engine.state.dirty import slot_key
@@ -160,8 +160,7 @@ def progress_deadline(view: View, rollout: Rollout, config: UpdateConfig) -> Ins
     began = max(rollout.progress_at or rollout.started_at, *rollout.not_before, 0)
     if config.order is UpdateOrder.START_FIRST:
         began = after(Instant(began), config.monitor_ns)
-    if (row := view.specs.get(rollout.target)) is not None:
-        began = after(Instant(began), start_period(row.spec))
+    began = after(Instant(began), start_period(spec_of(view, rollout.target)))
     return after(Instant(began), config.progress_deadline_ns)
 
 
