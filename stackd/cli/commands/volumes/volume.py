@@ -89,8 +89,9 @@ def inspect(invocation: Invocation, name: str) -> None:
 def release(invocation: Invocation, name: str, to: str) -> None:
     """Release a volume from its node.
 
-    Use this if the node is permanently lost. The service then starts with an empty volume, or with the copy given by --to. The
-    old copy is kept but is no longer mounted. Scheduled backups pause until `stackd backup resume`.
+    Use this if the node or the data is permanently lost, or if `stackd status` asks you to choose the data. The service then
+    starts with an empty volume, or with the copy given by --to. The old copy is kept but is no longer mounted. Scheduled
+    backups pause until `stackd backup resume`.
     """
     with invocation.daemon() as daemon:
         daemon.call(RELEASE_VOLUME, ReleaseVolumeRequest(name=name, to=to))
@@ -108,7 +109,7 @@ def release(invocation: Invocation, name: str, to: str) -> None:
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, name: str, node: str) -> None:
-    """Delete an unused copy of a volume and all its data."""
+    """Delete an unused or missing copy of a volume and all its data."""
     with invocation.daemon() as daemon:
         daemon.call(REMOVE_VOLUME, RemoveVolumeRequest(name=name, node=node))
     click.echo(name)
@@ -200,7 +201,11 @@ def _print_step(invocation: Invocation, step: str) -> None:
 @host_option
 @pass_invocation
 def snapshots(invocation: Invocation, name: str, source: str, node: str) -> None:
-    """List the snapshots of a volume, newest first."""
+    """List the snapshots of a volume, newest first.
+
+    HISTORY is `own` for earlier states of the volume's present data. Other snapshots are from another cluster, or from before a
+    release. Retention never deletes those.
+    """
     with invocation.daemon() as daemon:
         found = daemon.call(SNAPSHOTS, SnapshotsRequest(volume=name, source=source, node=node)).items
     rows = [(one.id, ago(one.at, invocation.now()), one.node, one.target, one.history, one.exempt) for one in found]
@@ -216,7 +221,9 @@ def snapshots(invocation: Invocation, name: str, source: str, node: str) -> None
     )
 )
 @click.argument("name")
-@click.option("--snapshot", default="", metavar="ID", help="Snapshot to restore (default: the latest).")
+@click.option(
+    "--snapshot", default="", metavar="ID", help="Snapshot to restore (default: the latest of the volume's own history)."
+)
 @click.option("--from", "source", default="", metavar="TARGET", help="Backup target (default: that of the last backup).")
 @click.option("--to", default="", metavar="NODE", help="Node to restore to (default: the volume's current node).")
 @click.option(
