@@ -56,6 +56,8 @@ def keygen(invocation: Invocation, show: bool, new: bool, path: str | None, envi
             for identity in parse_identities(read_file_or_stdin(path).decode(errors="replace")):
                 found = _add_key(daemon, environment, identity)
     click.echo(list_document("FileKeyList", found) if invocation.as_json else current_key(found, environment))
+    if not (invocation.as_json or show) and path is None:
+        click.echo(f"The private key exists only in this cluster and its backups. {_SECOND_KEY.format('FILE')}", err=True)
 
 
 def _add_key(daemon: Daemon, environment: str, identity: str = "", *, only_first: bool = False) -> tuple[FileKeyView, ...]:
