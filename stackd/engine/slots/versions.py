@@ -73,6 +73,13 @@ def rollback_target(service: Service, present: PreviousSpec) -> PreviousSpec:
     return previous if present.is_unproven and previous is not None and not previous.is_unproven else present
 
 
+def without_unproven_target(service: Service) -> Service:
+    """Drop the target of a rollback if it has never worked. Its settings are kept for the tasks that may still run it."""
+    if service.previous is None or not service.previous.is_unproven:
+        return service
+    return replace(service, previous=None, outgoing=(*service.outgoing, service.previous))
+
+
 def with_history(view: View, before: Service, present: PreviousSpec, changed: Service) -> Service:
     """Return the `changed` service with what must be remembered of the time `before`, when its version was `present`: whether
     the new spec has worked already, and the versions of the tasks that are now outdated.

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveService, ScaleService
+from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveService, RollbackService, ScaleService
 from stackd.engine.check.outcomes import check_outcomes
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Source
 from stackd.engine.state.outcomes import CauseKind, OutcomeState
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SourceKind
+from stackd.engine.state.values import NodeCondition, SourceKind
 from stackd.spec.stack import (
     FailureAction,
     Healthcheck,
@@ -304,3 +304,23 @@ def test_source_does_not_retry_a_rolled_back_service_whose_dependent_has_failed_
         reply = cluster.deploy(*services, source="infra", principal=INFRA, label=image)
         wait(cluster, 20)
     assert (states(cluster), reply.changed) == (["converged", "failed"], False)
+
+
+def test_second_rollback_does_not_restore_a_release_that_was_reverted_after_the_first():
+    cluster = ToyCluster()
+    rollback = RollbackService(name="shop_web", principal=TEST_USER, override=True)
+    release(cluster, "one", ("web", a_spec("v1"), ONE))
+    wait(cluster, 10)
+    release(cluster, "two", ("web", a_spec(FLAPPING), ONE))
+    cluster.submit(rollback)
+    wait(cluster, 10)
+    assert states(cluster) == ["converged", "rolled_back", "converged"]
+    assert cluster.submit(rollback).code == "service.rollback.none"
+
+
+def test_global_service_is_not_converged_while_its_fenced_task_stays_on_a_faulty_node():
+    cluster = ToyCluster(nodes=2)
+    cluster.run(a_spec(fence=True), settings(mode=ServiceMode.GLOBAL))
+    cluster.settle()
+    cluster.report_condition(2, NodeCondition(reason="dockerd does not answer", unattended=True, lasting=True))
+    assert outcome(cluster).state is OutcomeState.ROLLING

@@ -35,18 +35,20 @@ from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.revision_results import has_rolled_back_service
 from stackd.engine.outcome.revisions import has_converged, keep_manifests, latest_revision
 from stackd.engine.slots.job_attempts import is_protected
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
+from stackd.engine.slots.versions import without_unproven_target
 from stackd.engine.state.base_version import base_version
 from stackd.engine.state.dirty import CONTENT, JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
 from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL
-from stackd.engine.state.values import NextVersion, PrincipalKind, RevisionState
+from stackd.engine.state.values import SYSTEM, NextVersion, PrincipalKind, RevisionState
 from stackd.engine.state.view import View
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ServiceSettings
@@ -415,6 +417,8 @@ class _Deployment:
         else:
             unchanged = self._if_unchanged(service, self._keep_force(service, one.spec), one.settings, allowed)
             if unchanged is not None:
+                if self._given.back_from and self._given.principal == SYSTEM and current_rollback(self._draft, service):
+                    unchanged = without_unproven_target(unchanged)  # a second rollback would restore the reverted release
                 if service == unchanged:
                     return False
                 self.services.append(service.id)
