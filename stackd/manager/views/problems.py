@@ -262,6 +262,8 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
             return _next_for_no_node(view, service, trouble.task)
         case ConditionKind.PAUSED if trouble.health != FAILED:
             return f"run `stackd service resume {service.name}` to continue the update"
+        case ConditionKind.PAUSED if not _has_working_target(service):
+            return f"deploy a version that works; {logs}"
         case ConditionKind.PAUSED:
             return f"deploy a version that works, or roll back with `{rollback_command(view, service)}`"
         case ConditionKind.TURN:
@@ -292,9 +294,13 @@ def _stopped_neighbor(view: View, service: Service) -> Service | None:
     return None
 
 
+def _has_working_target(service: Service) -> bool:
+    return service.previous is not None and not service.previous.is_unproven
+
+
 def _follows_update(view: View, service: Service, trouble: ServiceCondition) -> bool:
     """Return True if tasks began to fail so soon after an update that a rollback may help."""
-    if service.previous is None or trouble.task is None:
+    if not _has_working_target(service) or trouble.task is None:
         return False
     return _since(view, service, trouble) - _updated_at(view, service) < RECENT_UPDATE_NS
 

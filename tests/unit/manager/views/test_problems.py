@@ -19,7 +19,7 @@ from stackd.manager.views.stacks import stack_view
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import FailureAction, Placement, RestartCondition, RestartPolicy, UpdateConfig
 from tests.support.builders.dependencies import deploy_with_migration
-from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, CRASHING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play
 
 ONCE = RestartPolicy(condition=RestartCondition.NONE)
@@ -128,6 +128,15 @@ def test_rollback_hint_depends_on_whether_the_stack_is_managed_by_git(source: st
     cluster.run(a_spec(BAD), wanted, source=source)
     cluster.until(lambda: any(one.kind == "paused" for one in problems_of(cluster.view)))
     assert the_problem(cluster).next.endswith(f"or roll back with {way_back}")
+
+
+def test_no_rollback_is_advised_if_no_version_has_worked() -> None:
+    cluster = ToyCluster()
+    for image in (BAD, CRASHING):
+        cluster.run(a_spec(image), settings(2))
+        cluster.rounds(10)
+    assert the_problem(cluster).kind == "paused"
+    assert "rollback" not in the_problem(cluster).next
 
 
 def test_manual_change_to_a_git_managed_service_is_reported_as_a_problem() -> None:
