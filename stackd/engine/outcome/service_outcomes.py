@@ -6,7 +6,6 @@ convergence are confirmed by reading them all.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from itertools import islice
 
@@ -15,14 +14,13 @@ from msgspec.structs import replace
 from stackd.base.ids import ServiceId
 from stackd.engine.outcome.causes import awaited_services, completed_rollback, failed_dependency, find_failure
 from stackd.engine.outcome.deadlines import describe_missed_deadline, next_deadline, with_time_to_recover
+from stackd.engine.schedule.scheduler import Guard
 from stackd.engine.slots.health import ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.dirty import Dirty, Scope, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
 from stackd.engine.state.view import View
-
-Guard = Callable[[ServiceId, Callable[[], None]], None]
 
 
 def outcome_of(view: View, service: Service) -> ServiceOutcome:
