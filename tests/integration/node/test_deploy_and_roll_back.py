@@ -13,3 +13,14 @@ def test_stack_is_deployed_and_updated_and_a_crashing_release_is_rolled_back(pla
         assert done.code == code, done.err
         node.converged("work_job")
         assert node.cli("exec", "work_job", "printenv", "RELEASE").out.strip() == running
+
+
+def test_fail_fast_ends_the_wait_for_a_new_service_that_crashes_while_its_revision_goes_on(plain_node):
+    file = plain_node.home / "work.yaml"
+    file.write_text(workers("bad", replicas=3, update="monitor: 1m"))
+
+    done = plain_node.cli("apply", "-f", file, "--fail-fast", "--timeout", "40s")
+
+    assert done.code == 5, done.err
+    assert "release bad" in done.err
+    assert "rolling" in plain_node.cli("history").out
