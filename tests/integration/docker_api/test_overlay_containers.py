@@ -80,9 +80,10 @@ def test_container_on_a_worker_is_on_the_network_before_its_program_starts(clust
 
 def test_refused_container_is_not_created(cluster):
     worker = DockerCommand(cluster[1])
+    before = set(worker("ps -aq").split())
     assert "not manually attachable" in worker.refused(f"create --network closed {IMAGE} true")
     assert "not an address of network" in worker.refused(f"create --network shared --ip 10.1.1.1 {IMAGE} true")
-    assert worker("ps -aq") == ""
+    assert set(worker("ps -aq").split()) <= before
 
 
 @pytest.mark.long

@@ -12,6 +12,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -156,7 +157,7 @@ class ContainerNetworks:
     async def attach(self, attached: AttachedContainer, container: ContainerInfo) -> None:
         """Connect a running standalone container to its overlay networks. Idempotent. Raises TaskFault."""
         directory = self._directory(attached.id)
-        try:
+        with _unless_exited(container):
             check_subnets(attached, container)
             directory.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             (directory.path / _ATTACHED).touch()
@@ -166,10 +167,6 @@ class ContainerNetworks:
                 (directory.path / HOSTS_FILE).unlink(missing_ok=True)  # regenerate it, along with the list of DNS tables
                 await self._connect(attached.id, record)
                 await self.announce(attached.id)
-        except ProcessLookupError:
-            return  # the container has exited
-        except (OSError, NftFailed) as error:
-            raise _fault(error) from error
 
     def record_of(self, id: TaskId) -> TaskRecord | None:
         """Return the overlay addresses and DNS names of a task or standalone container, or None if it isn't connected."""
@@ -233,14 +230,10 @@ class ContainerNetworks:
         if not overlay_attachments(context):
             return
         known = self._directory(context.id).record()
-        try:
+        with _unless_exited(container):
             if known is None or known.init != process_identity(container.pid):
                 servers = await asyncio.to_thread(rewrite_etc_files, context, container)
                 await self._connect(context.id, task_record(context, container, servers))
-        except ProcessLookupError:
-            return  # the container has exited
-        except (OSError, NftFailed) as error:
-            raise _fault(error) from error
 
     async def connect_and_release(self, context: TaskContext, container: ContainerInfo) -> None:
         """Connect a started container to its networks, then tell its entrypoint wrapper, which has been waiting for that, to
@@ -259,7 +252,7 @@ class ContainerNetworks:
 
     async def _connect_and_release(self, context: TaskContext, container: ContainerInfo) -> None:
         directory = self._directory(context.id).path
-        try:
+        with _unless_exited(container):
             init = process_identity(container.pid)
             if _read(directory / _GATE_PASSED) == init:
                 return
@@ -267,13 +260,9 @@ class ContainerNetworks:
             is_alive, on_open = partial(_is_same_process, container.pid, init), partial(_write, directory / _GATE_PASSED, init)
             exec_errno = await asyncio.to_thread(start_gate.open_gate, directory / _START_GATE, is_alive, on_open)
             on_open()  # it may have passed the gate earlier
-        except ProcessLookupError:
-            return  # the container has exited
-        except OSError as error:
-            raise _fault(error) from error
-        if exec_errno:
-            command = [*(context.spec.container.entrypoint or ()), *(context.spec.container.command or ())]
-            raise TaskFault("agent.docker.start", start_gate.exec_error_message(exec_errno, command))
+            if exec_errno:
+                command = [*(context.spec.container.entrypoint or ()), *(context.spec.container.command or ())]
+                raise TaskFault("agent.docker.start", start_gate.exec_error_message(exec_errno, command))
 
     def abort_start(self, task_id: TaskId) -> None:
         """Make a container exit if stackd's entrypoint wrapper is still holding back its program until the networks are ready.
@@ -431,6 +420,16 @@ def _is_same_process(pid: int, known: str) -> bool:
         return False
 
 
-def _fault(error: OSError | NftFailed) -> TaskFault:
-    reason = error.message if isinstance(error, NftFailed) else error.strerror or str(error)
-    return TaskFault("agent.docker.entrance", f"cannot connect the task to its networks: {reason}", retry=Retry.LATER)
+@contextmanager
+def _unless_exited(container: ContainerInfo) -> Iterator[None]:
+    """Raise the block's system errors as TaskFault, but ignore them if the container has exited.
+
+    The kernel decides that, because dockerd still reports the PID for a moment after the exit.
+    """
+    try:
+        yield
+    except (OSError, NftFailed) as error:
+        if not isinstance(error, ProcessLookupError) and os.path.exists(f"/proc/{container.pid}/ns/net"):
+            reason = error.message if isinstance(error, NftFailed) else error.strerror or str(error)
+            text = f"cannot connect the task to its networks: {reason}"
+            raise TaskFault("agent.docker.entrance", text, retry=Retry.LATER) from error

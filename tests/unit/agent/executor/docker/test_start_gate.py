@@ -5,17 +5,21 @@ from __future__ import annotations
 import asyncio
 import os
 import select
+import subprocess
 import threading
 from pathlib import Path
 
 import pytest
 
 from stackd.agent.executor.base import TaskContext
+from stackd.agent.executor.docker.engine.records import ContainerInfo
 from stackd.agent.executor.docker.network.attachments import spec_for_docker, with_addresses
 from stackd.agent.executor.docker.network.etc_files import rewrite_hosts, upstream_servers
 from stackd.agent.executor.docker.network.overlay import ContainerNetworks
 from stackd.agent.executor.docker.start_gate import abort_gate, create_gate, exec_error_message, open_gate, with_start_gate
+from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
+from stackd.engine.state.model import AttachedContainer
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks, Subnet
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Port
@@ -83,6 +87,26 @@ def test_removing_a_task_ends_a_container_that_still_waits_to_run_its_program(tm
     asyncio.run(networks.leave(task.id))
     assert container.poll(0) == [(gate, select.POLLHUP)]
     os.close(gate)
+
+
+@pytest.mark.parametrize("resolver_file", ["", "/missing/resolv.conf"])
+def test_container_that_has_exited_before_dockerd_noticed_is_no_failure(tmp_path: Path, resolver_file: str) -> None:
+    with subprocess.Popen(["true"]) as exited:
+        pass
+    assert attach(tmp_path, exited.pid, resolver_file) is None
+
+
+def test_running_container_that_cannot_be_connected_is_a_failure(tmp_path: Path) -> None:
+    with pytest.raises(TaskFault, match="No such file"):
+        attach(tmp_path, os.getpid(), "/missing/resolv.conf")
+
+
+def attach(folder: Path, pid: int, resolver_file: str):
+    """Attach a container that dockerd calls running, and return its record."""
+    networks = ContainerNetworks(folder)
+    container = ContainerInfo("c1", "", "", "running", pid, 0, False, "", 0, "", "", "", resolver_file=resolver_file)
+    asyncio.run(networks.attach(AttachedContainer(id="c1", name="job", node_id="n1", created_at=0), container))
+    return networks.record_of("c1")
 
 
 def test_entrypoint_wrapper_reports_exec_errors_in_dockers_wording() -> None:
