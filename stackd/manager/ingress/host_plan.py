@@ -17,7 +17,8 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import EXACT_END, map_paths
 from stackd.manager.ingress.node_routes import excluded_routes
-from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver, choose_routes
+from stackd.manager.ingress.resolve import RouteResolver, choose_routes
+from stackd.manager.ingress.resolved_route import ResolvedRoute
 from stackd.manager.ingress.router_order import Chain, chain_of
 from stackd.spec.routing.router import PathMatch, Unsupported
 
@@ -39,12 +40,16 @@ class HostPlan(NamedTuple):
     cells: Mapping[str, Chain] = {}
 
 
-def resolve_all(view: View, services: Iterable[Service] | None = None) -> list[tuple[ResolvedRoute, ResolvedRoute]]:
+def resolve_all(view: View, services: Iterable[Service] | None = None) -> Sequence[tuple[ResolvedRoute, ResolvedRoute]]:
     """Return every HTTP route in the cluster, sorted by name. Each is paired with the route that actually receives its
     requests, which differs if another route takes precedence. If given, `services` includes all that have routes.
     """
+    return view.memoized(_resolve_all, {"": (tuple(view.services.values() if services is None else services),)})[""]
+
+
+def _resolve_all(view: View, services: Iterable[Service]) -> list[tuple[ResolvedRoute, ResolvedRoute]]:
     resolver, by_host = RouteResolver(view), defaultdict(list)
-    for service in view.services.values() if services is None else services:
+    for service in services:
         for route in resolver.claims(service) if not service.removing else ():
             by_host[route.host].append(route)
     pairs = (pair for claims in by_host.values() for pair in plan_host(claims, has_cells=resolver.has_cells).routes)
@@ -181,7 +186,7 @@ def _precedence(route: ResolvedRoute) -> tuple[int, bool, int]:
 
 def _path_table(routes: Sequence[ResolvedRoute]) -> dict[str, ResolvedRoute | None]:
     """Return the routes by cell if the longest path wins. None stands for a path that a route excludes."""
-    table: dict[str, ResolvedRoute | None] = {site.path: None for one in routes for site in excluded_routes(one, routes)}
+    table: dict[str, ResolvedRoute | None] = {site.path: None for site, _ in excluded_routes(routes)}
     return table | {cell: one for one in routes for cell in map_paths(one.router.route.path, one.router.match)}
 
 

@@ -13,7 +13,7 @@ from stackd.engine.state.view import View
 from stackd.ingress.desired_state import AuthService, IngressRoute
 from stackd.ingress.passwords import hash_for_proxy
 from stackd.manager.core.interfaces import OpenBlob
-from stackd.manager.ingress.resolve import ResolvedRoute
+from stackd.manager.ingress.resolved_route import ResolvedRoute
 from stackd.spec.routing.logins import parse_logins
 from stackd.spec.routing.router import PathMatch
 from stackd.spec.routing.rules import NO_RULES
@@ -48,14 +48,15 @@ def fixed_response(resolved: ResolvedRoute, status: int) -> IngressRoute:
     )
 
 
-def excluded_routes(resolved: ResolvedRoute, served: Sequence[ResolvedRoute]) -> Iterator[IngressRoute]:
-    """Yield an HTTP route that answers 404 for each path that a Traefik router's rule excludes, unless one of the `served`
-    routes has that path.
+def excluded_routes(served: Sequence[ResolvedRoute]) -> Iterator[tuple[IngressRoute, ResolvedRoute]]:
+    """Yield an HTTP route that answers 404 for each path that a Traefik router's rule excludes, with that router's route. Paths
+    that one of the `served` routes has are left out.
     """
-    for path in resolved.router.excluded:
-        is_taken = any(one.router.route.path == path and one.router.match is not PathMatch.EXACT for one in served)
-        if path.startswith(resolved.router.route.path) and not is_taken:
-            yield msgspec.structs.replace(fixed_response(resolved, 404), path=path, match=PathMatch.TEXT)
+    taken = {one.router.route.path for one in served if one.router.match is not PathMatch.EXACT}
+    for one in served:
+        for path in one.router.excluded:
+            if path.startswith(one.router.route.path) and path not in taken:
+                yield msgspec.structs.replace(fixed_response(one, 404), path=path, match=PathMatch.TEXT), one
 
 
 def _logins(view: View, secret: Secret, open_blob: OpenBlob) -> Pairs:

@@ -8,8 +8,9 @@ route for a shorter path, without the rules.
 from __future__ import annotations
 
 import re
+import sys
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
@@ -22,13 +23,14 @@ from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.engine.state.ownership import environment_of, is_foreign_secret, is_preview, source_of
 from stackd.engine.state.routes import cluster_middlewares, ingress_ports, label_routing, routers_of, routes_of
 from stackd.engine.state.view import View
-from stackd.ingress.desired_state import route_key
 from stackd.manager.ingress.listeners import default_port
+from stackd.manager.ingress.resolved_route import AuthTarget, ResolvedRoute, RouteIndex
 from stackd.spec.routing import values
 from stackd.spec.routing.redirects import redirects_for
-from stackd.spec.routing.router import Middleware, PathMatch, Router, Unsupported, middleware_key
+from stackd.spec.routing.router import Middleware, Router, Unsupported, middleware_key
 from stackd.spec.routing.rules import NO_RULES, Rules, combine
 from stackd.spec.routing.traefik_differences import differences, unenforced_rule
+from stackd.spec.stack import Route
 
 MAX_MIDDLEWARES = 100
 """Maximum number of middlewares of one router, including those in chains."""
@@ -37,78 +39,25 @@ _REDIRECT_NAME = re.compile(r"(?!.*(auth|sso|allow|list)).*(redir|to.?https|http
 """The usual names of a middleware that redirects to HTTPS."""
 
 
-class AuthTarget(NamedTuple):
-    """The service and port to which the ingress proxy sends a route's forward authentication requests."""
+MAX_HOSTLESS_PAIRS = 2_000
+"""Limit on a stack's host names times its routers without a host name, each of which may apply to all of them."""
 
-    service: Service
-    port: int
-    https: bool
-
-
-class ResolvedRoute(NamedTuple):
-    """An HTTP route of `service` with all of its rules, such as redirects and authentication, resolved. `secret` holds the
-    users for basic authentication. `skipped` lists ignored settings, and `differences` the effects of other routers that
-    Traefik wouldn't have. `unenforced` is a protection that the route is served without, because an earlier release served it.
-
-    A Traefik router is also resolved on its own (`is_ordered`), and then matches only `clients`, if there are any.
-    """
-
-    service: Service
-    router: Router
-    port: int = 0
-    rules: Rules = NO_RULES
-    secret: Secret | None = None
-    auth: AuthTarget | None = None
-    redirects_to_https: bool = False
-    problem: Unsupported | None = None
-    skipped: tuple[Unsupported, ...] = ()
-    differences: tuple[Unsupported, ...] = ()
-    unenforced: Unsupported | None = None
-    is_ordered: bool = False
-    clients: tuple[str, ...] = ()
-
-    @property
-    def protects(self) -> bool:
-        """Return True if the route may keep a request from the tasks."""
-        return self.rules.restricts_access or self.problem is not None or self.rules.redirects_everything
-
-    def enforces(self, other: ResolvedRoute) -> bool:
-        """Return True if this route refuses all requests that the access rules of `other` refuse."""
-        own, theirs = self.rules, other.rules
-        has_logins = theirs.basic_auth in (None, own.basic_auth) and theirs.forward_auth in (None, own.forward_auth)
-        return self.problem is not None or (other.problem is None and has_logins and set(theirs.allow) <= set(own.allow))
-
-    @property
-    def name(self) -> str:
-        return str(self.router.route)
-
-    @property
-    def host(self) -> str:
-        return self.router.route.host
-
-    @property
-    def key(self) -> str:
-        return route_key(self.host, self.router.route.path, self.router.match)
-
-    @property
-    def needs_rules(self) -> bool:
-        """Return True if the HTTP route has rules, such as authentication, that a node with an older stackd cannot apply."""
-        router = self.router
-        is_plain = router.match is PathMatch.SEGMENTS and not router.https and not router.excluded
-        return not is_plain or self.rules != NO_RULES or self.problem is not None
-
-    def covers(self, other: ResolvedRoute) -> bool:
-        """Return True if this route matches all requests that `other` matches."""
-        path, inner = self.router.route.path, other.router.route.path
-        if self.host != other.host or any(_is_below(inner, one) for one in self.router.excluded):
-            return False
-        if self.router.match is PathMatch.EXACT:
-            return self.key == other.key
-        return inner.startswith(path) if self.router.match is PathMatch.TEXT else _is_below(inner, path)
+_TOO_MANY = Unsupported("the stack has too many routers without a host name", "add Host(`NAME`) to their rules")
+_CATCH_ALL = Router(
+    Route(host="", port=0),
+    Middleware(problem=_TOO_MANY),
+    priority=sys.maxsize,
+    unusable=_TOO_MANY,
+    label="traefik.http.routers",
+)
+"""Stands for all routers without a host name above the limit. They may protect any request."""
 
 
-def _is_below(path: str, prefix: str) -> bool:
-    return f"{path}/".startswith(f"{prefix.rstrip('/')}/")
+class _StackHosts(NamedTuple):
+    """The host names that a stack serves. Above MAX_HOSTLESS_PAIRS, `catch_all` is the service that blocks them."""
+
+    names: set[str]
+    catch_all: ServiceId | None
 
 
 def _unresolved(message: str, hint: str) -> StackdError:
@@ -120,6 +69,10 @@ class RouteResolver:
 
     def __init__(self, view: View) -> None:
         self._view = view
+        self._stacks: dict[str, _StackHosts] = {}
+        self._own_middlewares: dict[ServiceId, dict[str, Middleware]] = {}
+        self._found_middlewares: dict[tuple[str, str], set[Middleware]] = {}
+        self._default_ports: dict[ServiceId, int] = {}
 
     @cached_property
     def has_cells(self) -> bool:
@@ -138,8 +91,9 @@ class RouteResolver:
         view = self._view
         routers = [one for one in label_routing(view, service).routers if one.label] if not service.settings.routes else []
         own = {route.host for route in routes_of(view, service)} if routers else set()
-        siblings = view.services_of_stack(service.stack) if service.stack and any(one.unusable for one in routers) else ()
-        in_stack = own | {route.host for other in siblings for route in routes_of(view, other)}
+        in_stack, catch_all = self._stack_hosts(service) if any(one.unusable for one in routers) else (own, None)
+        if catch_all is not None:
+            routers = [one for one in routers if one.route.host] + [_CATCH_ALL] * (catch_all == service.id)
         secure_hosts = {router.route.host for router in routers if router.terminates_tls}
         for router in routers:
             hosts = in_stack if router.unusable and not router.has_host_pattern else own
@@ -161,20 +115,47 @@ class RouteResolver:
             is_http_redirect = one.redirects_to_https and not one.router.terminates_tls and one.host in secure_hosts
             if one.rules.restricts_access or not is_http_redirect:
                 best[one.key] = _stricter(one, best[one.key]) if one.key in best else one
-        for router in routers:
-            if router.unusable is not None:
-                best |= {one.key: one for one in self._guards(service, router, list(best.values()))}
+        unusable = [router for router in routers if router.unusable is not None]
+        hosts, index = dict.fromkeys(one.host for one in best.values()), RouteIndex(best.values() if unusable else ())
+        if len(hosts) * sum(not router.route.host for router in unusable) > MAX_HOSTLESS_PAIRS:
+            return [one._replace(problem=_TOO_MANY) for one in best.values()]
+        for router in unusable:
+            for guard in list(self._guards(service, router, hosts, best, index)):
+                best[guard.key] = guard
+                index.add(guard)
         return list(best.values())
 
-    def _guards(self, service: Service, router: Router, served: Sequence[ResolvedRoute]) -> Iterator[ResolvedRoute]:
+    def _stack_hosts(self, service: Service) -> _StackHosts:
+        view, key = self._view, service.stack or service.id
+        if key not in self._stacks:
+            services = view.services_of_stack(service.stack) if service.stack else [service]
+            hosts = {one.id: {route.host for route in routes_of(view, one)} for one in services}
+            names = {name for own in hosts.values() for name in own}
+            hostless = [
+                (one.id, len(hosts[one.id] if router.has_host_pattern else names))
+                for one in services
+                if not (one.is_shutting_down or one.settings.routes)
+                for router in label_routing(view, one).routers
+                if router.label and not router.route.host
+            ]
+            is_over = sum(pairs for _, pairs in hostless) > MAX_HOSTLESS_PAIRS
+            self._stacks[key] = _StackHosts(names, min(hostless)[0] if is_over else None)
+        return self._stacks[key]
+
+    def _guards(
+        self, service: Service, router: Router, hosts: Collection[str], served: Mapping[str, ResolvedRoute], index: RouteIndex
+    ) -> Iterator[ResolvedRoute]:
         """Yield routes that block the requests meant for an unsupported Traefik router, if it may restrict access and one of
         the `served` routes would otherwise let those requests through.
         """
-        for host in dict.fromkeys(one.host for one in served if router.route.host in ("", one.host)):
-            route = msgspec.structs.replace(router.route, host=host, port=served[0].port or 80)
+        if router.route.host:
+            hosts = [router.route.host] if router.route.host in hosts else []
+        for host in hosts:
+            route = msgspec.structs.replace(router.route, host=host, port=next(iter(served.values())).port or 80)
             guard = self._resolve(service, router._replace(route=route))
             is_restricted = guard.rules.restricts_access or guard.problem is not None
-            above = max((one for one in served if one.covers(guard)), key=lambda one: len(one.key), default=None)
+            covering = (one for one in index.covering(guard) if served[one.key] is one)
+            above = max(covering, key=lambda one: len(one.key), default=None)
             is_covered = (
                 above is None
                 or above.problem is not None
@@ -227,10 +208,12 @@ class RouteResolver:
     def _default_port(self, service: Service) -> int:
         """Return the backend port for a route whose labels set none, judging by the image of the newest task."""
         view = self._view
-        tasks = () if service.settings.exposed_ports else view.tasks_of_service(service.id)
-        statuses = (view.status_of(task.id) for task in tasks)
-        _, image_port = max(((one.running_at, one.image_port) for one in statuses if one.image_port), default=(0, 0))
-        return default_port(view, service, image_port)
+        if service.id not in self._default_ports:
+            tasks = () if service.settings.exposed_ports else view.tasks_of_service(service.id)
+            statuses = (view.status_of(task.id) for task in tasks)
+            _, image_port = max(((one.running_at, one.image_port) for one in statuses if one.image_port), default=(0, 0))
+            self._default_ports[service.id] = default_port(view, service, image_port)
+        return self._default_ports[service.id]
 
     # Middlewares
 
@@ -255,16 +238,20 @@ class RouteResolver:
         the other stacks of its source. A name that ends in `@file` is looked up in the cluster's settings first.
         """
         key, view = middleware_key(name), self._view
-        shared = cluster_middlewares(view).get(key)
+        shared = self._cluster_middlewares.get(key)
         if shared is not None and name.lower().endswith("@file"):
             return shared
-        if (own := dict(label_routing(view, service).middlewares).get(key)) is not None:
+        if service.id not in self._own_middlewares:
+            self._own_middlewares[service.id] = dict(label_routing(view, service).middlewares)
+        if (own := self._own_middlewares[service.id].get(key)) is not None:
             return own
-        defined = self._definitions.get((source_of(view, service.stack), key), [])
-        providers = self._providers(service, {stack for stack, _ in defined})
-        found = {one for stack, one in defined if stack == service.stack} or (
-            {shared} if shared else {one for stack, one in defined if stack in providers}
-        )
+        if (found := self._found_middlewares.get((service.stack, key))) is None:
+            defined = self._definitions.get((source_of(view, service.stack), key), [])
+            providers = self._providers(service, {stack for stack, _ in defined})
+            found = {one for stack, one in defined if stack == service.stack} or (
+                {shared} if shared else {one for stack, one in defined if stack in providers}
+            )
+            self._found_middlewares[service.stack, key] = found
         if len(found) > 1:
             raise _unresolved(
                 f"several services define the middleware {name} differently", "give each of these middlewares its own name"
@@ -272,7 +259,11 @@ class RouteResolver:
         if not found:
             hint = "define the middleware in a label, or load Traefik's file with `stackd cluster update --middlewares FILE`"
             raise _unresolved(f"the middleware {name} is not defined", hint)
-        return found.pop()
+        return next(iter(found))
+
+    @cached_property
+    def _cluster_middlewares(self) -> Mapping[str, Middleware]:
+        return cluster_middlewares(self._view)
 
     @cached_property
     def _services(self) -> list[Service]:
@@ -433,11 +424,17 @@ def choose_routes(routes: Sequence[ResolvedRoute]) -> dict[tuple[ServiceId, str]
     earlier has the same path.
     """
     ordered = sorted(routes, key=lambda one: (one.service.created_at, one.service.id))
-    with_priority = [one for one in ordered if one.router.priority]
+    distinct: dict[object, ResolvedRoute] = {}  # of the routes that outrank the same ones, only the first matters
+    for one in ordered if any(one.router.priority for one in ordered) else ():
+        router = one.router
+        distinct.setdefault(
+            (one.key, router.match, router.excluded, router.priority, router.rule_length, router.entry_points), one
+        )
+    index = RouteIndex(distinct.values())
     first: dict[str, ResolvedRoute] = {}
     outranked = {}
     for one in ordered:
-        rivals = (other for other in (ordered if one.router.priority else with_priority) if other.covers(one))
+        rivals = index.covering(one) if distinct else ()
         if (higher := next((other for other in rivals if _outranks(other.router, one.router)), None)) is not None:
             outranked[one.service.id, one.key] = higher
         else:

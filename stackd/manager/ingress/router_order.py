@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from stackd.manager.ingress.resolve import ResolvedRoute
+from stackd.manager.ingress.resolved_route import ResolvedRoute
 from stackd.spec.routing.router import Unsupported, is_public_entry_point, is_secure_entry_point
 
 Chain = tuple[ResolvedRoute, ...]

@@ -43,7 +43,8 @@ from stackd.manager.ingress.host_plan import HostPlan, plan_host
 from stackd.manager.ingress.key_labels import sealing_label
 from stackd.manager.ingress.listeners import TaskListeners
 from stackd.manager.ingress.node_routes import excluded_routes, fixed_response, ingress_route
-from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver
+from stackd.manager.ingress.resolve import RouteResolver
+from stackd.manager.ingress.resolved_route import ResolvedRoute
 from stackd.manager.networks.endpoints import host_of, is_down
 from stackd.manager.networks.proxy_endpoints import ProxyEndpoints
 from stackd.spec.routing.router import Router, Unsupported
@@ -342,7 +343,7 @@ class RouteTable:
     def _entries_of(self, plan: HostPlan) -> Iterator[_Entry]:
         winners = [one for one, winner in plan.routes if one is winner]
         if not plan.cells:
-            yield from (_Entry(site, one) for one in winners for site in excluded_routes(one, winners))
+            yield from (_Entry(site, one) for site, one in excluded_routes(winners))
             yield from (_Entry(self._site(one), one) for one in winners)
         for prefix, chain in plan.cells.items() if winners else ():
             steps = [(self._site(one), one, one.clients) for one in chain]

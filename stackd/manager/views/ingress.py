@@ -22,7 +22,8 @@ from stackd.ingress.acme_challenges import challenge_for
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.lookup import node_name
 from stackd.manager.ingress.host_plan import resolve_all
-from stackd.manager.ingress.resolve import ResolvedRoute, RouteResolver
+from stackd.manager.ingress.resolve import RouteResolver
+from stackd.manager.ingress.resolved_route import ResolvedRoute
 from stackd.manager.views.traffic import server_error_problems, traffic_view
 from stackd.manager.views.wildcard_rules import bypassed_rules
 from stackd.security.internal_ca import is_private_name

@@ -58,10 +58,11 @@ def overview_of(show: ContainedViews, troubles: Troubles | None = None) -> Overv
     services = [row for row in view.services.values() if row.stack not in quiet or row.one_off is not None]
     known |= {row.id: show.condition(row) for row in services if row.id not in known}
     failing = {status.name for status in view.source_statuses.values() if status.error or status.error_code}
-    resolver = RouteResolver(view)
+    related = tuple(row for row in rows if (one := summaries[row.name]) is not None and not one.is_alone)
+    affected = view.memoized(_affected_stacks, {"": (related,)})[""]
 
     def shown(row: Stack, summary: _Summary | None) -> StackView:
-        if summary is None or row.owner.source in failing or not (summary.is_alone or _is_unaffected(view, row, resolver)):
+        if summary is None or row.owner.source in failing or row.name in affected:
             return show.stack(row, known if summary is None else summary.troubles)
         return summary.shown
 
@@ -88,6 +89,11 @@ def _summarize(view: View, stack: Stack) -> _Summary | None:
 
 def _has_proxy_labels(view: View, service: Service) -> bool:
     return label_routing(view, service) != Routing() or routes_from_labels(view, service) != LabelRoutes()
+
+
+def _affected_stacks(view: View, stacks: tuple[Stack, ...]) -> set[str]:
+    resolver = RouteResolver(view)
+    return {stack.name for stack in stacks if not _is_unaffected(view, stack, resolver)}
 
 
 def _is_unaffected(view: View, stack: Stack, resolver: RouteResolver) -> bool:

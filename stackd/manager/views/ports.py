@@ -68,12 +68,16 @@ def routed_ports(view: View, service: Service, resolver: RouteResolver) -> set[i
 
 def port_problems(view: View, services: Iterable[Service], now: Instant) -> Iterator[ProblemView]:
     """Yield up to two warnings for each service: one for its routes, and one for its other published ports."""
-    resolver = RouteResolver(view)
-    for service in services:
-        overdue = [one for one in unserved_ports(view, service, routed_ports(view, service, resolver)) if one.is_overdue(now)]
+    for service, routed in view.memoized(_with_routed_ports, {"": (tuple(services),)})[""]:
+        overdue = [one for one in unserved_ports(view, service, routed) if one.is_overdue(now)]
         for is_routed in (True, False):
             if alike := [one for one in overdue if one.is_routed is is_routed]:
                 yield _problem(view, service, alike)
+
+
+def _with_routed_ports(view: View, services: Iterable[Service]) -> list[tuple[Service, set[int]]]:
+    resolver = RouteResolver(view)
+    return [(service, routed_ports(view, service, resolver)) for service in services]
 
 
 def _problem(view: View, service: Service, unserved: Sequence[UnservedPort]) -> ProblemView:

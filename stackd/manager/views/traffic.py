@@ -10,7 +10,7 @@ from stackd.api.views import ProblemView, RouteTrafficView
 from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.ingress.traffic import LATENCY_BOUNDS_MS, STATUS_CLASSES, Counts, add_counts
 from stackd.manager.core.ingress_activity import HISTORY_NS, IngressActivity, Sample, Series
-from stackd.manager.ingress.resolve import ResolvedRoute
+from stackd.manager.ingress.resolved_route import ResolvedRoute
 
 SERVER_ERRORS = "errors"
 """Kind of the problem of a service that answers mostly with 5xx."""

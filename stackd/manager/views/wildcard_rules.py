@@ -8,12 +8,16 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
 
 from stackd.api.views import WarningView
-from stackd.manager.ingress.resolve import ResolvedRoute
+from stackd.manager.ingress.resolved_route import ResolvedRoute, RouteIndex
+
+MAX_PER_HOST = 5
+"""Number of bypassed rules that are reported for one host name. The next ones show once these are fixed."""
 
 
 class BypassedRule(NamedTuple):
@@ -45,13 +49,19 @@ def bypassed_rules(served: Iterable[ResolvedRoute]) -> Iterator[BypassedRule]:
     by_host: defaultdict[str, list[ResolvedRoute]] = defaultdict(list)
     for route in served:
         by_host[route.host].append(route)
+    protected = {host: [one for one in routes if one.rules.restricts_access] for host, routes in by_host.items()}
     for host, routes in by_host.items():
-        wildcards = by_host.get(f"*.{host.partition('.')[2]}", ()) if not host.startswith("*") else ()
-        for wildcard in (one for one in wildcards if one.rules.restricts_access):
-            covering = [one for one in routes if one.covers(_on_host(wildcard, host))]
-            winner = max(covering, key=lambda one: len(one.router.route.path), default=None)
-            if winner is not None and winner.router.route.path != wildcard.router.route.path and _is_open(winner):
-                yield BypassedRule(wildcard, winner)
+        if not host.startswith("*") and (wildcards := protected.get(f"*.{host.partition('.')[2]}")):
+            yield from islice(_bypassed(wildcards, routes), MAX_PER_HOST)
+
+
+def _bypassed(wildcards: Iterable[ResolvedRoute], routes: list[ResolvedRoute]) -> Iterator[BypassedRule]:
+    index, open_paths = RouteIndex(routes), tuple(one.router.route.path.rstrip("/") for one in routes if _is_open(one))
+    for wildcard in (one for one in wildcards if one.router.route.path.startswith(open_paths)) if open_paths else ():
+        covering = index.covering(_on_host(wildcard, routes[0].host))
+        winner = max(covering, key=lambda one: len(one.router.route.path), default=None)
+        if winner is not None and winner.router.route.path != wildcard.router.route.path and _is_open(winner):
+            yield BypassedRule(wildcard, winner)
 
 
 def _on_host(route: ResolvedRoute, host: str) -> ResolvedRoute:

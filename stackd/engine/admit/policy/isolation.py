@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import cache, partial
 
 import msgspec
 
@@ -34,7 +35,7 @@ from stackd.engine.state.ownership import (
 from stackd.engine.state.routes import has_ingress_node, label_routing, routes_from_labels
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
-from stackd.spec.stack import ROUTE_RULES_LEVEL
+from stackd.spec.stack import ROUTE_RULES_LEVEL, Route
 
 ServiceCommand = DeployRevision | CreateService | SetSpec | RollbackService
 
@@ -110,16 +111,16 @@ def _was_in_labels(view: View, claim: RouteClaim, before: Mapping[str, Service])
     return claim.by_label and claim.service in before and claim.route in label_routing(view, before[claim.service]).routes
 
 
-def _may_repeat(view: View, claim: RouteClaim, *, is_served: bool) -> bool:
-    """Return True if an HTTP route from proxy labels may duplicate the host name and path of another route. It may if it has a
-    priority or matches only some clients, or if it uses more than the basic labels and is served by another proxy.
+def _repeatable_routes(view: View, name: str, *, is_served: bool) -> set[Route]:
+    """Return the routes from a service's proxy labels that may duplicate the host name and path of another route: those with a
+    priority or for only some clients, and those that use more than the basic labels and are served by another proxy.
     """
-    service = view.service_named(claim.service)
+    service = view.service_named(name)
     if service is None:
-        return False
+        return set()
     routers = label_routing(view, service.submitted).routers
-    has_priority = any((one.priority or one.clients) and one.route == claim.route for one in routers)
-    return has_priority or not (is_served or claim.route in routes_from_labels(view, service.submitted).routes)
+    basic = set(routes_from_labels(view, service.submitted).routes)
+    return {one.route for one in routers if one.priority or one.clients or not (is_served or one.route in basic)}
 
 
 def may_share(view: View, principal: Principal = SYSTEM, role: UserRole = UserRole.ADMIN, *, source: str = "") -> bool:
@@ -162,14 +163,11 @@ def _check_duplicates(view: View, new: list[RouteClaim]) -> None:
     claims = Claims(view, (row.submitted for row in view.services.values() if not row.removing))
     pending = Claims(view, (row for row in view.services.values() if row.next is not None and not row.removing))
     keys, is_served = {claim.key for claim in new}, has_ingress_node(view)
+    repeatable = cache(partial(_repeatable_routes, view, is_served=is_served))
     for claim in new:
         for holder in (*claims.on_route(claim.route), *pending.on_route(claim.route)):
             are_siblings = claim.by_label and holder.by_label and claim.stack == holder.stack != ""
-            if (
-                claim.by_label
-                and holder.by_label
-                and any(_may_repeat(view, one, is_served=is_served) for one in (claim, holder))
-            ):
+            if claim.by_label and holder.by_label and any(one.route in repeatable(one.service) for one in (claim, holder)):
                 continue
             if holder.service != claim.service and not (are_siblings and (holder.key in keys or not is_served)):
                 how = " in its labels" if claim.by_label else ""

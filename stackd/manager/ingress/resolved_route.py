@@ -1,0 +1,107 @@
+"""An HTTP route whose references are resolved, and an index of such routes by path. Pure."""
+
+from __future__ import annotations
+
+import heapq
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from itertools import count
+from typing import NamedTuple
+
+from stackd.engine.state.model import Secret, Service
+from stackd.ingress.desired_state import route_key
+from stackd.spec.routing.router import PathMatch, Router, Unsupported
+from stackd.spec.routing.rules import NO_RULES, Rules
+
+
+class AuthTarget(NamedTuple):
+    """The service and port to which the ingress proxy sends a route's forward authentication requests."""
+
+    service: Service
+    port: int
+    https: bool
+
+
+class ResolvedRoute(NamedTuple):
+    """An HTTP route of `service` with all of its rules, such as redirects and authentication, resolved. `secret` holds the
+    users for basic authentication. `skipped` lists ignored settings, and `differences` the effects of other routers that
+    Traefik wouldn't have. `unenforced` is a protection that the route is served without, because an earlier release served it.
+
+    A Traefik router is also resolved on its own (`is_ordered`), and then matches only `clients`, if there are any.
+    """
+
+    service: Service
+    router: Router
+    port: int = 0
+    rules: Rules = NO_RULES
+    secret: Secret | None = None
+    auth: AuthTarget | None = None
+    redirects_to_https: bool = False
+    problem: Unsupported | None = None
+    skipped: tuple[Unsupported, ...] = ()
+    differences: tuple[Unsupported, ...] = ()
+    unenforced: Unsupported | None = None
+    is_ordered: bool = False
+    clients: tuple[str, ...] = ()
+
+    @property
+    def protects(self) -> bool:
+        """Return True if the route may keep a request from the tasks."""
+        return self.rules.restricts_access or self.problem is not None or self.rules.redirects_everything
+
+    def enforces(self, other: ResolvedRoute) -> bool:
+        """Return True if this route refuses all requests that the access rules of `other` refuse."""
+        own, theirs = self.rules, other.rules
+        has_logins = theirs.basic_auth in (None, own.basic_auth) and theirs.forward_auth in (None, own.forward_auth)
+        return self.problem is not None or (other.problem is None and has_logins and set(theirs.allow) <= set(own.allow))
+
+    @property
+    def name(self) -> str:
+        return str(self.router.route)
+
+    @property
+    def host(self) -> str:
+        return self.router.route.host
+
+    @property
+    def key(self) -> str:
+        return route_key(self.host, self.router.route.path, self.router.match)
+
+    @property
+    def needs_rules(self) -> bool:
+        """Return True if the HTTP route has rules, such as authentication, that a node with an older stackd cannot apply."""
+        router = self.router
+        is_plain = router.match is PathMatch.SEGMENTS and not router.https and not router.excluded
+        return not is_plain or self.rules != NO_RULES or self.problem is not None
+
+    def covers(self, other: ResolvedRoute) -> bool:
+        """Return True if this route matches all requests that `other` matches."""
+        path, inner = self.router.route.path, other.router.route.path
+        if self.host != other.host or any(_is_below(inner, one) for one in self.router.excluded):
+            return False
+        if self.router.match is PathMatch.EXACT:
+            return self.key == other.key
+        return inner.startswith(path) if self.router.match is PathMatch.TEXT else _is_below(inner, path)
+
+
+def _is_below(path: str, prefix: str) -> bool:
+    return f"{path}/".startswith(f"{prefix.rstrip('/')}/")
+
+
+class RouteIndex:
+    """Finds the routes that cover a route without comparing it with all of them."""
+
+    def __init__(self, routes: Iterable[ResolvedRoute]) -> None:
+        self._by_path: defaultdict[tuple[str, str], dict[int, ResolvedRoute]] = defaultdict(dict)
+        self._positions = count()
+        for route in routes:
+            self.add(route)
+
+    def add(self, route: ResolvedRoute) -> None:
+        self._by_path[route.host, route.router.route.path.rstrip("/")][next(self._positions)] = route
+
+    def covering(self, route: ResolvedRoute) -> Iterator[ResolvedRoute]:
+        """Yield the routes that match all requests of `route`, in the order in which they were added."""
+        host, path = route.host, route.router.route.path
+        groups = (self._by_path.get((host, path[:end])) for end in range(len(path) + 1))
+        return (one for _, one in heapq.merge(*(group.items() for group in groups if group)) if one.covers(route))
