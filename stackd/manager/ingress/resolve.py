@@ -102,7 +102,7 @@ class RouteResolver:
                 one = self._resolve(service, router._replace(route=route, inline=router.inline._replace(rules=NO_RULES)))
                 redirects = _only_redirects(router) if one.problem else one.redirects_to_https and not router.terminates_tls
                 is_needless = redirects and (host in secure_hosts or router.unusable)
-                if one.rules.restricts_access or not (is_needless or (router.unusable and not one.problem)):
+                if one.rules.restricts_access or not (is_needless or (router.unusable and not one.protects)):
                     yield one._replace(router=router._replace(route=route), is_ordered=True, clients=router.clients)
 
     def routes(self, service: Service) -> list[ResolvedRoute]:

@@ -50,8 +50,12 @@ class ResolvedRoute(NamedTuple):
         return self.rules.restricts_access or self.problem is not None or self.rules.redirects_everything
 
     def enforces(self, other: ResolvedRoute) -> bool:
-        """Return True if this route refuses all requests that the access rules of `other` refuse."""
+        """Return True if this route refuses all requests that the access rules of `other` refuse. If `other` is an
+        unsupported router, its redirect counts as a refusal, because stackd can't follow it.
+        """
         own, theirs = self.rules, other.rules
+        if other.router.unusable and theirs.redirects_everything:
+            return self.problem is not None or own.redirects_everything
         has_logins = theirs.basic_auth in (None, own.basic_auth) and theirs.forward_auth in (None, own.forward_auth)
         return self.problem is not None or (other.problem is None and has_logins and set(theirs.allow) <= set(own.allow))
 

@@ -46,6 +46,25 @@ def test_rule_that_cannot_be_enforced_is_a_problem_after_an_upgrade_and_blocks_a
     assert shop.deploy(web=labelled(f"{WEB}{label}\nteam=a"))["a.test"].status == 503
 
 
+def redirecting(rule: str, regex: str, replacement: str) -> str:
+    moved = f"~middlewares.moved.redirectregex.regex={regex}\n~middlewares.moved.redirectregex.replacement={replacement}"
+    return f"{WEB}~routers.old.rule={rule}\n~routers.old.middlewares=moved\n{moved}\n"
+
+
+def test_unsupported_router_that_redirects_is_a_problem_after_an_upgrade_and_blocks_at_the_next_change() -> None:
+    labels = redirecting("Host(`a.test`) && Header(`Role`, `guest`)", "^https?://[^/]+/(.*)", "https://login.test/$1")
+    shop = upgraded(labels)
+    assert len(shop.routes()["a.test"].servers) == 1
+    assert "serves requests that Traefik would refuse" in shop.problems()[0]
+    assert shop.deploy(web=labelled(f"{labels}team=a"))["a.test"].status == 503
+
+
+@pytest.mark.parametrize("regex", ["^http://(.*)", r"^https?://www\.(.+)"])
+def test_usual_catch_all_redirects_block_nothing(regex: str) -> None:
+    found = RoutedCluster().deploy(web=labelled(redirecting("HostRegexp(`.+`)", regex, "https://$1")))
+    assert len(found["a.test"].servers) == 1
+
+
 def test_upgrade_protects_a_path_whose_open_router_traefik_never_reaches() -> None:
     found = upgraded(f"{OUTRANKED}~routers.web.middlewares=office").routes()
     assert {route.rules for route in found.values()} == {ALLOW}
